@@ -27,7 +27,7 @@ use tokio::sync::Mutex;
 use tokio_stream::StreamExt as _;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::data::{self, Data, Pieces, patiently, status};
+use super::data::{Data, Pieces, patiently, status};
 use super::guard::who;
 use super::services::of_api;
 use crate::dates::now_ms;
@@ -312,7 +312,7 @@ impl Service for Apps {
     }
 
     async fn put_file(&self, request: Request<Streaming<api::PutRequest>>) -> Result<Response<api::FileInfo>, Status> {
-        let mut messages = request.into_inner();
+        let (who, mut messages) = (who(&request)?, request.into_inner());
         let first = messages.next().await.transpose()?.and_then(|message| message.part);
         let Some(Part::Begin(begin)) = first else {
             return Err(Status::invalid_argument("the first message must contain the file's digest"));
@@ -322,10 +322,11 @@ impl Service for Apps {
         })?;
         let name = Name::new(commit::app_file(&digest)).map_err(status)?;
         // Held until the file is stored.
-        let _room = self.data.room().await?;
-        let (path, bytes, crc32c) = self.data.receive(&name, limits::FILE_BYTES, &mut messages).await?;
+        let _slot = self.data.budgets.uploads.one(&who.name).await;
+        let received = self.data.receive(&who, &name, limits::FILE_BYTES, &mut messages).await?;
+        let (bytes, crc32c) = (received.bytes, received.crc32c);
         let failed = |e: std::io::Error| Status::internal(format!("this master cannot read {name}: {e}"));
-        let content = map_file(&path).map_err(failed)?;
+        let content = map_file(&received.path).map_err(failed)?;
         let digested = content.clone();
         let found = tokio::task::spawn_blocking(move || <[u8; 32]>::from(Sha256::digest(digested.bytes())));
         if found.await.map_err(|e| Status::internal(e.to_string()))? != digest {
@@ -348,10 +349,8 @@ impl Service for Apps {
         if digest.len() != 32 {
             return Err(Status::invalid_argument("a digest must have 32 bytes"));
         }
-        let (name, store) = (Name::new(commit::app_file(&digest)).map_err(status)?, self.store.clone());
-        let mut reader = data::Reader::new(&self.node, &who);
-        let sent = |to| async move { data::send(&store, &name, (0, u64::MAX), &to, &mut reader).await.map(drop) };
-        Ok(Response::new(data::pieces(sent)))
+        let name = Name::new(commit::app_file(&digest)).map_err(status)?;
+        self.data.download(&who, vec![name], (0, u64::MAX)).map(Response::new)
     }
 
     async fn push(&self, request: Request<api::PushAppRequest>) -> Result<Response<api::PushAppResponse>, Status> {

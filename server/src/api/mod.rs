@@ -5,6 +5,7 @@
 
 pub mod admin;
 pub(crate) mod apps;
+mod budget;
 pub mod data;
 pub(crate) mod guard;
 pub(crate) mod health;

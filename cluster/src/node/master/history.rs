@@ -99,6 +99,15 @@ impl<E: MasterEnv> LogReader<E> {
     /// # Errors
     /// Fails if the logs cannot be read at the moment.
     pub async fn next(&mut self) -> Result<Vec<api::LogLine>, ApiError> {
+        self.next_if(|_| true).await
+    }
+
+    /// Like [`LogReader::next`]. It first asks whether it `may_hold` so many stored bytes. If not, it reads only one piece
+    /// of one attempt's log.
+    ///
+    /// # Errors
+    /// Fails if the logs cannot be read at the moment.
+    pub async fn next_if(&mut self, may_hold: impl FnOnce(u64) -> bool + Send) -> Result<Vec<api::LogLine>, ApiError> {
         let unreadable =
             |e: store::Error| refused(Code::Unavailable, format!("cannot read the job's logs: {e}"), "try again");
         let env = &self.node.inner.env;
@@ -107,10 +116,9 @@ impl<E: MasterEnv> LogReader<E> {
             let new = listed.map_err(unreadable)?.into_iter().filter(|(name, _)| !self.read.contains(name));
             self.waiting.extend(new.map(|(name, meta)| (name, meta.len)));
         }
-        let (mut lines, mut bytes) = (Vec::new(), 0);
-        while let Some((name, len)) =
-            self.waiting.pop_front_if(|(_, len)| bytes == 0 || bytes + *len <= knob!(MAX_BYTES, 1, 1024))
-        {
+        let wanted = self.waiting.iter().map(|(_, len)| len).sum::<u64>().min(knob!(MAX_BYTES, 1, 1024));
+        let (mut lines, mut bytes, most) = (Vec::new(), 0, if may_hold(wanted) { wanted } else { 0 });
+        while let Some((name, len)) = self.waiting.pop_front_if(|(_, len)| bytes == 0 || bytes + *len <= most) {
             bytes += len;
             let file = objects::whole(env, name.as_str()).await.map_err(unreadable)?;
             let file = wire::LogFile::decode(&file[..]);

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use gristmill_cluster::control::rights::Principal;
 use gristmill_cluster::node::master::ApiError;
+use gristmill_proto::prost::Message;
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::jobs_client::JobsClient;
 use tonic::{Code, Response, Status};
@@ -12,6 +13,8 @@ use super::{Answers, Lane, Master, ReceivedCall, of_api};
 
 /// Interval between checks for new lines, while a client follows the logs.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// What decoded log lines take in memory, as a multiple of their stored size.
+const LOG_GROWTH: u64 = 3;
 
 impl Master {
     /// `Jobs.History`, answered by this master or by the leader.
@@ -22,7 +25,13 @@ impl Master {
         request: api::HistoryRequest,
     ) -> Result<Response<Answers<api::JobEvent>>, Status> {
         let leader = match self.node.events(who, &request.job, request.from_ms).await {
-            Ok(events) => return Ok(Response::new(Box::pin(tokio_stream::iter(events.into_iter().map(Ok))))),
+            Ok(events) => {
+                let bytes = size_of_val(&events[..]) + events.iter().map(Message::encoded_len).sum::<usize>();
+                let memory = self.files.memory(who, bytes as u64)?;
+                // The stream owns the share.
+                let events = events.into_iter().map(move |event| (&memory, Ok(event)).1);
+                return Ok(Response::new(Box::pin(tokio_stream::iter(events))));
+            }
             Err(ApiError::NotLeader { leader: Some(leader) }) if !received.passed_on => leader,
             Err(e) => return Err(of_api(e)),
         };
@@ -62,7 +71,9 @@ impl Master {
                     }
                 };
                 loop {
-                    let lines = logs.next().await.map_err(of_api);
+                    let (_stream, mut memory) = (master.files.budgets.streams.one(&who.name).await, None);
+                    let may_hold = |bytes| master.files.memory(&who, bytes * LOG_GROWTH).map(|it| memory = it).is_ok();
+                    let lines = logs.next_if(may_hold).await.map_err(of_api);
                     let none = lines.as_ref().is_ok_and(Vec::is_empty);
                     let failed = lines.is_err();
                     let lines = lines.map_or_else(|e| vec![Err(e)], |lines| lines.into_iter().map(Ok).collect());

@@ -41,7 +41,7 @@ use tonic::service::Routes;
 use tonic::{Code, Request, Response, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
-use super::data::{self, Data};
+use super::data::Data;
 use super::guard::{self, Call, who};
 use crate::net::channels::{Channels, Lane};
 use crate::net::grpc_status;
@@ -319,8 +319,7 @@ impl Jobs for Master {
             );
             return Err(Status::permission_denied(what));
         }
-        let reader = data::Reader::new(&self.node, &who);
-        data::result(self.store.clone(), &job, part, reader).await.map(Response::new)
+        self.files.result(&who, &job, part).await.map(Response::new)
     }
 
     async fn read(&self, request: Request<api::ReadRequest>) -> Result<Response<api::ReadResponse>, Status> {

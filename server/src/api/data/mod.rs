@@ -1,48 +1,43 @@
 //! `gristmill.v1.Data`: lets clients list, read, write and remove files of the cluster's store. Any master answers,
 //! without the replicated log.
 //!
-//! An upload first goes to this node's disk, where it is checked, and from where a failed write to the store can be
-//! retried. Files below `.gristmill` belong to the cluster: clients can neither see nor change them.
+//! `upload` receives files, and `download` sends them. Files below `.gristmill` belong to the cluster: clients can neither see
+//! nor change them.
+
+mod download;
+mod upload;
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
-use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
 use gristmill_cluster::control::rights::Principal;
 use gristmill_cluster::node;
 use gristmill_cluster::node::master::{ApiError, Code, MasterNode};
-use gristmill_cluster::store::{Error, Kind, Meta, Name, Pattern, READ, Store as _, list_all, read};
-use gristmill_engine::output::commit::{Manifest, SUCCESS};
-use gristmill_engine::output::table::MAX_MANIFEST;
-use gristmill_engine::scratch::{Mapping, map_file};
+use gristmill_cluster::store::{Error, Kind, Meta, Name, Pattern, Store as _, list_all};
+use gristmill_engine::output::commit::SUCCESS;
+use gristmill_engine::scratch::map_file;
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::data_server::DataServer;
 use gristmill_proto::v1::put_request::Part;
 use gristmill_raft::tokio::TokioRuntime;
-use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
-use tokio_stream::wrappers::ReceiverStream;
-use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Response, Status, Streaming};
 
+use super::budget::Budgets;
 use super::guard::who;
 use super::services::of_api;
 use crate::net::listener::bounds;
 use crate::store::Shared;
 use crate::world::World;
+pub(crate) use download::Pieces;
 
 /// Maximum bytes of content in one message.
 pub const PIECE: usize = 1 << 20;
-/// Maximum concurrent uploads. Each takes space on this node's disk.
-const UPLOADS: usize = 16;
-/// Maximum attempts of one overwrite while other clients write the same file.
-const MAX_TRIES: u32 = 10;
 /// Maximum objects examined for one page of a listing.
 const MAX_SCANNED: usize = 20_000;
 /// Maximum number of invalid keys that a page reports as left out.
@@ -54,12 +49,6 @@ const COUNTED: Duration = Duration::from_secs(30);
 /// Prefix of the cluster's own files.
 const OURS: &str = ".gristmill";
 
-/// A stream of chunks to a client.
-pub(crate) type Pieces = Pin<Box<dyn Stream<Item = Result<api::Chunk, Status>> + Send>>;
-
-/// Interval between checks that a user who downloads a file still has access.
-const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
-
 /// Stored bytes by prefix, and when they were counted.
 type Counted = BTreeMap<Arc<str>, (Instant, u64)>;
 
@@ -68,7 +57,7 @@ pub struct Data {
     store: Shared,
     /// Folder for uploads in progress.
     uploads: PathBuf,
-    room: Arc<Semaphore>,
+    pub(super) budgets: Arc<Budgets>,
     /// Provides the users' quotas, and writes the audit log.
     node: MasterNode<World>,
     /// Cached number of bytes that users with a quota store.
@@ -128,8 +117,7 @@ impl Data {
         for left in std::fs::read_dir(uploads)? {
             std::fs::remove_file(left?.path())?;
         }
-        let (uploads, room) = (uploads.into(), Arc::new(Semaphore::new(UPLOADS)));
-        Ok(Self { store, uploads, room, node, stored: Arc::default() })
+        Ok(Self { store, uploads: uploads.into(), budgets: Arc::default(), node, stored: Arc::default() })
     }
 
     /// How many more bytes a user may store. `None` if the user has no quota. Outputs of running jobs are not included
@@ -181,104 +169,6 @@ impl Data {
 
     pub fn service(self) -> DataServer<Self> {
         DataServer::new(self)
-    }
-
-    /// Waits for one of the [`UPLOADS`] slots, for an upload through another service. Dropping the permit frees the
-    /// slot.
-    pub(crate) async fn room(&self) -> Result<SemaphorePermit<'_>, Status> {
-        self.room.acquire().await.map_err(|e| Status::unavailable(e.to_string()))
-    }
-
-    /// Receives the rest of an upload, at most `max_bytes` bytes, after its first message. Returns the temporary file,
-    /// its length and its CRC-32C.
-    pub(crate) async fn receive(
-        &self,
-        name: &Name,
-        max_bytes: u64,
-        messages: &mut (impl Stream<Item = Result<api::PutRequest, Status>> + Unpin),
-    ) -> Result<(tempfile::TempPath, u64, u32), Status> {
-        let failed = |e: io::Error| {
-            let text = format!("cannot buffer {name} on this master: {e}; free disk space, or use another master");
-            Status::resource_exhausted(text)
-        };
-        let file = tempfile::NamedTempFile::new_in(&self.uploads).map_err(failed)?;
-        let (send, mut receive) = mpsc::channel::<Bytes>(4);
-        let writer = tokio::task::spawn_blocking(move || {
-            let (mut file, path) = file.into_parts();
-            let (mut bytes, mut crc32c) = (0, 0);
-            while let Some(piece) = receive.blocking_recv() {
-                file.write_all(&piece)?;
-                bytes += piece.len() as u64;
-                crc32c = crc32c::crc32c_append(crc32c, &piece);
-            }
-            Ok((path, bytes, crc32c))
-        });
-        let (mut received, silence) = (0, bounds().silence);
-        let end = loop {
-            let message = timeout(silence, messages.next()).await;
-            let message = message.map_err(|_| Status::deadline_exceeded(format!("{name}: no data for {silence:?}")))?;
-            match message.transpose()?.and_then(|message| message.part) {
-                Some(Part::Content(piece)) if piece.len() <= PIECE => {
-                    received += piece.len() as u64;
-                    if received > max_bytes {
-                        return Err(Status::invalid_argument(format!("{name} is larger than {} MiB", max_bytes >> 20)));
-                    }
-                    // The writer stopped early, for example because the disk is full. Its error is returned below.
-                    if send.send(piece).await.is_err() {
-                        break None;
-                    }
-                }
-                Some(Part::End(end)) => break Some(end),
-                Some(Part::Content(_)) => {
-                    return Err(Status::invalid_argument(format!("{name}: a message is larger than {PIECE} bytes")));
-                }
-                Some(Part::Begin(_)) => return Err(Status::invalid_argument(format!("{name}: two first messages"))),
-                None => return Err(Status::cancelled(format!("{name}: the client disconnected too early"))),
-            }
-        };
-        drop(send);
-        let written = writer.await.map_err(|e| Status::internal(e.to_string()))?;
-        let (path, bytes, crc32c) = written.map_err(failed)?;
-        match end {
-            Some(end) if (end.bytes, end.crc32c) == (bytes, crc32c) => Ok((path, bytes, crc32c)),
-            _ => Err(Status::data_loss(format!("{name}: the received data is damaged; send it again"))),
-        }
-    }
-
-    /// Stores a file, whole or not at all.
-    async fn store(&self, name: &Name, bytes: Arc<dyn Mapping>, overwrite: bool) -> Result<(), Error> {
-        for _ in 0..MAX_TRIES {
-            let (put, again) = patiently(|| self.store.put(name, bytes.clone())).await;
-            match put {
-                Err(e) if e.kind == Kind::AlreadyExists && again && self.holds(name, &bytes).await? => return Ok(()),
-                Err(e) if e.kind == Kind::AlreadyExists && overwrite => {}
-                done => return done,
-            }
-            let version = match patiently(|| self.store.head(name)).await.0 {
-                Err(e) if e.kind == Kind::NotFound => continue,
-                meta => meta?.version,
-            };
-            let (replaced, again) = patiently(|| self.store.replace(name, &version, bytes.clone())).await;
-            match replaced {
-                Err(e) if e.kind == Kind::Changed && again && self.holds(name, &bytes).await? => return Ok(()),
-                Err(e) if e.kind == Kind::Changed => {}
-                done => return done,
-            }
-        }
-        Err(Error::new(Kind::Retryable, format!("{name}: other requests keep changing it")))
-    }
-
-    /// Whether an object has exactly this content.
-    async fn holds(&self, name: &Name, bytes: &Arc<dyn Mapping>) -> Result<bool, Error> {
-        let bytes = bytes.bytes();
-        let is_there = patiently(|| self.store.head(name)).await.0?.len == bytes.len() as u64;
-        let (mut at, mut same) = (0, is_there);
-        while same && at < bytes.len() as u64 {
-            let piece = patiently(|| self.store.get(name, at..at + READ)).await.0?;
-            same = !piece.is_empty() && bytes[at as usize..].starts_with(&piece);
-            at += piece.len() as u64;
-        }
-        Ok(same)
     }
 
     async fn page(&self, request: &api::ListDataRequest) -> Result<api::ListDataResponse, Status> {
@@ -371,142 +261,6 @@ impl Data {
     }
 }
 
-/// A user who downloads a file. Access is checked again during the transfer.
-pub(crate) struct Reader {
-    node: MasterNode<World>,
-    who: Principal,
-    checked_at: Instant,
-}
-
-impl Reader {
-    pub(crate) fn new(node: &MasterNode<World>, who: &Principal) -> Self {
-        Self { node: node.clone(), who: who.clone(), checked_at: Instant::now() }
-    }
-
-    /// Checks that the user still has access, at most once per [`RECHECK_INTERVAL`].
-    async fn is_here(&mut self) -> Result<(), Status> {
-        if self.checked_at.elapsed() < RECHECK_INTERVAL {
-            return Ok(());
-        }
-        self.checked_at = Instant::now();
-        self.node.is_still_here(&self.who).await.map_err(of_api)
-    }
-}
-
-/// Sends at most `length` bytes of an object, from `offset`. Returns `None` if the receiver has hung up.
-///
-/// # Errors
-/// The store fails, the object changes meanwhile, or the user loses access.
-pub(crate) async fn send(
-    store: &Shared,
-    name: &Name,
-    (offset, length): (u64, u64),
-    to: &mpsc::Sender<Result<api::Chunk, Status>>,
-    reader: &mut Reader,
-) -> Result<Option<()>, Status> {
-    let meta = patiently(|| store.head(name)).await.0.map_err(status)?;
-    let end = meta.len.min(offset.saturating_add(length));
-    let mut at = offset;
-    let changed =
-        |how: &str| status(Error::new(Kind::Changed, format!("{name} {how} while it was read; read it again")));
-    while at < end {
-        reader.is_here().await?;
-        let read = patiently(|| store.get(name, at..end.min(at + READ))).await.0.map_err(status)?;
-        let mut bytes = Bytes::from(read);
-        if bytes.is_empty() {
-            return Err(changed("became shorter"));
-        }
-        at += bytes.len() as u64;
-        while !bytes.is_empty() {
-            let content = bytes.split_to(PIECE.min(bytes.len()));
-            let chunk = api::Chunk { crc32c: Some(crc32c::crc32c(&content)), content };
-            if to.send(Ok(chunk)).await.is_err() {
-                return Ok(None);
-            }
-        }
-    }
-    let now = patiently(|| store.head(name)).await.0.map_err(status)?;
-    if now.version == meta.version { Ok(Some(())) } else { Err(changed("was replaced")) }
-}
-
-/// Returns a stream of the chunks that `work` sends. If `work` fails, the stream ends with its error.
-pub(crate) fn pieces<F>(work: impl FnOnce(mpsc::Sender<Result<api::Chunk, Status>>) -> F) -> Pieces
-where
-    F: Future<Output = Result<(), Status>> + Send + 'static,
-{
-    let (send, receive) = mpsc::channel(4);
-    let working = work(send.clone());
-    tokio::spawn(async move {
-        if let Err(status) = working.await {
-            // Ignore the error: the receiver has hung up.
-            let _ = send.send(Err(status)).await;
-        }
-    });
-    Box::pin(ReceiverStream::new(receive))
-}
-
-/// Implements `Jobs.Result`: sends one part of a job's output, or all parts.
-pub(crate) async fn result(
-    store: Shared,
-    job: &api::JobStatus,
-    part: Option<u32>,
-    mut reader: Reader,
-) -> Result<Pieces, Status> {
-    if job.state() != api::JobState::Completed {
-        let state = job.state().as_str_name().trim_start_matches("JOB_STATE_").to_lowercase();
-        return Err(Status::failed_precondition(format!("job {} is {state}, and has no result", job.id)));
-    }
-    let output = job.spec.as_ref().map(|spec| spec.output.clone()).unwrap_or_default();
-    let output = Name::new(output).map_err(status)?;
-    let gone = |why: &str| Status::not_found(format!("the result of job {} in {output} {why}", job.id));
-    let manifest = match manifest(&store, &output).await {
-        Err(e) if e.kind == Kind::NotFound => return Err(gone("has been removed")),
-        manifest => manifest.map_err(status)?,
-    };
-    // The result of a job that adds to a table is that table, as it is now.
-    if manifest.job.as_ref() != Some(&job.id)
-        && !job.spec.as_ref().is_some_and(gristmill_cluster::control::spec::appends)
-    {
-        return Err(gone("has been replaced by another output, or added to"));
-    }
-    let parts = match part {
-        None => &manifest.parts[..],
-        Some(part) => {
-            let last = manifest.parts.len().saturating_sub(1);
-            let none = || Status::not_found(format!("part {part} does not exist; the last one is {last}"));
-            std::slice::from_ref(manifest.parts.get(part as usize).ok_or_else(none)?)
-        }
-    };
-    let names: Result<Vec<Name>, Error> = parts.iter().map(|part| output.join(&part.name)).collect();
-    let names = names.map_err(status)?;
-    Ok(pieces(|to| async move {
-        for name in names {
-            if send(&store, &name, (0, u64::MAX), &to, &mut reader).await?.is_none() {
-                break;
-            }
-        }
-        Ok(())
-    }))
-}
-
-async fn manifest(store: &Shared, output: &Name) -> Result<Manifest, Error> {
-    let name = output.join(SUCCESS)?;
-    let bytes = patiently(|| async {
-        let mut all = Vec::new();
-        let whole = read(store, &name, |bytes| {
-            all.extend_from_slice(bytes);
-            match all.len() as u64 > MAX_MANIFEST {
-                true => Err(Error::new(Kind::Corrupt, format!("{name} is too large for a job's manifest"))),
-                false => Ok(()),
-            }
-        });
-        whole.await?;
-        Ok(all)
-    });
-    let bytes = bytes.await.0?;
-    Manifest::from_bytes(&bytes).map_err(|e| Error::new(Kind::Corrupt, format!("{name}: {e}")))
-}
-
 impl api::data_server::Data for Data {
     type GetStream = Pieces;
 
@@ -540,13 +294,15 @@ impl api::data_server::Data for Data {
         }
         let quota = self.node.who_am_i(&who).quota.unwrap_or_default();
         let max_bytes = self.has_room(&who, quota).await?.unwrap_or(u64::MAX);
-        let full = |_| Status::resource_exhausted(format!("this master receives {UPLOADS} files already; try again"));
-        let _room = self.room.try_acquire().map_err(full)?;
+        let most = self.budgets.uploads.of_a_user;
+        let full = || Status::resource_exhausted(format!("this master receives {most} files already; try again"));
+        let _slot = self.budgets.uploads.take(&who.name, 1).ok_or_else(full)?;
         if !begin.overwrite && patiently(|| self.store.head(&name)).await.0.is_ok() {
             return Err(Status::already_exists(format!("{name} exists; choose another name or pass --overwrite")));
         }
-        let (path, bytes, crc32c) = self.receive(&name, max_bytes, &mut messages).await?;
-        let mapped = map_file(&path).map_err(|e| Status::internal(format!("{name}: {e}")))?;
+        let received = self.receive(&who, &name, max_bytes, &mut messages).await?;
+        let (bytes, crc32c) = (received.bytes, received.crc32c);
+        let mapped = map_file(&received.path).map_err(|e| Status::internal(format!("{name}: {e}")))?;
         // The upload may have taken hours: check again that the user has access.
         self.node.is_still_here(&who).await.map_err(of_api)?;
         self.store(&name, mapped, begin.overwrite).await.map_err(status)?;
@@ -557,18 +313,15 @@ impl api::data_server::Data for Data {
 
     async fn get(&self, request: Request<api::GetDataRequest>) -> Result<Response<Pieces>, Status> {
         let (who, request) = (who(&request)?, request.into_inner());
-        let (name, store) = (named(&request.name)?, self.store.clone());
+        let name = named(&request.name)?;
         if !self.node.may_read(&who, name.as_str()) {
             return Err(self.refuse(&who, "Data/Get", name.as_str()));
         }
         // Check first that the file exists, so that a missing file is the call's status and not an error inside the
         // stream.
-        patiently(|| store.head(&name)).await.0.map_err(status)?;
+        patiently(|| self.store.head(&name)).await.0.map_err(status)?;
         let length = if request.length == 0 { u64::MAX } else { request.length };
-        let mut reader = Reader::new(&self.node, &who);
-        Ok(Response::new(pieces(|to| async move {
-            send(&store, &name, (request.offset, length), &to, &mut reader).await.map(drop)
-        })))
+        self.download(&who, vec![name], (request.offset, length)).map(Response::new)
     }
 
     async fn remove(

@@ -1,0 +1,120 @@
+//! Bounds on what the requests of users make a master hold, for each user and for all together. So one user neither takes what
+//! the replicated log needs, nor all that other users need.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use gristmill_engine::sync::lock;
+use tokio::sync::Notify;
+
+/// The budgets of a master. Its chart allows it 1 GiB of memory.
+pub(crate) struct Budgets {
+    /// Uploads in progress. Each has a file and a thread.
+    pub(crate) uploads: Arc<Budget>,
+    /// Bytes of these uploads. Their bound is the free space of the disk.
+    pub(crate) disk: Arc<Budget>,
+    /// Downloads and logs that are being sent. Each holds up to about 1 MiB.
+    pub(crate) streams: Arc<Budget>,
+    /// Bytes of memory for larger buffers. Without them, downloads and logs go on in small pieces.
+    pub(crate) memory: Arc<Budget>,
+}
+
+impl Default for Budgets {
+    fn default() -> Self {
+        Self {
+            uploads: Budget::new(16, 48),
+            disk: Budget::new(u64::MAX, u64::MAX),
+            streams: Budget::new(128, 384),
+            memory: Budget::new(128 << 20, 320 << 20),
+        }
+    }
+}
+
+/// An amount that users share.
+pub(crate) struct Budget {
+    pub(crate) of_a_user: u64,
+    of_all: u64,
+    held: Mutex<BTreeMap<Arc<str>, u64>>,
+    freed: Notify,
+}
+
+/// A user's part of a budget. Dropping it gives it back.
+pub(crate) struct Share {
+    budget: Arc<Budget>,
+    user: Arc<str>,
+    amount: u64,
+}
+
+impl Budget {
+    fn new(of_a_user: u64, of_all: u64) -> Arc<Self> {
+        Arc::new(Self { of_a_user, of_all, held: Mutex::default(), freed: Notify::new() })
+    }
+
+    /// `None` if the amount is not free. One above a user's bound takes all of that user's.
+    pub(crate) fn take(self: &Arc<Self>, user: &Arc<str>, amount: u64) -> Option<Share> {
+        let (mut held, amount) = (lock(&self.held), amount.min(self.of_a_user));
+        let (own, all) = (held.get(user).copied().unwrap_or(0), held.values().sum::<u64>());
+        (amount <= self.of_a_user - own && amount <= self.of_all - all).then(|| {
+            held.insert(user.clone(), own + amount);
+            Share { budget: self.clone(), user: user.clone(), amount }
+        })
+    }
+
+    /// An empty share, which can grow.
+    pub(crate) fn nothing(self: &Arc<Self>, user: &Arc<str>) -> Share {
+        Share { budget: self.clone(), user: user.clone(), amount: 0 }
+    }
+
+    /// Waits until one is free.
+    pub(crate) async fn one(self: &Arc<Self>, user: &Arc<str>) -> Share {
+        loop {
+            // Created first, so that no release in between is missed.
+            let freed = self.freed.notified();
+            if let Some(share) = self.take(user, 1) {
+                return share;
+            }
+            freed.await;
+        }
+    }
+}
+
+impl Share {
+    /// Adds to a share of a budget without bounds. Returns all that its user now holds.
+    pub(crate) fn grow(&mut self, amount: u64) -> u64 {
+        self.amount += amount;
+        let mut held = lock(&self.budget.held);
+        let own = held.entry(self.user.clone()).or_default();
+        *own += amount;
+        *own
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        let mut held = lock(&self.budget.held);
+        match held.get(&self.user).map_or(0, |own| own - self.amount) {
+            0 => held.remove(&self.user),
+            left => held.insert(self.user.clone(), left),
+        };
+        self.budget.freed.notify_waiters();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn one_user_leaves_room_for_others_and_shares_return() {
+        let (budget, [ann, bo]) = (Budget::new(4, 6), ["ann", "bo"].map(Arc::from));
+        let all_of_ann = budget.take(&ann, 9).unwrap();
+        assert!(budget.take(&ann, 1).is_none() && budget.take(&bo, 3).is_none());
+        let (of_bo, mut waiting) = (budget.take(&bo, 2).unwrap(), Box::pin(budget.one(&bo)));
+        assert!(waiting.as_mut().now_or_never().is_none());
+        drop((all_of_ann, of_bo));
+        assert!(waiting.now_or_never().is_some());
+        assert!(lock(&budget.held).is_empty());
+    }
+}

@@ -1,0 +1,176 @@
+//! Sends files of the store to clients: for `Data.Get`, `Jobs.Result` and `Apps.GetFile`.
+
+use std::pin::Pin;
+use std::time::Duration;
+
+use bytes::Bytes;
+use gristmill_cluster::control::rights::Principal;
+use gristmill_cluster::store::{Error, Kind, Name, READ, Store as _, read};
+use gristmill_engine::output::commit::{Manifest, SUCCESS};
+use gristmill_engine::output::table::MAX_MANIFEST;
+use gristmill_proto::v1 as api;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use tokio_stream::Stream;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status;
+
+use super::{Data, PIECE, patiently, status};
+use crate::api::budget::Share;
+use crate::api::services::of_api;
+use crate::store::Shared;
+
+/// A stream of chunks to a client.
+pub(crate) type Pieces = Pin<Box<dyn Stream<Item = Result<api::Chunk, Status>> + Send>>;
+
+/// Interval between checks that a user who downloads a file still has access.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Chunks that wait for a slow client.
+const WAITING: usize = 4;
+/// Bytes read at a time by a download that got no memory for whole reads.
+const SMALL_READ: u64 = 128 << 10;
+/// What a parsed manifest takes in memory, with its text, as a multiple of its size.
+const MANIFEST_GROWTH: u64 = 3;
+
+/// A download in progress. Access is checked again during the transfer.
+struct Download {
+    data: Data,
+    who: Principal,
+    checked_at: Instant,
+    to: mpsc::Sender<Result<api::Chunk, Status>>,
+    /// Held for whole reads: the one that is being sent, and the next.
+    memory: Option<Share>,
+    _stream: Share,
+}
+
+impl Download {
+    /// Checks that the user still has access, at most once per [`RECHECK_INTERVAL`].
+    async fn check_access(&mut self) -> Result<(), Status> {
+        if self.checked_at.elapsed() < RECHECK_INTERVAL {
+            return Ok(());
+        }
+        self.checked_at = Instant::now();
+        self.data.node.is_still_here(&self.who).await.map_err(of_api)
+    }
+
+    /// Sends at most `length` bytes of an object, from `offset`.
+    ///
+    /// # Errors
+    /// The store fails, the object changes meanwhile, the user loses access, or the client has hung up.
+    async fn send(&mut self, name: &Name, (offset, length): (u64, u64)) -> Result<(), Status> {
+        let store = &self.data.store.clone();
+        let meta = patiently(|| store.head(name)).await.0.map_err(status)?;
+        let (mut at, end) = (offset, meta.len.min(offset.saturating_add(length)));
+        let changed =
+            |how: &str| status(Error::new(Kind::Changed, format!("{name} {how} while it was read; read it again")));
+        while at < end {
+            self.check_access().await?;
+            if self.memory.is_none() && end - at > SMALL_READ {
+                self.memory = self.data.budgets.memory.take(&self.who.name, 2 * READ);
+            }
+            let most = if self.memory.is_some() { READ } else { SMALL_READ };
+            let read = patiently(|| store.get(name, at..end.min(at + most))).await.0.map_err(status)?;
+            let mut bytes = Bytes::from(read);
+            if bytes.is_empty() {
+                return Err(changed("became shorter"));
+            }
+            at += bytes.len() as u64;
+            while !bytes.is_empty() {
+                let content = bytes.split_to(PIECE.min(bytes.len()));
+                let chunk = api::Chunk { crc32c: Some(crc32c::crc32c(&content)), content };
+                self.to.send(Ok(chunk)).await.map_err(|_| Status::cancelled("the client has hung up"))?;
+            }
+        }
+        let now = patiently(|| store.head(name)).await.0.map_err(status)?;
+        if now.version == meta.version { Ok(()) } else { Err(changed("was replaced")) }
+    }
+
+    /// Sends the same range of each object. The stream ends with the first error.
+    async fn run(mut self, names: Vec<Name>, range: (u64, u64)) {
+        for name in names {
+            if let Err(status) = self.send(&name, range).await {
+                let _ = self.to.send(Err(status)).await;
+                break;
+            }
+        }
+        // The chunks that wait still count.
+        let _ = self.to.reserve_many(WAITING).await;
+    }
+}
+
+fn busy(what: &str) -> Status {
+    Status::resource_exhausted(format!("this master {what}; try again when some have ended"))
+}
+
+impl Data {
+    /// Begins to send an offset and length of each object.
+    pub(crate) fn download(&self, who: &Principal, names: Vec<Name>, range: (u64, u64)) -> Result<Pieces, Status> {
+        let stream = self.budgets.streams.take(&who.name, 1).ok_or_else(|| busy("sends too many files at a time"))?;
+        let ((to, receive), data, who) = (mpsc::channel(WAITING), self.clone(), who.clone());
+        let download = Download { data, who, checked_at: Instant::now(), to, memory: None, _stream: stream };
+        tokio::spawn(download.run(names, range));
+        Ok(Box::pin(ReceiverStream::new(receive)))
+    }
+
+    /// Takes memory for a large answer. A small one needs none.
+    pub(crate) fn memory(&self, who: &Principal, bytes: u64) -> Result<Option<Share>, Status> {
+        let take = || self.budgets.memory.take(&who.name, bytes).ok_or_else(|| busy("holds too many large answers"));
+        (bytes > PIECE as u64).then(take).transpose()
+    }
+
+    /// Implements `Jobs.Result`: sends one part of a job's output, or all parts.
+    pub(crate) async fn result(
+        &self,
+        who: &Principal,
+        job: &api::JobStatus,
+        part: Option<u32>,
+    ) -> Result<Pieces, Status> {
+        if job.state() != api::JobState::Completed {
+            let state = job.state().as_str_name().trim_start_matches("JOB_STATE_").to_lowercase();
+            return Err(Status::failed_precondition(format!("job {} is {state}, and has no result", job.id)));
+        }
+        let output = job.spec.as_ref().map(|spec| spec.output.clone()).unwrap_or_default();
+        let output = Name::new(output).map_err(status)?;
+        let gone = |why: &str| Status::not_found(format!("the result of job {} in {output} {why}", job.id));
+        let name = output.join(SUCCESS).map_err(status)?;
+        let bytes = patiently(|| self.store.head(&name)).await.0.map_or(0, |meta| meta.len);
+        let _memory = self.memory(who, bytes.saturating_mul(MANIFEST_GROWTH))?;
+        let manifest = match manifest(&self.store, &name).await {
+            Err(e) if e.kind == Kind::NotFound => return Err(gone("has been removed")),
+            manifest => manifest.map_err(status)?,
+        };
+        // The result of a job that adds to a table is that table, as it is now.
+        if manifest.job.as_ref() != Some(&job.id)
+            && !job.spec.as_ref().is_some_and(gristmill_cluster::control::spec::appends)
+        {
+            return Err(gone("has been replaced by another output, or added to"));
+        }
+        let parts = match part {
+            None => &manifest.parts[..],
+            Some(part) => {
+                let last = manifest.parts.len().saturating_sub(1);
+                let none = || Status::not_found(format!("part {part} does not exist; the last one is {last}"));
+                std::slice::from_ref(manifest.parts.get(part as usize).ok_or_else(none)?)
+            }
+        };
+        let names: Result<Vec<Name>, Error> = parts.iter().map(|part| output.join(&part.name)).collect();
+        self.download(who, names.map_err(status)?, (0, u64::MAX))
+    }
+}
+
+async fn manifest(store: &Shared, name: &Name) -> Result<Manifest, Error> {
+    let bytes = patiently(|| async {
+        let mut all = Vec::new();
+        let whole = read(store, name, |bytes| {
+            all.extend_from_slice(bytes);
+            match all.len() as u64 > MAX_MANIFEST {
+                true => Err(Error::new(Kind::Corrupt, format!("{name} is too large for a job's manifest"))),
+                false => Ok(()),
+            }
+        });
+        whole.await?;
+        Ok(all)
+    });
+    let bytes = bytes.await.0?;
+    Manifest::from_bytes(&bytes).map_err(|e| Error::new(Kind::Corrupt, format!("{name}: {e}")))
+}

@@ -1,0 +1,166 @@
+//! Receives a file on this master's disk, where it is checked, and from where a failed write to the store can be retried.
+//!
+//! That disk also holds the replicated log, and a master exits if the log cannot write. So uploads leave a reserve free.
+
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use gristmill_cluster::control::rights::Principal;
+use gristmill_cluster::store::{Error, Kind, Name, READ, Store as _};
+use gristmill_engine::scratch::Mapping;
+use gristmill_engine::sizes::Size;
+use gristmill_engine::sync::lock;
+use gristmill_proto::v1 as api;
+use gristmill_proto::v1::put_request::Part;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tokio_stream::{Stream, StreamExt as _};
+use tonic::Status;
+
+use super::{Data, PIECE, patiently};
+use crate::api::budget::Share;
+use crate::net::listener::bounds;
+
+/// Maximum attempts of one overwrite while other clients write the same file.
+const MAX_TRIES: u32 = 10;
+/// Bytes that stay free for the log, its snapshots and a backup. Of a small volume, an eighth stays free.
+const RESERVE: u64 = 512 << 20;
+
+/// A file that has arrived whole. Dropping it deletes it.
+pub(crate) struct Received {
+    pub(crate) path: tempfile::TempPath,
+    pub(crate) bytes: u64,
+    pub(crate) crc32c: u32,
+    disk: Share,
+}
+
+impl Received {
+    fn append(&mut self, mut file: &File, piece: &[u8]) -> io::Result<()> {
+        // Otherwise several uploads could count on the same free bytes.
+        static WRITING: Mutex<()> = Mutex::new(());
+        let _writing = lock(&WRITING);
+        let (volume, len) = (rustix::fs::fstatvfs(file)?, piece.len() as u64);
+        let (size, free) = (volume.f_blocks * volume.f_frsize, volume.f_bavail * volume.f_frsize);
+        // Some file systems report no size.
+        if size > 0 && free < len + reserve(size, self.disk.grow(len)) {
+            return Err(io::Error::other(format!("its disk has no room for more than {} of it", Size(self.bytes))));
+        }
+        file.write_all(piece)?;
+        (self.bytes, self.crc32c) = (self.bytes + len, crc32c::crc32c_append(self.crc32c, piece));
+        Ok(())
+    }
+}
+
+/// The bytes that a user must leave free on a volume. One who `holds` much leaves twice as many, for the uploads of others.
+fn reserve(volume: u64, holds: u64) -> u64 {
+    let reserve = RESERVE.min(volume / 8);
+    if holds > reserve / 4 { 2 * reserve } else { reserve }
+}
+
+impl Data {
+    /// Receives the rest of an upload, at most `max_bytes` bytes, after its first message.
+    pub(crate) async fn receive(
+        &self,
+        who: &Principal,
+        name: &Name,
+        max_bytes: u64,
+        messages: &mut (impl Stream<Item = Result<api::PutRequest, Status>> + Unpin),
+    ) -> Result<Received, Status> {
+        let failed = |e: io::Error| {
+            let text = format!(
+                "cannot buffer {name} on this master: {e}; send smaller files, or give the masters more disk (masters.volume.size)"
+            );
+            Status::resource_exhausted(text)
+        };
+        let file = tempfile::NamedTempFile::new_in(&self.uploads).map_err(failed)?;
+        let (send, mut receive) = mpsc::channel::<Bytes>(4);
+        let disk = self.budgets.disk.nothing(&who.name);
+        let writer = tokio::task::spawn_blocking(move || {
+            let (file, path) = file.into_parts();
+            let mut received = Received { path, bytes: 0, crc32c: 0, disk };
+            while let Some(piece) = receive.blocking_recv() {
+                received.append(&file, &piece)?;
+            }
+            Ok(received)
+        });
+        let (mut received, silence) = (0, bounds().silence);
+        let end = loop {
+            let message = timeout(silence, messages.next()).await;
+            let message = message.map_err(|_| Status::deadline_exceeded(format!("{name}: no data for {silence:?}")))?;
+            match message.transpose()?.and_then(|message| message.part) {
+                Some(Part::Content(piece)) if piece.len() <= PIECE => {
+                    received += piece.len() as u64;
+                    if received > max_bytes {
+                        return Err(Status::invalid_argument(format!("{name} is larger than {} MiB", max_bytes >> 20)));
+                    }
+                    // The writer stopped early, for example because the disk is full. Its error is returned below.
+                    if send.send(piece).await.is_err() {
+                        break None;
+                    }
+                }
+                Some(Part::End(end)) => break Some(end),
+                Some(Part::Content(_)) => {
+                    return Err(Status::invalid_argument(format!("{name}: a message is larger than {PIECE} bytes")));
+                }
+                Some(Part::Begin(_)) => return Err(Status::invalid_argument(format!("{name}: two first messages"))),
+                None => return Err(Status::cancelled(format!("{name}: the client disconnected too early"))),
+            }
+        };
+        drop(send);
+        let written = writer.await.map_err(|e| Status::internal(e.to_string()))?;
+        let file = written.map_err(failed)?;
+        match end {
+            Some(end) if (end.bytes, end.crc32c) == (file.bytes, file.crc32c) => Ok(file),
+            _ => Err(Status::data_loss(format!("{name}: the received data is damaged; send it again"))),
+        }
+    }
+
+    /// Stores a file, whole or not at all.
+    pub(super) async fn store(&self, name: &Name, bytes: Arc<dyn Mapping>, overwrite: bool) -> Result<(), Error> {
+        for _ in 0..MAX_TRIES {
+            let (put, again) = patiently(|| self.store.put(name, bytes.clone())).await;
+            match put {
+                Err(e) if e.kind == Kind::AlreadyExists && again && self.holds(name, &bytes).await? => return Ok(()),
+                Err(e) if e.kind == Kind::AlreadyExists && overwrite => {}
+                done => return done,
+            }
+            let version = match patiently(|| self.store.head(name)).await.0 {
+                Err(e) if e.kind == Kind::NotFound => continue,
+                meta => meta?.version,
+            };
+            let (replaced, again) = patiently(|| self.store.replace(name, &version, bytes.clone())).await;
+            match replaced {
+                Err(e) if e.kind == Kind::Changed && again && self.holds(name, &bytes).await? => return Ok(()),
+                Err(e) if e.kind == Kind::Changed => {}
+                done => return done,
+            }
+        }
+        Err(Error::new(Kind::Retryable, format!("{name}: other requests keep changing it")))
+    }
+
+    /// Whether an object has exactly this content.
+    async fn holds(&self, name: &Name, bytes: &Arc<dyn Mapping>) -> Result<bool, Error> {
+        let bytes = bytes.bytes();
+        let is_there = patiently(|| self.store.head(name)).await.0?.len == bytes.len() as u64;
+        let (mut at, mut same) = (0, is_there);
+        while same && at < bytes.len() as u64 {
+            let piece = patiently(|| self.store.get(name, at..at + READ)).await.0?;
+            same = !piece.is_empty() && bytes[at as usize..].starts_with(&piece);
+            at += piece.len() as u64;
+        }
+        Ok(same)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_uploads_leave_room_for_small_ones() {
+        assert_eq!([1, 200].map(|mib| reserve(10 << 30, mib << 20) >> 20), [512, 1024]);
+        assert_eq!([1, 2].map(|mib| reserve(40 << 20, mib << 20) >> 20), [5, 10]);
+    }
+}
