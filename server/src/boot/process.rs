@@ -61,7 +61,16 @@ impl Process {
         let connector = Connector { wire: common.wire.clone(), ..Connector::new(times.log.election_min) };
         let metrics = Metrics::new()?;
         let counted = metrics.clone();
-        let store = Shared::open(&common.store).await?.attach(&common.attach).await?;
+        // The other masters need this one for their quorum. At a first start, the store's address is more likely wrong.
+        let is_member = has_master && matches!(folder::cluster(&common.data), Ok(Some(_)));
+        let tolerate = |e| {
+            if !is_member {
+                return Err(e);
+            }
+            notes(Note::Trouble { what: format!("starting although the store does not answer: {e}") });
+            Ok(())
+        };
+        let store = Shared::open_or(&common.store, tolerate).await?.attach(&common.attach).await?;
         let store = store.on_call(move |call, took, why| counted.stored(call, took, why));
         let log = notes.clone();
         let listener = Listener::bind(&common.listen, common.wire.clone()).await?;

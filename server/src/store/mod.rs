@@ -150,7 +150,10 @@ enum Backend {
 }
 
 impl Backend {
-    async fn open(location: &Location) -> Result<Self, Error> {
+    /// Opens the store. `tolerate` gets the error of a bucket that does not answer, and decides whether that is a failure.
+    async fn open(location: &Location, tolerate: impl FnOnce(Error) -> Result<(), Error>) -> Result<Self, Error> {
+        #[cfg(not(feature = "objects"))]
+        let _ = tolerate;
         match location {
             Location::Folder(path) => {
                 std::fs::create_dir_all(path)
@@ -163,7 +166,10 @@ impl Backend {
             #[cfg(feature = "objects")]
             Location::Bucket { .. } => {
                 let objects = Objects::open(location, variables(), Limits::default())?;
-                objects.check_access().await?;
+                objects
+                    .check_access()
+                    .await
+                    .or_else(|e| if e.kind == Kind::Retryable { tolerate(e) } else { Err(e) })?;
                 Ok(Self::Objects(objects))
             }
             #[cfg(not(feature = "objects"))]
@@ -187,7 +193,7 @@ impl Backend {
 
     #[cfg(not(feature = "objects"))]
     async fn attach(attach: &Attach) -> Result<Self, Error> {
-        Self::open(&attach.location).await
+        Self::open(&attach.location, Err).await
     }
 }
 

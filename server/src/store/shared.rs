@@ -80,9 +80,17 @@ impl Shared {
     /// # Errors
     /// The store is missing or unreadable, or its configuration is invalid.
     pub async fn open(location: &Location) -> Result<Self, Error> {
+        Self::open_or(location, Err).await
+    }
+
+    /// Like [`Shared::open`]. `tolerate` gets the error of a bucket that does not answer, and decides whether that is a failure.
+    pub(crate) async fn open_or(
+        location: &Location,
+        tolerate: impl FnOnce(Error) -> Result<(), Error>,
+    ) -> Result<Self, Error> {
         let url = matches!(location, Location::Bucket { .. }).then(|| location.to_string().into());
         let (attached, clients, report) = Default::default();
-        Ok(Self { backend: Backend::open(location).await?, url, attached, clients, report })
+        Ok(Self { backend: Backend::open(location, tolerate).await?, url, attached, clients, report })
     }
 
     /// Returns the same store, which also has the objects of these buckets under their URLs.
