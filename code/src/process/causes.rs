@@ -1,10 +1,14 @@
 //! Finds the cause of a failure in the last lines that the code wrote: a denial by the sandbox, a missing file, or the
 //! Python line of a crash. The kernel does not report denials, so their messages are the only evidence. The lines are
-//! untrusted, and only choose advice.
+//! untrusted, and only choose advice. Also names the limit for which a process was killed.
 
 use std::path::{Path, PathBuf};
 
+use gristmill_engine::sizes::Size;
+use rustix::process::Signal;
+
 use super::Command;
+use super::plan::Bound;
 
 /// How programs report a denied file (EACCES), and a denied system call (EPERM).
 const DENIED: &str = "Permission denied";
@@ -27,6 +31,8 @@ const LOCAL_SOCKETS: [&str; 3] = ["AF_UNIX", "socketpair", "multiprocessing/conn
 const NO_DATABASE: &str = "unable to open database file";
 /// How programs report that they cannot start a process or a thread.
 const TOO_MANY: [&str; 3] = ["can't start new thread", "pthread_create failed", "Cannot fork"];
+/// How programs report that a file has reached its limit (EFBIG).
+const TOO_LARGE: &str = "File too large";
 /// Parts of the paths of Python files that are not the job's.
 const LIBRARIES: [&str; 5] = ["/lib/python", "/lib64/python", "/.harness/", "/.wheels/", "<frozen "];
 
@@ -45,6 +51,9 @@ pub(super) fn denial(command: &Command, lines: &[String]) -> Option<String> {
                 true => "; the sandbox denies the network: add --network, for workers with --processes network".into(),
                 false => "; the sandbox denies the network: add --network".into(),
             }),
+            None if line.contains(TOO_LARGE) && command.limits.scratch < u64::MAX => {
+                Some(format!("; a task may write {} ({})", Size(command.limits.scratch), flag(command, "scratch")))
+            }
             None if has(line, &TOO_MANY) => {
                 let most = command.limits.processes;
                 Some(format!("; the sandbox allows {most} processes and threads (--task-processes)"))
@@ -52,6 +61,61 @@ pub(super) fn denial(command: &Command, lines: &[String]) -> Option<String> {
             None => has(line, &[DENIED, NOT_PERMITTED, NO_DATABASE]).then(|| general(command).into()),
         }
     })
+}
+
+/// The flags that raise a task's limit of "memory" or "scratch".
+fn flag(command: &Command, what: &str) -> String {
+    match command.is_foreign {
+        true => format!("--task-{what}, up to the worker's --code-{what}"),
+        false => format!("--task-{what}"),
+    }
+}
+
+/// Describes the end of a process by a signal.
+pub(super) fn of_signal(command: &Command, signal: i32) -> String {
+    let name = match signal {
+        _ if signal == Signal::XCPU.as_raw() => {
+            let seconds = command.limits.cpu.unwrap_or_default();
+            return format!("it was killed because a process used {seconds} s of CPU time, the limit (--task-cpu)");
+        }
+        _ if signal == Signal::XFSZ.as_raw() => {
+            let (most, flag) = (Size(command.limits.scratch), flag(command, "scratch"));
+            return format!("it was killed because a file reached {most}, the limit of a task ({flag})");
+        }
+        6 => " (SIGABRT)",
+        8 => " (SIGFPE)",
+        9 if command.is_foreign => {
+            " (SIGKILL), as happens when the worker's pod or machine runs out of memory; give it more, or fewer --slots"
+        }
+        9 => " (SIGKILL), as happens when the machine runs out of memory; fewer --threads need less",
+        11 => " (SIGSEGV)",
+        13 => " (SIGPIPE)",
+        15 => " (SIGTERM)",
+        _ => "",
+    };
+    format!("it was killed by signal {signal}{name}")
+}
+
+/// Describes the end of a process that has `used` more than a limit allows.
+pub(super) fn of_excess(command: &Command, bound: Bound, used: u64) -> String {
+    let (size, limits) = (Size(used), command.limits);
+    let why = match bound {
+        Bound::Memory => {
+            format!("it used {size} of memory; the limit is {} ({})", Size(limits.memory), flag(command, "memory"))
+        }
+        Bound::Scratch => {
+            format!("its folder grew to {size}; the limit is {} ({})", Size(limits.scratch), flag(command, "scratch"))
+        }
+        Bound::SharedScratch => format!(
+            "its folder of {size} was the largest when the worker's tasks exceeded {} together; raise the worker's \
+             --scratch, or lower --max-running-tasks",
+            Size(limits.shared_scratch.unwrap_or_default())
+        ),
+        Bound::Processes => {
+            format!("it had {used} processes and threads; the limit is {} (--task-processes)", limits.processes)
+        }
+    };
+    format!("it was killed because {why}")
 }
 
 /// Advice for an error that the sandbox may have caused; empty without a sandbox.

@@ -26,6 +26,9 @@ pub(crate) const OUTPUT: &str = ".output";
 /// Names that user files may not have in the folder of an attempt or of shipped files, as this program uses them.
 const RESERVED: [&str; 4] = [TMP, OUTPUT, ".harness", ".wheels"];
 
+/// Begins the names of the folders of attempts in the job's folder.
+pub(super) const ATTEMPT: &str = "attempt-";
+
 /// Name of the folder for shipped files in the job's folder.
 const SHIPPED: &str = "files";
 
@@ -268,7 +271,7 @@ impl Files {
     /// Fails if it cannot be created.
     pub(crate) fn attempt(&self) -> Result<Folder, Error> {
         let made = || {
-            let folder = Folder(private().prefix("attempt-").tempdir_in(self.folder.path())?);
+            let folder = Folder(private().prefix(ATTEMPT).tempdir_in(self.folder.path())?);
             for name in &self.names {
                 symlink(self.shipped().join(name), folder.path().join(name))?;
             }

@@ -8,13 +8,14 @@
 //!
 //! Each process runs below a `supervisor`, which starts it in its sandbox and ends all processes that it started.
 //! `link` is the socket over which session and supervisor exchange a `plan` and reports, `tree` lists and measures
-//! processes, `clock` tells whether they have run, and `child` starts one. For mrjob, a `fork_server` forks them. `script` passes a supervisor on from
+//! processes, `disk` their folders, `clock` tells whether they have run, and `child` starts one. For mrjob, a `fork_server` forks them. `script` passes a supervisor on from
 //! attempt to attempt. Callers such as `streaming` define what input and output mean.
 
 pub(crate) mod archive;
 mod causes;
 pub(crate) mod child;
 mod clock;
+mod disk;
 pub(crate) mod folder;
 mod fork_server;
 mod link;

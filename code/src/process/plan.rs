@@ -41,6 +41,8 @@ pub(crate) enum Bound {
     Memory,
     /// Bytes in its folder.
     Scratch,
+    /// Bytes in its folder, which is the largest of those that together exceed the worker's limit.
+    SharedScratch,
     /// Processes and threads.
     Processes,
 }

@@ -14,10 +14,9 @@ use rustix::pipe::PipeFlags;
 use rustix::process::Signal;
 
 use super::link::Supervisor;
-use super::plan::{Bound, End, SupervisorReport};
+use super::plan::{End, SupervisorReport};
 use super::stderr::StderrLog;
 use super::{Command, causes, mistakes};
-use gristmill_engine::sizes::Size;
 
 /// Longest wait before checking whether the job was stopped.
 const LOOK: Duration = Duration::from_millis(100);
@@ -262,29 +261,8 @@ impl Process {
                 let remedy = if self.mistake.is_some() { "" } else { remedy(&error) };
                 format!("cannot start '{}': {error}{remedy}{advice}", self.command.words[0])
             }
-            End::Signal(signal) if signal == Signal::XCPU.as_raw() => {
-                let seconds = self.command.limits.cpu.unwrap_or_default();
-                format!("it was killed because a process used {seconds} s of CPU time, the limit (--task-cpu)")
-            }
-            End::Signal(signal) if signal == Signal::XFSZ.as_raw() => {
-                let most = Size(self.command.limits.scratch);
-                format!("it was killed because a file reached {most}, the limit of a task (--task-scratch)")
-            }
-            End::Signal(signal) => format!("it was killed by signal {signal}{}", called(signal)),
-            End::Over(Bound::Memory, used) => {
-                let (used, most) = (Size(used), Size(self.command.limits.memory));
-                format!("it was killed because it used {used} of memory; the limit is {most} (--task-memory)")
-            }
-            End::Over(Bound::Scratch, used) => {
-                let (used, most) = (Size(used), Size(self.command.limits.scratch));
-                format!("it was killed because its folder grew to {used}; the limit is {most} (--task-scratch)")
-            }
-            End::Over(Bound::Processes, used) => {
-                format!(
-                    "it was killed because it had {used} processes and threads; the limit is {} (--task-processes)",
-                    self.command.limits.processes
-                )
-            }
+            End::Signal(signal) => causes::of_signal(&self.command, signal),
+            End::Over(bound, used) => causes::of_excess(&self.command, bound, used),
         };
         Err(self.failure(what))
     }
@@ -485,18 +463,6 @@ fn remedy(e: &io::Error) -> &'static str {
         _ if e.raw_os_error() == Some(Errno::NOEXEC.raw_os_error()) => {
             "; add a '#!' line, or name the interpreter, as in 'python3 FILE'"
         }
-        _ => "",
-    }
-}
-
-fn called(signal: i32) -> &'static str {
-    match signal {
-        6 => " (SIGABRT)",
-        8 => " (SIGFPE)",
-        9 => " (SIGKILL)",
-        11 => " (SIGSEGV)",
-        13 => " (SIGPIPE)",
-        15 => " (SIGTERM)",
         _ => "",
     }
 }

@@ -11,7 +11,6 @@ use std::ffi::OsString;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,7 +24,7 @@ use rustix::process::{Pid, PidfdFlags, WaitOptions};
 use super::child::Program;
 use super::fork_server::ForkServer;
 use super::plan::{Bound, End, Plan, SupervisorReport};
-use super::{clock, link, tree};
+use super::{clock, disk, link, tree};
 use crate::sandbox::{Identity, Limits};
 
 /// The command that runs this program as a supervisor.
@@ -35,8 +34,6 @@ pub(crate) const COMMAND: &str = "__supervise";
 const LOOK: Duration = Duration::from_millis(20);
 /// Interval between measurements of the folder's size.
 const MEASURE: Duration = Duration::from_millis(500);
-/// Maximum number of files in a task's folder. With more, the task exceeds its limit of bytes, whatever their size.
-const MAX_FILES: usize = 1_000_000;
 /// Timeout for killed processes to disappear.
 const GONE: Duration = Duration::from_secs(30);
 /// Processes that the code's user may start elsewhere while a task runs, if other code has the same user.
@@ -283,10 +280,13 @@ impl Watch<'_> {
             }
         }
         if self.measured.elapsed() > MEASURE {
-            let bytes = bytes_in(&self.plan.folder);
+            let bytes = disk::bytes_in(&self.plan.folder);
             self.measured = Instant::now();
             if bytes > limits.scratch {
                 return Some((Bound::Scratch, bytes));
+            }
+            if limits.shared_scratch.is_some_and(|most| disk::crowds_others(&self.plan.folder, bytes, most)) {
+                return Some((Bound::SharedScratch, bytes));
             }
         }
         None
@@ -312,24 +312,4 @@ impl Drop for Watch<'_> {
     fn drop(&mut self) {
         self.end_all();
     }
-}
-
-/// Bytes on disk below a folder. Links are not followed.
-fn bytes_in(folder: &Path) -> u64 {
-    use std::os::unix::fs::MetadataExt;
-    let (mut folders, mut bytes, mut files) = (vec![folder.to_path_buf()], 0u64, 0);
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
-            let Ok(metadata) = entry.metadata() else { continue };
-            if metadata.is_dir() {
-                folders.push(entry.path());
-            }
-            bytes += metadata.blocks() * 512;
-            files += 1;
-            if files > MAX_FILES {
-                return u64::MAX;
-            }
-        }
-    }
-    bytes
 }

@@ -10,6 +10,8 @@ use seccompiler::{
     SeccompAction, SeccompCmpArgLen, SeccompCmpOp, SeccompCondition, SeccompFilter, SeccompRule, TargetArch,
 };
 
+use super::Sandbox;
+
 /// Refused with any arguments.
 const REFUSED: &[i64] = &[
     // Other processes.
@@ -98,6 +100,14 @@ const NAMESPACES: [i32; 7] = [
 /// Socket families for jobs with network access: the internet, and netlink, which resolvers use.
 const FAMILIES: [i32; 3] = [libc::AF_INET, libc::AF_INET6, libc::AF_NETLINK];
 
+/// Types of sockets that are refused although their family is allowed. Linux takes a raw local socket for a datagram one.
+const REFUSED_SOCKETS: [(i32, i32); 4] = [
+    (libc::AF_INET, libc::SOCK_RAW),
+    (libc::AF_INET6, libc::SOCK_RAW),
+    (libc::AF_UNIX, libc::SOCK_RAW),
+    (libc::AF_UNIX, libc::SOCK_DGRAM),
+];
+
 /// On x86-64 each call has a second number with this bit set (x32).
 #[cfg(target_arch = "x86_64")]
 const OTHER_NUMBERS: i64 = 0x4000_0000;
@@ -117,24 +127,29 @@ const OF_PROCESS: [i64; 5] = [
 /// Calls whose first argument is the kind of the target (0 is a process), and whose second argument is the target.
 const OF_KIND: [i64; 1] = [libc::SYS_setpriority];
 
-fn rules(network: bool, same_user: bool) -> Result<BTreeMap<i64, Vec<SeccompRule>>, seccompiler::BackendError> {
+fn rules(sandbox: &Sandbox, same_user: bool) -> Result<BTreeMap<i64, Vec<SeccompRule>>, seccompiler::BackendError> {
     let mut rules: BTreeMap<i64, Vec<SeccompRule>> = REFUSED.iter().map(|call| (*call, Vec::new())).collect();
     let namespace = |bit: &i32| {
         let bit = u64::from(*bit as u32);
         SeccompRule::new(vec![is(0, SeccompCmpOp::MaskedEq(bit), bit)?])
     };
     rules.insert(libc::SYS_clone, NAMESPACES.iter().map(namespace).collect::<Result<_, _>>()?);
-    let sockets = if network {
-        let other = FAMILIES.iter().map(|family| is(0, SeccompCmpOp::Ne, *family as u64)).collect::<Result<_, _>>()?;
-        let raw = |family: i32, kind: i32| {
-            SeccompRule::new(vec![
-                is(0, SeccompCmpOp::Eq, family as u64)?,
-                is(1, SeccompCmpOp::MaskedEq(0xf), kind as u64)?,
-            ])
-        };
-        vec![SeccompRule::new(other)?, raw(libc::AF_INET, libc::SOCK_RAW)?, raw(libc::AF_INET6, libc::SOCK_RAW)?]
-    } else {
-        Vec::new()
+    // CUDA does not start without `memfd_create` (NVIDIA/OpenShell, issue 1696), nor without a local socket of the type
+    // SOCK_SEQPACKET (snapd's interface `cuda-support`).
+    if sandbox.has_devices {
+        rules.remove(&libc::SYS_memfd_create);
+    }
+    let families = FAMILIES.iter().filter(|_| sandbox.network).chain(sandbox.has_devices.then_some(&libc::AF_UNIX));
+    let other: Vec<_> = families.map(|family| is(0, SeccompCmpOp::Ne, *family as u64)).collect::<Result<_, _>>()?;
+    let of_kind = |(family, kind): (i32, i32)| {
+        SeccompRule::new(vec![
+            is(0, SeccompCmpOp::Eq, family as u64)?,
+            is(1, SeccompCmpOp::MaskedEq(0xf), kind as u64)?,
+        ])
+    };
+    let sockets = match other.is_empty() {
+        true => Vec::new(),
+        false => REFUSED_SOCKETS.map(of_kind).into_iter().chain([SeccompRule::new(other)]).collect::<Result<_, _>>()?,
     };
     rules.insert(libc::SYS_socket, sockets);
     // A datagram socket of a pair could send to any path.
@@ -167,13 +182,13 @@ pub(crate) fn supported() -> bool {
 
 /// Filters the system calls of this thread and of all threads and processes that it starts. `same_user` says whether
 /// the code runs as the user who started it.
-pub(crate) fn restrict(network: bool, same_user: bool) -> Result<(), String> {
+pub(crate) fn restrict(sandbox: &Sandbox, same_user: bool) -> Result<(), String> {
     if !supported() {
         return Ok(());
     }
     let failed = |e: &dyn std::fmt::Display| format!("seccomp: {e}");
     let arch = TargetArch::try_from(std::env::consts::ARCH).map_err(|e| failed(&e))?;
-    let refused = rules(network, same_user).map_err(|e| failed(&e))?;
+    let refused = rules(sandbox, same_user).map_err(|e| failed(&e))?;
     // The flags of `clone3` are behind a pointer, which a filter cannot read. It is reported as missing, so that
     // programs use `clone` instead.
     let unknown = BTreeMap::from([(libc::SYS_clone3, Vec::new())]);
@@ -194,7 +209,7 @@ mod tests {
     fn filtered<T: Send + 'static>(network: bool, then: impl FnOnce() -> T + Send + 'static) -> T {
         std::thread::spawn(move || {
             rustix::thread::set_no_new_privs(true).unwrap();
-            restrict(network, true).unwrap();
+            restrict(&Sandbox { network, ..Sandbox::default() }, true).unwrap();
             then()
         })
         .join()

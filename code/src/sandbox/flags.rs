@@ -54,6 +54,9 @@ pub(crate) struct SandboxFlags {
     /// The code belongs to the program that has started the job, and has only that program's limits.
     #[arg(skip)]
     pub(crate) inherits_limits: bool,
+    /// See [`Policy::shared_scratch`].
+    #[arg(skip)]
+    pub(crate) shared_scratch: Option<u64>,
 }
 
 /// Permissions and limits of user code from cluster jobs on a worker.
@@ -71,6 +74,27 @@ pub struct Policy {
     pub memory: u64,
     /// The most bytes that a task may write into its folder.
     pub scratch: u64,
+    /// The most bytes in the folders of all tasks together. Beyond it, the task with the largest folder is killed.
+    pub shared_scratch: Option<u64>,
+}
+
+impl Policy {
+    /// Checks that the code of jobs cannot read a file.
+    ///
+    /// # Errors
+    /// Says why it can, and what to do.
+    pub fn hides(&self, file: &Path) -> Result<(), String> {
+        if !super::restricts_files() {
+            return Err("all jobs could read it, because this kernel has no Landlock".into());
+        }
+        let of_path = super::needed(&[], |name| std::env::var(name).ok());
+        let readable = [of_path, self.readable.clone()].concat();
+        let sandbox = Sandbox { readable, has_devices: !self.devices.is_empty(), ..Sandbox::default() };
+        match file.canonicalize().is_ok_and(|file| sandbox.can_read(&file)) {
+            true => Err("the sandbox lets all jobs read its folder; move it, for example below /etc or /run".into()),
+            false => Ok(()),
+        }
+    }
 }
 
 /// Whether there is a sandbox.
@@ -117,6 +141,7 @@ impl SandboxFlags {
             let asked = self.task_processes;
             return Err(format!("--task-processes {asked} exceeds {PROCESSES}, the limit on a cluster"));
         }
+        self.shared_scratch = policy.shared_scratch;
         self.sandbox_read.clone_from(&policy.readable);
         self.sandbox_write.clone_from(&policy.devices);
         Ok(self)
@@ -131,6 +156,7 @@ impl SandboxFlags {
         Limits {
             memory: self.task_memory.map_or_else(share, |size| size.0),
             scratch: self.task_scratch.map_or(SCRATCH, |size| size.0),
+            shared_scratch: self.shared_scratch,
             processes: self.task_processes,
             cpu: self.task_cpu,
         }
@@ -163,6 +189,8 @@ impl SandboxFlags {
             own: vec![folder.into()],
             writable: self.sandbox_write.clone(),
             network: self.network,
+            // On a worker, only devices are writable.
+            has_devices: self.foreign && !self.sandbox_write.is_empty(),
         })
     }
 

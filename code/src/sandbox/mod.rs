@@ -37,7 +37,7 @@ const FIRST_UID: u32 = 1_900_000_000;
 const OPEN_FILES: u64 = 1024;
 
 /// The rights of user code.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Sandbox {
     /// Files and folders that it may read and execute.
     pub(crate) readable: Vec<PathBuf>,
@@ -47,6 +47,8 @@ pub(crate) struct Sandbox {
     pub(crate) writable: Vec<PathBuf>,
     /// Whether it may use the network.
     pub(crate) network: bool,
+    /// Whether a worker grants it devices. It then also gets what the driver of a GPU needs.
+    pub(crate) has_devices: bool,
 }
 
 /// Limits of the resources that user code may use.
@@ -56,6 +58,8 @@ pub(crate) struct Limits {
     pub(crate) memory: u64,
     /// Bytes in its folder.
     pub(crate) scratch: u64,
+    /// Bytes in the folders of all tasks of a worker.
+    pub(crate) shared_scratch: Option<u64>,
     /// Processes and threads at a time.
     pub(crate) processes: u64,
     /// Seconds of CPU time that one process may use.
@@ -64,7 +68,8 @@ pub(crate) struct Limits {
 
 impl Limits {
     /// Only the limits that this process has itself.
-    pub(crate) const INHERITED: Self = Self { memory: u64::MAX, scratch: u64::MAX, processes: u64::MAX, cpu: None };
+    pub(crate) const INHERITED: Self =
+        Self { memory: u64::MAX, scratch: u64::MAX, shared_scratch: None, processes: u64::MAX, cpu: None };
 
     /// The limits of a single process. `used` is the number of other processes and threads of the same user, which the
     /// kernel counts too.
@@ -157,12 +162,13 @@ impl Sandbox {
         }
         rustix::thread::set_no_new_privs(true).map_err(|e| format!("no_new_privs: {e}"))?;
         self.restrict_files().map_err(|e| format!("Landlock: {e}"))?;
-        calls::restrict(self.network, identity == Identity::Same)
+        calls::restrict(self, identity == Identity::Same)
     }
 
     /// Whether the code may read a path that has no links.
     pub(crate) fn can_read(&self, path: &Path) -> bool {
-        let mut all = paths::SYSTEM.iter().map(PathBuf::from).chain(paths::of_etc()).chain(self.readable.clone());
+        let system = paths::SYSTEM.iter().chain(paths::OF_DRIVERS.iter().filter(|_| self.has_devices));
+        let mut all = system.map(PathBuf::from).chain(paths::of_etc()).chain(self.readable.clone());
         all.any(|allowed| allowed.canonicalize().is_ok_and(|allowed| path.starts_with(allowed)))
     }
 
@@ -184,7 +190,15 @@ impl Sandbox {
             (self.own.clone(), write),
             (self.writable.clone(), write),
         ];
-        for (paths, access) in all {
+        // Root owns the kernel's settings in /proc, also without capabilities.
+        let names_threads = !rustix::process::geteuid().is_root();
+        let of_drivers = [
+            (paths::OF_DRIVERS.iter().map(PathBuf::from).collect(), read),
+            (vec![paths::SHARED_MEMORY.into()], write),
+            // CUDA writes /proc/self/task/N/comm. A rule cannot name that file of a process that does not exist yet.
+            (Vec::from_iter(names_threads.then(|| "/proc".into())), AccessFs::WriteFile | AccessFs::Truncate),
+        ];
+        for (paths, access) in all.into_iter().chain(of_drivers.into_iter().filter(|_| self.has_devices)) {
             for path in paths {
                 rules = rules.add_rules(beneath(&path, access))?;
             }
@@ -240,6 +254,11 @@ fn landlock_abi() -> ABI {
     }
 }
 
+/// Whether the kernel can keep code from reading files.
+fn restricts_files() -> bool {
+    landlock_abi() != ABI::Unsupported
+}
+
 /// The features that this machine lacks for a complete sandbox, as messages for users; empty if it has all of them.
 pub(crate) fn missing() -> Vec<&'static str> {
     let mut all = Vec::new();
@@ -277,8 +296,7 @@ mod tests {
             std::fs::write(path.join("file"), name).unwrap();
             path
         });
-        let sandbox =
-            Sandbox { readable: vec![read.clone()], own: vec![ours.clone()], writable: Vec::new(), network: false };
+        let sandbox = Sandbox { readable: vec![read.clone()], own: vec![ours.clone()], ..Sandbox::default() };
         std::thread::spawn(move || {
             sandbox.enter(Identity::Same).unwrap();
             assert_eq!(std::fs::read(ours.join("file")).unwrap(), b"ours");

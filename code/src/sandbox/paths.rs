@@ -24,6 +24,11 @@ pub(crate) const SYSTEM: &[&str] = &[
     "/usr",
 ];
 
+/// Readable for code that is granted devices. Drivers and onnxruntime look for GPUs there.
+pub(crate) const OF_DRIVERS: &[&str] = &[SHARED_MEMORY, "/sys/bus/pci", "/sys/class", "/sys/devices", "/sys/module"];
+/// Writable for code that is granted devices. CUDA, NCCL and the loaders of PyTorch share memory there.
+pub(crate) const SHARED_MEMORY: &str = "/dev/shm";
+
 /// Devices that are the same for everybody.
 pub(crate) const DEVICES: &[&str] = &["/dev/full", "/dev/null", "/dev/random", "/dev/urandom", "/dev/zero"];
 

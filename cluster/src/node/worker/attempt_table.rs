@@ -324,6 +324,11 @@ impl AttemptTable {
         self.scratch_jobs.contains(&job)
     }
 
+    /// Whether an attempt of another job runs.
+    pub(crate) fn runs_other_than(&self, job: u64) -> bool {
+        self.running.values().any(|attempt| attempt.task.job != job)
+    }
+
     /// Whether this worker has no attempts and no files of any job.
     pub(crate) fn is_idle(&self) -> bool {
         self.running.is_empty() && self.scratch_jobs.is_empty()

@@ -468,12 +468,14 @@ impl<E: Env> Inner<E> {
     /// A task is not to blame for a full scratch folder if other jobs hold more of it than its own.
     async fn judged(&self, task: Option<proto::Task>, mut failure: proto::Failure) -> proto::Failure {
         if let (Some(task), proto::failure::Cause::Limit) = (task, failure.cause()) {
-            let scratch = self.env.scratch().clone();
+            let (scratch, has_others) = (self.env.scratch().clone(), self.attempts().runs_other_than(task.job));
             let is_crowded = self.env.blocking(move || {
                 let bytes =
                     |prefix: &str| scratch.list(prefix).unwrap_or_default().iter().map(|file| file.1).sum::<u64>();
                 let own = bytes(&paths::job(task.job));
-                bytes(paths::JOBS).saturating_sub(own) > own + scratch.free().unwrap_or(0)
+                // The folders of user code do not name their jobs.
+                let of_code = if has_others { bytes(&format!("{}/", paths::CODE)) } else { 0 };
+                (bytes(paths::JOBS) + of_code).saturating_sub(own) > own + scratch.free().unwrap_or(0)
             });
             if is_crowded.await == Some(true) {
                 failure.set_cause(proto::failure::Cause::Worker);

@@ -75,6 +75,9 @@ pub(super) fn of_worker(here: &[Entry], of: &ArgMatches, part: &mut WorkerPart) 
     let flags = <CodeFlags as clap::FromArgMatches>::from_arg_matches(of)?;
     let share = || (limit::whole().saturating_sub(part.memory) / u64::from(part.slots.max(1))).max(MIN_MEMORY);
     let memory = flags.code_memory.map_or_else(share, |size| size.0);
+    // The engine needs room too.
+    #[cfg(feature = "scripts")]
+    let shared_scratch = part.scratch.map(|all| all / 4 * 3);
     #[cfg(feature = "scripts")]
     let policy = Policy {
         required: flags.sandbox == "required",
@@ -82,8 +85,8 @@ pub(super) fn of_worker(here: &[Entry], of: &ArgMatches, part: &mut WorkerPart) 
         readable: flags.sandbox_read.clone(),
         memory,
         devices: flags.sandbox_device.iter().map(|path| devices(path)).collect::<Result<Vec<_>, _>>()?.concat(),
-        // The engine needs room too.
-        scratch: flags.code_scratch.0.min(part.scratch.map_or(u64::MAX, |all| all / 4 * 3)),
+        scratch: flags.code_scratch.0.min(shared_scratch.unwrap_or(u64::MAX)),
+        shared_scratch,
     };
     #[cfg(feature = "scripts")]
     if flags.processes != Processes::Never && !part.uid.is_empty() {

@@ -1,0 +1,70 @@
+//! Measures the folders of attempts, for the limits that supervisors enforce.
+
+use std::path::{Path, PathBuf};
+
+use super::folder::ATTEMPT;
+
+/// Maximum number of files in a task's folder. With more, the task exceeds its limit of bytes, whatever their size.
+const MAX_FILES: usize = 1_000_000;
+/// A folder with less than this fraction of the shared limit is not compared with the others, to save their measurement.
+const MIN_SHARE: u64 = 256;
+
+/// Whether the folders of all attempts of a worker exceed `most` bytes, and this one, of `bytes`, is the largest.
+pub(super) fn crowds_others(folder: &Path, bytes: u64, most: u64) -> bool {
+    let Some(all_jobs) = folder.ancestors().nth(2).filter(|_| is_attempt(folder) && bytes > most / MIN_SHARE) else {
+        return false;
+    };
+    let attempts = entries(all_jobs).flat_map(|job| entries(&job)).filter(|other| is_attempt(other) && other != folder);
+    let others = Vec::from_iter(attempts.map(|other| (bytes_in(&other), other)));
+    // The path decides between equal sizes, so that only one is killed.
+    others.iter().fold(bytes, |sum, other| sum.saturating_add(other.0)) > most
+        && others.iter().all(|(size, other)| (*size, other.as_path()) < (bytes, folder))
+}
+
+fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path())
+}
+
+fn is_attempt(folder: &Path) -> bool {
+    folder.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(ATTEMPT.as_bytes()))
+}
+
+/// Bytes on disk below a folder. Links are not followed.
+pub(super) fn bytes_in(folder: &Path) -> u64 {
+    use std::os::unix::fs::MetadataExt;
+    let (mut folders, mut bytes, mut files) = (vec![folder.to_path_buf()], 0u64, 0);
+    while let Some(folder) = folders.pop() {
+        for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+            let Ok(metadata) = entry.metadata() else { continue };
+            if metadata.is_dir() {
+                folders.push(entry.path());
+            }
+            bytes += metadata.blocks() * 512;
+            files += 1;
+            if files > MAX_FILES {
+                return u64::MAX;
+            }
+        }
+    }
+    bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_largest_of_crowded_folders_is_to_blame() {
+        let root = tempfile::tempdir().unwrap();
+        let folders =
+            [("a/attempt-1", 3), ("b/attempt-1", 3), ("b/attempt-2", 1), ("b/files", 9)].map(|(name, mib)| {
+                let folder = root.path().join(name);
+                std::fs::create_dir_all(&folder).unwrap();
+                std::fs::write(folder.join("file"), vec![1; mib << 20]).unwrap();
+                folder
+            });
+        let blamed = |most: u64| folders.each_ref().map(|folder| crowds_others(folder, bytes_in(folder), most << 20));
+        assert_eq!(blamed(6), [false, true, false, false]);
+        assert_eq!(blamed(8), [false; 4]);
+    }
+}
