@@ -161,9 +161,14 @@ pub fn audit(cluster: u64) -> String {
     format!("{ROOT}/{cluster:016x}/audit/")
 }
 
-/// Name of an ended job's history, which is never deleted.
+/// Folder of the histories of ended jobs. They stay until the masters' retention has passed.
+pub(crate) fn histories(cluster: u64) -> String {
+    format!("{ROOT}/{cluster:016x}/history/")
+}
+
+/// Name of an ended job's history.
 pub fn history(cluster: u64, job: u64) -> String {
-    format!("{ROOT}/{cluster:016x}/history/{job}")
+    format!("{}{job}", histories(cluster))
 }
 
 /// Digest of the file with a map's segments in the store.

@@ -272,6 +272,11 @@ impl Node {
         })
     }
 
+    /// Sets how long the history and the logs of a job stay after its end. By default they stay for ever.
+    pub fn set_retention(&self, retention: Duration) {
+        self.master.iter().for_each(|master| master.node.set_retention(retention));
+    }
+
     /// Leads and works, until `stop` completes or the worker has drained. Calls `ready` with the node's address once the
     /// node belongs to the cluster.
     ///

@@ -313,6 +313,7 @@ impl Cluster {
         let network = self.network.clone();
         match MasterNode::start(world, options, Disks { kv, files }, |_| network).await {
             Ok(master) => {
+                master.set_retention(settings::RETENTION);
                 let id = master.log().identity().node;
                 self.network.observe(|| Observation::Start(id, master.log().holds()));
                 *lock(member) = Some(id);

@@ -19,6 +19,8 @@ const EARLY_PERCENT: u64 = 60;
 /// Small limits of the log, so that each run takes snapshots and purges entries.
 const SNAPSHOT_BYTES: u64 = 4 << 10;
 const KEPT_ENTRIES: u64 = 10;
+/// How long histories stay. No jump of a clock reaches it, so only those from before the run expire.
+pub(super) const RETENTION: Duration = Duration::from_secs(5 * 24 * 60 * 60);
 
 /// The usual value of each setting, by names such as `master.leader.lease`.
 pub(crate) static USUAL: LazyLock<BTreeMap<String, String>> = LazyLock::new(|| {

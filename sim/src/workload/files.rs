@@ -1,13 +1,15 @@
 //! The files that the store has before a run, besides the inputs: those of other people, and the folders of Python's programs.
-//! Invariant 27, continued: A dead program's files go, and all others stay.
+//! Invariant 27, continued: A dead program's files go, as do the history and the log of a job of long ago. All others stay.
 
 use std::sync::Arc;
 
+use gristmill_cluster::control::commit;
 use gristmill_cluster::node::SESSIONS;
 
 use super::Users;
 use super::inputs::write;
 use crate::causes::Cause;
+use crate::cluster::CLUSTER;
 use crate::invariants::names;
 use crate::marks::sometimes;
 use crate::world::true_ms;
@@ -26,7 +28,18 @@ const OLD: Written = || true_ms() - 7 * DAY_MS - 1000;
 const RECENT: Written = || true_ms() - 6 * DAY_MS;
 const UNKNOWN: Written = || 0;
 
+/// The log and the history of a job that is past the retention. No job of a run gets its number.
+fn old_job() -> [String; 2] {
+    const JOB: u64 = 1 << 40;
+    [format!("{}pod-a", commit::logs(CLUSTER, JOB)), commit::history(CLUSTER, JOB)]
+}
+
 impl Users {
+    /// Whether an object is past the retention, and should have been deleted.
+    pub(crate) fn is_overdue(&self, name: &str) -> bool {
+        old_job().iter().any(|old| old == name) && !self.cluster.causes.any(&[Cause::Clock])
+    }
+
     /// Whether programs have left folders in this run. It then lasts until a sweep has removed them.
     pub(super) fn has_programs(&self) -> bool {
         !self.is_calm() && self.seed.is_multiple_of(5)
@@ -46,7 +59,9 @@ impl Users {
         let homes = ["", "admin/", "user0/"].into_iter().filter(|_| self.has_programs());
         let of_programs =
             homes.flat_map(|home| of_programs.map(|(name, written)| (format!("{home}{SESSIONS}{name}"), written)));
-        others.into_iter().map(|name| (name.into(), OLD)).chain(of_programs).collect()
+        let of_old_job = old_job().into_iter().filter(|_| self.has_programs());
+        let old = others.into_iter().map(String::from).chain(of_old_job);
+        old.map(|name| (name, OLD)).chain(of_programs).collect()
     }
 
     /// Fills an empty store.
@@ -80,6 +95,10 @@ impl Users {
         if !dead.is_empty() {
             sometimes("a dead program's files expire");
         }
+        if lost.contains(&old_job()[1]) {
+            sometimes("an old history expires");
+        }
+        lost.retain(|name| !old_job().contains(name));
         // A master's clock may have jumped by a day.
         lost.retain(|name| self.keys_last() || !name.contains("/living/"));
         lost.pop().map(|name| format!("{name} was deleted"))

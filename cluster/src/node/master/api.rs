@@ -220,6 +220,7 @@ impl<E: MasterEnv> MasterNode<E> {
         let live = state.jobs().filter(|job| job.pass.is_none() && wanted(job.id, &job.principal, job.state.into()));
         let mut found: Vec<(u64, api::JobStatus)> = live.map(|job| (job.id, state.status(job))).collect();
         let rows = state.archive().filter(|row| wanted(row.id, &row.principal, row.state));
+        let rows = rows.filter(|row| !self.inner.operations.has_expired(row.ended_ms));
         found.extend(rows.map(|row| (row.id, archived(cluster, row))));
         found.sort_by_key(|(id, _)| Reverse(*id));
         let mut bytes = 0;

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use gristmill_engine::knob;
@@ -69,6 +70,8 @@ pub(super) fn step_failed(reason: Reason) -> impl Fn(store::Error) -> EffectErro
 pub(super) struct Operations<E: MasterEnv> {
     pub(super) env: E,
     pub(super) log: Log<E>,
+    /// How long histories and logs stay after a job's end.
+    pub(super) retention_ms: AtomicU64,
 }
 
 impl<E: MasterEnv> Operations<E> {

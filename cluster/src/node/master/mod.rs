@@ -5,13 +5,14 @@
 //! finished steps. `api`, `submit` and `stream` serve clients,
 //! and `workers` the polls of workers. `access` and `users` manage accounts, `passwords` and `gate` check passwords and
 //! tokens, `first_user` creates the first account, `audit` keeps the audit log. `pools` creates and removes workers,
-//! `backup` stores the state, `notes` and `metrics` inform operators.
+//! `backup` stores the state, `expiry` deletes old objects, `notes` and `metrics` inform operators.
 
 mod access;
 mod admission;
 mod api;
 mod audit;
 mod backup;
+mod expiry;
 mod first_user;
 mod gate;
 mod history;
@@ -23,7 +24,6 @@ mod notes;
 mod passwords;
 mod pools;
 mod resume;
-mod sessions;
 mod split_phases;
 mod stream;
 mod submit;
@@ -171,7 +171,7 @@ impl<E: MasterEnv> MasterNode<E> {
             last_leadership: Mutex::default(),
             changed: Signal::default(),
             stop: Signal::default(),
-            operations: Arc::new(Operations { env: env.clone(), log: log.clone() }),
+            operations: Arc::new(Operations { env: env.clone(), log: log.clone(), retention_ms: u64::MAX.into() }),
             gate: Gate::new(env.clone(), log.clone(), changes.clone()),
             passwords: Passwords::new(env.clone(), options.accounts.cost),
             audit: AuditQueue::default(),
@@ -396,6 +396,7 @@ impl<E: MasterEnv> Inner<E> {
                     drop(E::Rt::spawn(async move {
                         operations.sweep(upto, &keep).await;
                         operations.expire_sessions(interval).await;
+                        operations.expire_histories().await;
                     }));
                 }
             }

@@ -71,7 +71,9 @@ fn files(run: &FinishedRun<'_>) -> Vec<String> {
     let root = format!("{}/", gristmill_cluster::control::commit::ROOT);
     let (names, others): (Vec<_>, Vec<_>) = names(run.store()).into_iter().partition(|name| name.starts_with(&root));
     let kept = Vec::from_iter(names.iter().filter_map(|name| name.strip_suffix("resumable")));
-    let is_left = |name: &&String| is_temporary(name) && !kept.iter().any(|folder| name.starts_with(folder));
+    let is_left = |name: &&String| {
+        run.users.is_overdue(name) || (is_temporary(name) && !kept.iter().any(|folder| name.starts_with(folder)))
+    };
     let stored =
         names.iter().filter(is_left).cloned().chain(others.into_iter().filter(|name| !run.users.may_stay(name)));
     let scratch = run.cluster.workers().filter_map(|machine| Some((machine, machine.scratch()?)));

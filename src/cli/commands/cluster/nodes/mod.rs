@@ -15,14 +15,17 @@ use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
 use std::thread::available_parallelism;
+use std::time::Duration;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint, value_parser};
+use gristmill_cluster::control::limits::KEY_MS;
 use gristmill_cluster::node::backup::LATEST;
 use gristmill_cluster::node::env::{Apps, Note};
 use gristmill_engine::registry::Entry;
 use sha2::{Digest as _, Sha256};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+use crate::cli::durations;
 use crate::cli::output::{Failure, library_log};
 use gristmill_engine::mem::limit;
 use gristmill_engine::sizes::Size;
@@ -188,10 +191,24 @@ fn restore() -> Arg {
     )
 }
 
+/// The flag with which a master deletes old histories and logs.
+fn retention() -> Arg {
+    // For a day, the key of a submission gives its job.
+    let parse = |text: &str| match durations::seconds(text).map(Duration::from_secs)? {
+        time if time.as_millis() < KEY_MS.into() => Err("use at least 1d".to_string()),
+        time => Ok(time),
+    };
+    Arg::new("retention").long("retention").value_name("TIME").value_parser(parse).help(
+        "Delete the history and the logs of each job this long after its end, such as 30d; the same for all masters. Outputs \
+         stay. By default nothing is deleted",
+    )
+}
+
 pub(super) fn serve_command(program: &str) -> Command {
     network::flags(accounts::flags(working(node("serve", "127.0.0.1:7070"))))
         .about("Run a whole cluster in one process: a master and a worker")
         .arg(restore())
+        .arg(retention())
         .after_help(format!("Example:\n  {program} serve --data node --store files"))
 }
 
@@ -217,6 +234,7 @@ pub(super) fn master_command(program: &str) -> Command {
                 .help("Text that identifies the cluster: the same for all masters that start it together with --peers"),
         )
         .arg(restore().conflicts_with("join"))
+        .arg(retention())
         .after_help(format!(
             "Examples:\n  {program} master --data m1 --store files\n  \
              {program} master --data m2 --store files --listen 127.0.0.1:7071 --join 127.0.0.1:7070 \\\n    \
@@ -337,6 +355,9 @@ pub(super) fn run(program: &str, role: &str, here: &[Entry], of: &ArgMatches) ->
             node = Node::start_with(common, network::network(of), master, worker, notes) => node?,
             () = &mut stop => return Ok(()),
         };
+        if let Ok(Some(retention)) = of.try_get_one::<Duration>("retention") {
+            node.set_retention(*retention);
+        }
         node.serve(ready, stop).await?;
         node.stop().await;
         Ok(())

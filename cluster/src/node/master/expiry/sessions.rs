@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use gristmill_engine::knob;
 
-use super::MasterEnv;
-use super::lifecycle::Operations;
 use crate::node::SESSIONS;
 use crate::node::env::Note;
+use crate::node::master::MasterEnv;
+use crate::node::master::lifecycle::Operations;
 use crate::store::{self, Store as _};
 
 /// A folder expires this long after its newest file, in milliseconds.
@@ -19,7 +19,7 @@ const MAX_USERS: usize = 200;
 
 impl<E: MasterEnv> Operations<E> {
     /// `interval` is the time between two sweeps.
-    pub(super) async fn expire_sessions(&self, interval: Duration) {
+    pub(in crate::node::master) async fn expire_sessions(&self, interval: Duration) {
         let state = self.state();
         // Without logins, nobody has a prefix.
         let prefixes: BTreeSet<&str> = state.access().users_after("").map(|user| &*user.prefix).chain([""]).collect();

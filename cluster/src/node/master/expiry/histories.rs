@@ -1,0 +1,62 @@
+//! Deletes the histories and logs of jobs that ended before the retention. Without a retention, all stay.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use gristmill_engine::knob;
+
+use crate::control::commit;
+use crate::node::env::Note;
+use crate::node::master::lifecycle::Operations;
+use crate::node::master::{MasterEnv, MasterNode};
+use crate::store::{self, Store as _};
+
+/// Most jobs that expire in one sweep, so that it ends before the next begins.
+const MAX_JOBS: usize = 2000;
+
+impl<E: MasterEnv> MasterNode<E> {
+    /// Sets how long the history and the logs of a job stay after its end, while this master leads.
+    pub fn set_retention(&self, retention: Duration) {
+        self.inner.operations.retention_ms.store(u64::try_from(retention.as_millis()).unwrap_or(u64::MAX), Relaxed);
+    }
+}
+
+impl<E: MasterEnv> Operations<E> {
+    /// Whether a job that ended at this time is past the retention. 0 is an unknown time.
+    pub(in crate::node::master) fn has_expired(&self, ended_ms: u64) -> bool {
+        ended_ms > 0 && ended_ms.saturating_add(self.retention_ms.load(Relaxed)) < self.env.wall_ms()
+    }
+
+    pub(in crate::node::master) async fn expire_histories(&self) {
+        if self.has_expired(1)
+            && let Err(e) = self.delete_expired().await
+        {
+            self.env.note(Note::Trouble { what: format!("cannot remove expired histories: {e}") });
+        }
+    }
+
+    async fn delete_expired(&self) -> Result<(), store::Error> {
+        let (store, cluster) = (self.env.store(), self.state().cluster());
+        let (root, mut after, mut left) = (commit::histories(cluster), None, knob!(MAX_JOBS, 1, 2));
+        loop {
+            let page = store.list(&root, after.as_ref()).await?;
+            for (name, _) in page.objects.iter().filter(|(_, meta)| self.has_expired(meta.modified_ms)) {
+                let job = name.as_str().strip_prefix(&root).and_then(|number| number.parse().ok());
+                let Some(job) = job.filter(|job| self.state().job(*job).is_none()) else { continue };
+                // The history goes last, because the next sweep finds the logs by it.
+                for (log, _) in store::list_all(store, &commit::logs(cluster, job)).await? {
+                    store.delete(&log, None).await?;
+                }
+                store.delete(name, None).await?;
+                left -= 1;
+                if left == 0 {
+                    return Ok(());
+                }
+            }
+            match page.objects.last() {
+                Some((last, _)) if page.more => after = Some(last.clone()),
+                _ => return Ok(()),
+            }
+        }
+    }
+}
