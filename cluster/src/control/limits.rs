@@ -15,7 +15,7 @@ pub const COUNTERS_LEVEL: u32 = 4;
 pub const TEAMS_LEVEL: u32 = 5;
 /// The feature level from which jobs can add to a table.
 pub const APPEND_LEVEL: u32 = 6;
-/// The feature level from which jobs can be streams.
+/// The feature level from which jobs can be streams, and can name secrets.
 pub const STREAMS_LEVEL: u32 = 7;
 /// How long a submission key is remembered, in milliseconds. Meanwhile, a repeated submission returns the first job.
 pub const KEY_MS: u64 = 24 * 60 * 60 * 1000;

@@ -55,7 +55,7 @@ pub(super) fn steps(spec: &JobSpec) -> Option<&str> {
 /// The feature level that a job and the jobs after it need.
 pub(crate) fn level(spec: &JobSpec) -> u32 {
     let of_one = |spec: &JobSpec| match steps(spec) {
-        _ if spec.read_ahead > 0 => limits::STREAMS_LEVEL,
+        _ if spec.read_ahead > 0 || !spec.secrets.is_empty() => limits::STREAMS_LEVEL,
         _ if appends(spec) || !spec.only_new.is_empty() => limits::APPEND_LEVEL,
         _ if !spec.checkpoint.is_empty() || spec.max_running_tasks > 0 => limits::TEAMS_LEVEL,
         _ if folders(spec).any(|folder| !Name::scheme(folder).is_empty()) => limits::TEAMS_LEVEL,
@@ -123,6 +123,7 @@ fn check_one(spec: &JobSpec, follows: bool) -> Decision<()> {
         (spec.format.len() <= limits::SHORT_NAME_BYTES, "unknown input format"),
         (spec.encoding.len() <= limits::SHORT_NAME_BYTES, "unknown encoding"),
         (limits::are_capabilities(&spec.requires), "a job can require at most 16 capabilities, of 1 to 64 bytes"),
+        (limits::are_capabilities(&spec.secrets), "a job can name at most 16 secrets, of 1 to 64 bytes"),
         (spec.labels.len() <= limits::LABELS, "too many labels: at most 32"),
         (
             spec.labels.iter().all(|(k, v)| (1..=63).contains(&k.len()) && v.len() <= 255),

@@ -15,6 +15,7 @@ use gristmill_raft::runtime::AsyncRuntime;
 
 use super::point::Point;
 use super::rpc::Net;
+use super::secrets::{self, JobSecret, Mask};
 use crate::auth::Secret;
 use crate::control::ids::{AttemptId, Stage};
 use crate::control::limits::LEVEL;
@@ -224,17 +225,49 @@ pub enum AttemptEnd {
     Stopped,
 }
 
-/// Apps by name, and the digest of the build that they are in.
+/// Apps by name, the digest of the build that they are in, and the secrets that their jobs may name.
 pub struct Apps {
     entries: BTreeMap<String, Entry>,
     build: String,
+    secrets: Vec<JobSecret>,
 }
 
 impl Apps {
     /// Takes the apps and the digest of their build, in hexadecimal.
     pub fn new(entries: impl IntoIterator<Item = Entry>, build: impl Into<String>) -> Self {
         let entries = entries.into_iter().map(|entry| (entry.name().to_string(), entry)).collect();
-        Self { entries, build: build.into() }
+        Self { entries, build: build.into(), secrets: Vec::new() }
+    }
+
+    /// Sets the secrets that jobs may name.
+    #[must_use]
+    pub fn with_secrets(self, secrets: Vec<JobSecret>) -> Self {
+        Self { secrets, ..self }
+    }
+
+    pub(super) fn secret(&self, name: &str) -> Option<&JobSecret> {
+        self.secrets.iter().find(|secret| secret.name == name)
+    }
+
+    /// Whether an app starts processes, which get environment variables.
+    pub(super) fn takes_variables(&self, name: &str) -> bool {
+        self.has_flag(name, "cmdenv")
+    }
+
+    /// Reads secrets. Returns the flags that pass them to an app's processes, and their mask.
+    pub(super) fn secret_flags(&self, names: &[String]) -> Result<(Vec<String>, Mask), String> {
+        let read = |name: &String| match self.secret(name).and_then(|secret| secret.read.as_ref()) {
+            Some(read) => read().map_err(|why| format!("the worker cannot read the secret {name}: {why}")),
+            None => Err(format!("the worker lacks the secret {name}; start it with --secret {name},file=FILE")),
+        };
+        let values = names.iter().map(read).collect::<Result<Vec<_>, _>>()?;
+        let flags = names.iter().zip(&values).map(|(name, value)| format!("--cmdenv={name}={}", value.expose()));
+        let all = (!names.is_empty()).then(|| format!("--cmdenv={}={}", secrets::NAMES, names.join(",")));
+        Ok((flags.chain(all).collect(), Mask::new(values.iter().map(Secret::expose))))
+    }
+
+    fn has_flag(&self, name: &str, id: &str) -> bool {
+        self.entries.get(name).is_some_and(|entry| entry.command().get_arguments().any(|flag| flag.get_id() == id))
     }
 
     pub(crate) fn offers(&self) -> Vec<proto::AppOffer> {
@@ -255,8 +288,7 @@ impl Apps {
     /// The flag that names a job's user, if the app keeps things for that user's next job. It cannot be given twice, so the job
     /// cannot name another.
     pub(crate) fn user_flag(&self, name: &str, user: &str) -> Option<String> {
-        let command = self.entries.get(name)?.command();
-        command.get_arguments().any(|flag| flag.get_id() == "worker.user").then(|| format!("--worker-user={user}"))
+        self.has_flag(name, "worker.user").then(|| format!("--worker-user={user}"))
     }
 
     /// Creates the job of an app with these flags and the files that they name.

@@ -14,6 +14,7 @@ pub mod pods;
 pub mod point;
 mod replica;
 pub mod rpc;
+pub mod secrets;
 mod semaphore;
 mod side_files;
 mod signal;

@@ -287,7 +287,8 @@ impl Runner for Functions {
         }
         let (flags, pass) = (&self.file.flags, self.pass.as_ref());
         let name = function_name(pass, attempt.stage);
-        let code = (env!("CARGO_PKG_VERSION"), self.file.defined()?.fingerprints.get(&name)?, &flags.script.cmdenv);
+        let variables = flags.script.variables_without_secrets();
+        let code = (env!("CARGO_PKG_VERSION"), self.file.defined()?.fingerprints.get(&name)?, variables);
         let has_fixed_parts = flags.plan.is_none() && pass.is_none_or(|pass| pass.writes != Writes::Dataset);
         let place = (has_fixed_parts.then_some(attempt.reduces), self.samples().then_some(attempt.task));
         let input = (attempt.format.to_string(), attempt.skip_bad_records, self.table.as_ref().map(|table| &table.1));

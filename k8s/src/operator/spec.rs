@@ -100,6 +100,7 @@ mod tests {
             replace_partitions: false,
             only_new: Vec::new(),
             read_ahead: 0,
+            secrets: Vec::new(),
         };
         assert_eq!(translated, wanted);
     }

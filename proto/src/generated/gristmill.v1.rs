@@ -2746,6 +2746,10 @@ pub struct JobSpec {
     /// the parts only the last. A stream fails if nobody asks for a part for an hour. 0: the job is not a stream.
     #[prost(uint32, tag = "25")]
     pub read_ahead: u32,
+    /// Names of secrets that an administrator has provided for the user's role: at most 16. The job's scripts and functions
+    /// get each as the environment variable of that name.
+    #[prost(string, repeated, tag = "26")]
+    pub secrets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// An app with its flags.
 #[derive(Clone, PartialEq, ::prost::Message)]

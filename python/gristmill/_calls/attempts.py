@@ -25,6 +25,7 @@ from gristmill._codec.classes import dumps
 from gristmill._program import process
 from gristmill._program.context import Scope, Skip
 from gristmill._program.failures import Restart, Wrong
+from gristmill._program.masking import masked
 from gristmill._program.values import IMMUTABLE, shown
 from gristmill._task.position import Position
 from gristmill._task.tracebacks import reason_of
@@ -63,7 +64,7 @@ def skip_of(function: Function, reason: str, file: str | None, record: Record) -
     record = formatted(record, "list") if function.is_batched else record
     record, kept = record[0] if function.is_divisible else record, b""
     with contextlib.suppress(Exception):
-        kept = zlib.compress(dumps((file or None, record)), 1)
+        kept = zlib.compress(masked(dumps((file or None, record))), 1)
     if not 0 < len(kept) <= MAX_SKIPPED:
         why = f"exceeds {MAX_SKIPPED >> 10} KiB" if kept else "cannot be pickled"
         reason, kept = f"{reason}; the record is not kept, as it {why}", zlib.compress(dumps((file, None)))

@@ -225,6 +225,7 @@ def connect(
     pool: str | None = None,
     memory: int | str | None = None,
     env: Mapping[str, str] | None = None,
+    secrets: str | Sequence[str] = (),
     detach: bool = False,
     network: bool = False,
     checkpoint: Path | None = None,
@@ -245,6 +246,7 @@ def connect(
         pool: The pool of workers that runs the jobs.
         memory: The memory of each task's functions, up to what the workers allow.
         env: Environment variables. They are stored with the job, where users who may read it see them. Of your own, only `TZ` is sent.
+        secrets: Names of secrets that an administrator has provided. Functions find each in `os.environ`, and logs show `***`.
         detach: Whether a write returns once it is submitted. `result_of` finds it again.
         network: Whether functions may use the network, on workers that allow it.
         checkpoint: A folder of the store that keeps the results of calls, for classes and functions with options.
@@ -264,6 +266,7 @@ def connect(
     own = flags(
         python=python or (sys.executable if sys.prefix != sys.base_prefix else VERSION),
         env=[f"{name}={value}" for name, value in (env or {}).items()],
+        secret=[secrets] if isinstance(secrets, str) else list(secrets),
         **dict(priority=priority, require=words, task_memory=memory, network=network, skip_bad_records=skip_bad_records),
     )
     place = Place(CLUSTERS[address], own, progress, checkpoint=checkpoint)

@@ -11,6 +11,7 @@ from typing import Any, Iterator
 
 from gristmill._codec.classes import dumps
 from gristmill._program.failures import Wrong
+from gristmill._program.masking import masked
 
 # Most bytes of the exception, and of its record, after compression. A cluster keeps 256 KiB for both and the traceback.
 MAX_BYTES = 64 << 10
@@ -52,7 +53,7 @@ class Rebuilt:
 
 def packed(value: object) -> str | None:
     try:
-        data = zlib.compress(dumps(value))
+        data = zlib.compress(masked(dumps(value)))
     except Exception:
         return None
     return base64.b64encode(data).decode() if len(data) <= MAX_BYTES else None
@@ -69,8 +70,8 @@ def forms(error: BaseException) -> Iterator[str | None]:
     """The exception as pickles, from the most faithful on."""
     for form in (error, Rebuilt(type(error), error.args, vars(error))):
         data = packed(form)
-        yield data if str(unpacked(data)) == str(error) else None
-    yield packed(Rebuilt(type(error), (str(error)[:2000],), {}))
+        yield data if str(unpacked(data)).encode(errors="replace") == masked(str(error).encode(errors="replace")) else None
+    yield packed(Rebuilt(type(error), (masked(str(error))[:2000],), {}))
 
 
 def described(error: BaseException, lines: list[str], at: object) -> str:
@@ -78,4 +79,4 @@ def described(error: BaseException, lines: list[str], at: object) -> str:
     if isinstance(error, Wrong):
         return json.dumps({"caused_by": error.caused_by})
     form = next(filter(None, forms(error)), None)
-    return json.dumps({"error": form, "record": packed(record_of(error, at)), "traceback": "\n".join(lines)[-MAX_TRACEBACK:]})
+    return json.dumps({"error": form, "record": packed(record_of(error, at)), "traceback": masked("\n".join(lines))[-MAX_TRACEBACK:]})

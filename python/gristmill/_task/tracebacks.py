@@ -7,6 +7,7 @@ import traceback
 
 from gristmill._program import process
 from gristmill._program.failures import Failure, Forwarded, Restart, Wrong
+from gristmill._program.masking import masked
 from gristmill._program.modules import OURS
 from gristmill._program.values import shown
 from gristmill._task import raised
@@ -32,7 +33,7 @@ def unwrapped(error: BaseException) -> BaseException:
 def reason_of(error: BaseException) -> str:
     """An exception in one line, with its place in the user's code."""
     error = unwrapped(error)
-    what = traceback.format_exception_only(type(error), error)[0].strip().splitlines()[0][:500]
+    what = masked(traceback.format_exception_only(type(error), error)[0]).strip().splitlines()[0][:500]
     place = place_of(list(traceback.walk_tb(error.__traceback__)))
     return f"{what} ({place})" if place else what
 

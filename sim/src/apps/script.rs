@@ -1,11 +1,11 @@
 //! Test app that runs as scripts do, but without a process. It brings a file, and its mapper copies the input, logs, counts,
-//! and leaves a side file for each input.
+//! and leaves a side file for each input. It prints the variables that it gets, and needs the secret that its job names.
 
 use std::path::Path;
 
 use gristmill_engine::error::Error;
 use gristmill_engine::job::{Context, Job};
-use gristmill_engine::registry::Entry;
+use gristmill_engine::registry::{Entry, Files};
 use gristmill_engine::runner::{
     Attempt, AttemptError, Counters, Failed, Input, Reduces, Runner, RunnerJob, Session, Shape, Stage, TakeFile, Text,
 };
@@ -18,7 +18,14 @@ pub(crate) const NAME: &str = "script";
 /// A counter of minus one for each line.
 const BALANCE: &str = "balance";
 
-struct Script;
+/// A job with this flag names the secret [`KEY`].
+pub(crate) const NEEDS_KEY: &str = "--needs-key";
+/// The name and the value of a secret that all users may name.
+pub(crate) const KEY: (&str, &str) = ("KEY", "s3cr3t-of-a-service");
+
+struct Script {
+    variables: Vec<String>,
+}
 
 impl Runner for Script {
     fn prepare(&self, _: &Path, _: &Context<'_>) -> Result<(), Error> {
@@ -35,6 +42,10 @@ impl Runner for Script {
 
     fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError> {
         attempt.observer.log(&attempt.to_string(), "the mapper begins");
+        for variable in &self.variables {
+            sometimes("a task prints a secret");
+            attempt.observer.log(&attempt.to_string(), variable);
+        }
         let input = attempt.split.filter(|split| split.start == 0).map(|split| plain_name(split.name));
         Ok(Box::new(Mapper { input, counters: Counters::new() }))
     }
@@ -81,16 +92,27 @@ struct Flags {
     /// Lines of each map task
     #[arg(long)]
     lines: Option<u64>,
+    /// Environment variable
+    #[arg(long)]
+    cmdenv: Vec<String>,
+    /// Whether the job names the secret
+    #[arg(long)]
+    needs_key: bool,
 }
 
-fn job(flags: Flags) -> Box<dyn Job> {
-    let mut job = RunnerJob::new(Box::new(Script), Shape::Text(Text::default().into()), Reduces::Identity, None, false);
+fn job(flags: Flags, files: Files<'_>) -> Result<Box<dyn Job>, String> {
+    let has_key = flags.cmdenv.contains(&format!("{}={}", KEY.0, KEY.1));
+    if matches!(files, Files::Copies(_)) && has_key != flags.needs_key {
+        return Err(format!("the job gets the variables {:?}", flags.cmdenv));
+    }
+    let script = Script { variables: flags.cmdenv };
+    let mut job = RunnerJob::new(Box::new(script), Shape::Text(Text::default().into()), Reduces::Identity, None, false);
     job.division.lines = flags.lines;
-    Box::new(job)
+    Ok(Box::new(job))
 }
 
 pub(super) fn test() -> Test {
-    let entry = Entry::with_code(NAME, |flags, _| Ok(job(flags)), |_| Ok(Vec::new()));
+    let entry = Entry::with_code(NAME, job, |_| Ok(Vec::new()));
     Test::new(entry).reference(|files| Expected {
         counters: [(BALANCE, -(lines(files).count() as i64))].into(),
         side_files: files.keys().map(|name| (side_file(name), name.clone().into_bytes())).collect(),

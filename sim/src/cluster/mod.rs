@@ -125,7 +125,8 @@ impl Cluster {
         }
         let apps = |build, runs_programs| {
             let entries = workload.tests().map(|test| test.entry.clone());
-            Arc::new(Apps::new(entries.filter(|entry| runs_programs || entry.name() != calls::NAME), build))
+            let apps = Apps::new(entries.filter(|entry| runs_programs || entry.name() != calls::NAME), build);
+            Arc::new(apps.with_secrets(settings::secrets()))
         };
         let cluster = Arc::new(Self {
             seed,

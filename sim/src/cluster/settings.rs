@@ -9,10 +9,12 @@ use gristmill_cluster::auth::password::Cost;
 use gristmill_cluster::control::master::{Backups, Config};
 use gristmill_cluster::node::master::{self, Accounts};
 use gristmill_cluster::node::pods::{Pods, Pool};
+use gristmill_cluster::node::secrets::JobSecret;
 use gristmill_cluster::node::worker;
 use gristmill_engine::knob;
 
 use super::{CLUSTER, FIRST_PASSWORD};
+use crate::apps::script::KEY;
 
 /// Percentage of the slots for reducers while maps run: enough for one in small clusters.
 const EARLY_PERCENT: u64 = 60;
@@ -88,6 +90,14 @@ pub(super) fn master(level: u32, pods: Option<Arc<dyn Pods>>) -> master::Options
     let cost = Cost { memory_kib: 4 + 4 * level, passes: 1 };
     let accounts = Accounts { cost, first: true, password: Some(FIRST_PASSWORD.to_string().into()), reset: None };
     master::Options { log, leader: leader(), accounts, pods }
+}
+
+/// The secrets of all nodes: one for the users, and one that guests may not name.
+pub(super) fn secrets() -> Vec<JobSecret> {
+    let secret = |name: &str, role: &str| {
+        JobSecret::new(name.into(), vec![role.into()]).with_value(|| Ok(KEY.1.to_string().into()))
+    };
+    vec![secret(KEY.0, "miller"), secret("OF_OPERATORS", "operator")]
 }
 
 /// What all workers of a run have in common.

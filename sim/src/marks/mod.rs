@@ -90,6 +90,8 @@ const MARKS: &[&str] = &[
     "a job fails because the store stays away",
     "an output is written to an attached bucket",
     "a dead program's files expire",
+    "an old history expires",
+    "a task prints a secret",
     "a second pool grows",
     "a pool grows because another gets no workers",
     "a job keeps its steps",

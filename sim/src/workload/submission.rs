@@ -11,7 +11,7 @@ use rand_pcg::Pcg64Mcg;
 use sha2::{Digest as _, Sha256};
 
 use super::Growth;
-use crate::apps::calls;
+use crate::apps::{calls, script};
 use crate::cluster::LARGE;
 use crate::harness::Test;
 use crate::random::below;
@@ -122,6 +122,7 @@ impl Workload {
                 ""
             },
             is_described: roll(3) == 0,
+            has_secret: offers.is_new && test.entry.name() == script::NAME && roll(2) == 0,
             spelling: if test.inputs.contains_key(UNREACHABLE) { "/" } else { ["/", "/", "", "/*"][roll(4)] },
             max_attempts: [0, 0, 2, 6][roll(4)],
             ..own.clone()
@@ -194,6 +195,7 @@ pub(crate) struct Submission {
     pub(crate) build: &'static str,
     /// Whether its spec has labels, flags and a pushed name, each at its limit. They do not affect the result.
     is_described: bool,
+    has_secret: bool,
     /// What comes before and after the folder of each input.
     root: &'static str,
     spelling: &'static str,
@@ -234,6 +236,7 @@ impl Submission {
             checkpoint: None,
             build: "",
             is_described: false,
+            has_secret: false,
             root: "",
             spelling: "/",
             is_obstructed: false,
@@ -298,6 +301,7 @@ impl Submission {
                     .iter()
                     .cloned()
                     .chain(self.format.map(|name| format!("--output-format={name}")))
+                    .chain(self.has_secret.then(|| script::NEEDS_KEY.into()))
                     .collect(),
                 files,
                 build: self.build.into(),
@@ -322,6 +326,7 @@ impl Submission {
             max_running_tasks: self.max_running,
             max_attempts: self.max_attempts,
             read_ahead: self.read_ahead,
+            secrets: self.has_secret.then(|| script::KEY.0.into()).into_iter().collect(),
             phase: phase.into(),
             then: self.then.as_ref().map(|then| Box::new(then.spec())),
             labels: labels.take(if self.is_described { limits::LABELS } else { 0 }).collect(),

@@ -10,6 +10,7 @@ use super::User;
 use super::expect::{As::Me, Checked};
 use super::files::{NOTES, SECRET};
 use super::guests::role;
+use crate::apps::script::KEY;
 use crate::marks::uses::{CALLS, name_of};
 
 /// Fields that may have any text, because no node takes it for a name in the store.
@@ -17,6 +18,7 @@ const FREE_TEXT: [&str; 4] = ["SubmitRequest.key", "App.pushed", "App.flags", "A
 /// Fields that are known to be names. A forbidden one must be denied, and not be rejected by chance.
 const READ: &str = "JobSpec.inputs";
 const WRITTEN: [&str; 3] = ["JobSpec.output", "JobSpec.keep_steps", "JobSpec.checkpoint"];
+const SECRETS: &str = "JobSpec.secrets";
 /// Names that the guest may neither read nor write. `~` stands for its name.
 const HIDDEN: [&str; 9] = [
     "admin/secret",
@@ -79,9 +81,10 @@ impl User {
         for _ in 0..TRIES {
             let path = &self.choose(&paths);
             let field = name_of(&path[path.len() - 1]);
-            let is_name = field == READ || WRITTEN.contains(&&*field);
+            let is_name = field == READ || field == SECRETS || WRITTEN.contains(&&*field);
             let texts = match &*field {
                 READ => [&HIDDEN[..], &ESCAPING].concat(),
+                SECRETS => vec![KEY.0, "OF_OPERATORS", "UNKNOWN"],
                 _ if is_name => [&HIDDEN[..], &ESCAPING, &READ_ONLY].concat(),
                 _ => HIDDEN.into_iter().filter(|text| text.contains(SECRET)).collect(),
             };

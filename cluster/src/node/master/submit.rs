@@ -30,7 +30,8 @@ const MAX_ARCHIVE_WAIT: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 impl<E: MasterEnv> MasterNode<E> {
-    /// Checks that all inputs are valid patterns, and that `who` may submit jobs, read all inputs and write the output.
+    /// Checks that all inputs are valid patterns, and that `who` may submit jobs, read all inputs, write the output and
+    /// use the secrets.
     fn may_run(&self, who: &Principal, spec: &api::JobSpec) -> Result<(), ApiError> {
         if !who.rights.has(Right::JobsSubmit) {
             return Err(refused(Code::Denied, "submitting jobs needs the right jobs.submit", "ask an administrator"));
@@ -51,6 +52,13 @@ impl<E: MasterEnv> MasterNode<E> {
             if let Some(inner) = self.locked_within(who, folder) {
                 let message = format!("you may not write {inner}, which is inside {folder}");
                 return Err(refused(Code::Denied, message, "choose another folder"));
+            }
+        }
+        for name in &spec.secrets {
+            let secret = self.inner.env.apps().secret(name);
+            if !secret.is_some_and(|secret| who.rights.has(Right::UsersManage) || self.has_role(who, &secret.roles)) {
+                let message = format!("the cluster has no secret {name} for the role {}", who.role);
+                return Err(refused(Code::Denied, message, "ask an administrator to provide it (--secret)"));
             }
         }
         Ok(())
@@ -115,6 +123,10 @@ impl<E: MasterEnv> MasterNode<E> {
         if !self.inner.env.apps().has(&app.name) {
             let what = format!("the leader's build has no app '{}'", app.name);
             return Err(refused(Code::Invalid, what, "see `gristmill apps`, or run masters of a build that has it"));
+        }
+        if !job.secrets.is_empty() && !self.inner.env.apps().takes_variables(&app.name) {
+            let what = format!("the app '{}' cannot use secrets; scripts and Python can", app.name);
+            return Err(refused(Code::Invalid, what, "remove --secret"));
         }
         // Parsing the flags runs the app's own code, which may panic.
         let env = self.inner.env.clone();

@@ -9,13 +9,14 @@ use std::sync::{Arc, Mutex};
 use gristmill_engine::knob;
 use gristmill_proto::internal::v1::Failure;
 use gristmill_proto::internal::v1::failure::Cause;
-use gristmill_proto::v1::{App, AppFile};
+use gristmill_proto::v1::{AppFile, JobSpec};
 use sha2::{Digest as _, Sha256};
 
 use super::attempt::{failure, of_scratch, of_store, panicked};
 use super::paths;
 use crate::control::commit;
 use crate::node::env::Env;
+use crate::node::secrets::Mask;
 use crate::node::{objects, spool};
 use crate::store::{Error, Kind};
 use gristmill_engine::job::Job;
@@ -37,7 +38,9 @@ pub(super) struct AppCache<E: Env> {
 }
 
 /// Apps by job number, with the files that they need.
-type Apps = BTreeMap<u64, (Arc<dyn Job>, FilesInUse)>;
+type Apps = BTreeMap<u64, (App, FilesInUse)>;
+/// A job's app, and the mask of its secrets.
+type App = (Arc<dyn Job>, Mask);
 
 /// App files that are completely on this worker.
 #[derive(Default)]
@@ -116,12 +119,13 @@ impl<E: Env> AppCache<E> {
     pub(super) async fn get(
         &self,
         job: u64,
-        (mut app, user): (App, &str),
+        (spec, user): (&JobSpec, &str),
         is_current: impl Fn() -> bool,
-    ) -> Result<Arc<dyn Job>, Failure> {
+    ) -> Result<App, Failure> {
         if let Some((app, _)) = lock(&self.apps).get(&job) {
             return Ok(app.clone());
         }
+        let (mut app, secrets) = (spec.app.clone().unwrap_or_default(), spec.secrets.clone());
         let digest = |file: &AppFile| {
             Digest::try_from(&file.digest[..])
                 .map_err(|_| failure(Cause::App, format!("the app's file {} has no valid digest", file.path)))
@@ -134,15 +138,19 @@ impl<E: Env> AppCache<E> {
         }
         let env = self.env.clone();
         app.arguments.splice(..0, env.apps().user_flag(&app.name, user));
-        let made =
-            self.env.blocking(move || env.apps().job(&app.name, &app.arguments, registry::Files::Copies(&copies)));
-        let made = made.await.ok_or_else(panicked)?.map_err(|e| failure(Cause::App, e))?;
+        let made = self.env.blocking(move || {
+            let (flags, mask) = env.apps().secret_flags(&secrets)?;
+            app.arguments.splice(..0, flags);
+            let job = env.apps().job(&app.name, &app.arguments, registry::Files::Copies(&copies));
+            job.map(|job| (job.into(), mask.clone())).map_err(|e| mask.cut_text(&e))
+        });
+        let made: App = made.await.ok_or_else(panicked)?.map_err(|e| failure(Cause::App, e))?;
         // Do not cache the app if the job was dropped meanwhile, because nothing would remove it.
         if !is_current() {
-            return Ok(made.into());
+            return Ok(made);
         }
         // Another attempt may have created the app first. All attempts of a job must share the same app.
-        Ok(lock(&self.apps).entry(job).or_insert_with(|| (made.into(), needed)).0.clone())
+        Ok(lock(&self.apps).entry(job).or_insert((made, needed)).0.clone())
     }
 
     pub(super) fn len(&self) -> usize {

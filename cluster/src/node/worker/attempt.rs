@@ -137,9 +137,9 @@ impl<E: Env> Inner<E> {
         let begun = clock::now::<E::Rt>();
         self.cluster.store(assignment.cluster, Relaxed);
         let spec = JobSpec::decode(assignment.spec.clone()).map_err(|e| failure(Cause::Worker, e))?;
-        let app = (spec.app.clone().unwrap_or_default(), &*assignment.principal);
-        let job =
-            self.unless_stopped(controls, self.apps.get(task.job, app, || self.attempts().has_job(task.job))).await??;
+        let app = self.apps.get(task.job, (&spec, &assignment.principal), || self.attempts().has_job(task.job));
+        let (job, mask) = self.unless_stopped(controls, app).await??;
+        controls.log.set_mask(mask);
         let options = spec::options(&spec, self.options.task_memory).map_err(|e| failure(Cause::App, e))?;
         let plan = self.unless_stopped(controls, self.plan(assignment, task)).await??;
         let (scratch, compress_segments) = (self.env.scratch().place(paths::CODE), !plan.file.plain_segments);
@@ -335,7 +335,7 @@ impl<E: Env> Inner<E> {
             MapResult::Part(made) => {
                 self.free_slot(controls);
                 inputs.check_all(&self.env).await.map_err(of_store)?;
-                return self.put_part(assignment, task, paths::segments(&attempt), made).await;
+                return self.put_part((assignment, task), paths::segments(&attempt), made, controls).await;
             }
         };
         self.log_spilled(controls, made.spilled_runs);
@@ -344,7 +344,7 @@ impl<E: Env> Inner<E> {
             let found = counted(bad_records, "bad record");
             let message = format!("found {found}; if the job completes, see _bad/ of its output");
             controls.log.append(self.env.wall_ms(), &message);
-            self.put_bad_records(assignment.cluster, task, bad.file.clone()).await?;
+            self.put_bad_records(assignment.cluster, task, bad.file.clone(), controls).await?;
         }
         self.put_side_files(assignment.cluster, task, &made.side_files).await?;
         inputs.check_all(&self.env).await.map_err(of_store)?;
@@ -359,7 +359,7 @@ impl<E: Env> Inner<E> {
             input_bytes: made.input_bytes,
             spilled_bytes: made.spilled_bytes,
             output_records: made.segments.iter().map(|s| s.records).sum(),
-            counters: on_wire(made.counters).collect(),
+            counters: on_wire(made.counters, &controls.log.mask()).collect(),
             bad_records,
             file_digest: if map.store_segments { made.file_digest.0.to_vec().into() } else { Default::default() },
             ..Default::default()
@@ -367,10 +367,18 @@ impl<E: Env> Inner<E> {
     }
 
     /// Uploads a map's file of bad records. Returns their number.
-    async fn put_bad_records(&self, cluster: u64, task: &wire::Task, file: String) -> Result<u64, wire::Failure> {
+    async fn put_bad_records(
+        &self,
+        cluster: u64,
+        task: &wire::Task,
+        file: String,
+        controls: &Controls,
+    ) -> Result<u64, wire::Failure> {
         let name = commit::bad_records(cluster, task.job, task.partition, task.attempt.unwrap_or_default().into());
         let lines = spool::map(&self.env, file).await.map_err(of_scratch)?;
-        objects::put(&self.env, &name, lines.clone()).await.map_err(of_store)?;
+        let mask = controls.log.mask();
+        let masked = if mask.is_empty() { lines.clone() } else { Arc::new(mask.bytes(lines.bytes())) };
+        objects::put(&self.env, &name, masked).await.map_err(of_store)?;
         Ok(lines.bytes().iter().filter(|byte| **byte == b'\n').count() as u64)
     }
 
@@ -424,7 +432,7 @@ impl<E: Env> Inner<E> {
             let name = format!("{}{extra}", commit::extras(assignment.cluster, task.job));
             objects::put(&self.env, &name, Arc::new(bytes)).await.map_err(of_store)?;
         }
-        let done = self.put_part(assignment, task, file, made).await?;
+        let done = self.put_part((assignment, task), file, made, controls).await?;
         Ok(wire::Done { fetched_after_ms, ..done })
     }
 
@@ -460,10 +468,10 @@ impl<E: Env> Inner<E> {
     /// Uploads a finished part, and the side files of its task. A part of a dataset is also kept for the next step.
     async fn put_part(
         &self,
-        assignment: &wire::Assignment,
-        task: &wire::Task,
+        (assignment, task): (&wire::Assignment, &wire::Task),
         file: String,
         mut made: PartOutput,
+        controls: &Controls,
     ) -> Result<wire::Done, wire::Failure> {
         let cluster = assignment.cluster;
         let name = commit::part(cluster, task.job, task.partition, task.attempt.unwrap_or_default().into());
@@ -473,7 +481,7 @@ impl<E: Env> Inner<E> {
             self.inputs.keep(&self.env, name, bytes).await;
         }
         let bad_records = match made.side_files.pop_if(|last| last.name == BAD_RECORDS) {
-            Some(bad) => self.put_bad_records(cluster, task, bad.file).await?,
+            Some(bad) => self.put_bad_records(cluster, task, bad.file, controls).await?,
             None => 0,
         };
         self.put_side_files(cluster, task, &made.side_files).await?;
@@ -489,7 +497,7 @@ impl<E: Env> Inner<E> {
             heaviest: made.heaviest.into_iter().map(heavy).collect(),
             output_records,
             output_bytes,
-            counters: on_wire(made.counters).collect(),
+            counters: on_wire(made.counters, &controls.log.mask()).collect(),
             bad_records,
             crc32c: made.summary.crc32c,
             ..Default::default()

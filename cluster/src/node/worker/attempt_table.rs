@@ -34,7 +34,7 @@ const MAX_REPORTS: usize = 256;
 const REPORTS_BYTES: usize = MAX_MESSAGE_BYTES / 4;
 
 /// State that an attempt shares with the poll.
-#[derive(Debug, Clone, Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Controls {
     /// Set to end the attempt.
     pub(crate) stop: Arc<AtomicBool>,
@@ -85,7 +85,7 @@ struct Segments {
 }
 
 /// Work that a poll answer requires of the worker.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Orders {
     /// The incarnation has ended, for this reason. Its scratch files must be deleted.
     pub(crate) fenced: Option<String>,

@@ -17,9 +17,16 @@ use crate::control::counters;
 use crate::control::limits::COUNTERS;
 use crate::node::NOTE;
 use crate::node::env::Env;
+use crate::node::secrets::Mask;
 
-pub(super) fn on_wire(all: BTreeMap<String, u64>) -> impl Iterator<Item = wire::Counter> {
-    all.into_iter().map(|(name, value)| wire::Counter { name, value })
+/// Counters whose names differ only by a secret are added up.
+pub(super) fn on_wire(all: BTreeMap<String, u64>, mask: &Mask) -> impl Iterator<Item = wire::Counter> + use<> {
+    let mut masked = BTreeMap::<String, u64>::new();
+    for (name, value) in all {
+        let sum = masked.entry(mask.text(&name).into()).or_default();
+        *sum = sum.wrapping_add(value);
+    }
+    masked.into_iter().map(|(name, value)| wire::Counter { name, value })
 }
 
 /// Converts the engine's progress into parts per million of the whole task.
@@ -103,7 +110,8 @@ impl Observer for Meter {
         // A map and its combiner report separately.
         so_far.update(task, counted, status);
         // Every poll repeats them, so the others wait for the end of the attempt.
-        let shown = on_wire(to_bits(so_far.counters())).filter(counters::suits_every_level).take(COUNTERS);
+        let shown =
+            on_wire(to_bits(so_far.counters()), &self.log.mask()).filter(counters::suits_every_level).take(COUNTERS);
         *lock(&self.counters) = shown.collect();
         if let Some((_, status)) = so_far.status.as_ref().filter(|_| so_far.status != before) {
             self.log("", &format!("status: {status}"));

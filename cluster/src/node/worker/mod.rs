@@ -432,7 +432,11 @@ impl<E: Env> Inner<E> {
         let performed = E::Rt::spawn(async move { worker.perform(&assignment, &controls).await });
         let end = match performed.await.unwrap_or_else(|_| Err(attempt::panicked())) {
             Ok(done) => proto::task_report::End::Done(done),
-            Err(failure) => proto::task_report::End::Failure(self.judged(task, failure).await),
+            Err(mut failure) => {
+                // Stars can be longer than a value, so the message is cut again.
+                failure.message = attempt::failure(failure.cause(), log.mask().cut_text(&failure.message)).message;
+                proto::task_report::End::Failure(self.judged(task, failure).await)
+            }
         };
         if let Some(task) = &task {
             self.env.note(noted(task, &end, clock::now::<E::Rt>() - begun));

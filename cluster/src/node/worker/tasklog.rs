@@ -3,7 +3,7 @@
 //! is gone. An attempt without messages stores nothing.
 //!
 //! A line has at most 16 KiB, and a log 256 KiB. Further lines are only counted. Notes for the user have as much room
-//! again, and the final error is always kept.
+//! again, and the final error is always kept. The values of the job's secrets are masked.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -18,6 +18,7 @@ use prost::Message as _;
 use crate::control::{commit, history};
 use crate::node::env::{Env, Note};
 use crate::node::objects;
+use crate::node::secrets::Mask;
 
 /// Maximum length of a line, in bytes. Longer lines are truncated.
 const LINE_BYTES: usize = 16 << 10;
@@ -27,11 +28,12 @@ const LOG_BYTES: usize = 256 << 10;
 const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The log of one attempt. Clones are handles to the same log.
-#[derive(Debug, Clone, Default)]
+#[derive(Clone, Default)]
 pub(crate) struct TaskLog(Arc<Mutex<LogBuffer>>);
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct LogBuffer {
+    mask: Mask,
     /// Lines that have not been stored yet. They lack the names of task, attempt and worker.
     lines: Vec<LogLine>,
     /// The data of the final error.
@@ -48,14 +50,23 @@ impl TaskLog {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(super) fn set_mask(&self, mask: Mask) {
+        self.buffer().mask = mask;
+    }
+
+    pub(super) fn mask(&self) -> Mask {
+        self.buffer().mask.clone()
+    }
+
     /// Adds a message of the worker.
     pub(crate) fn append(&self, time_ms: u64, text: &str) {
         self.append_as(Kind::Unspecified, time_ms, text, "");
     }
 
     /// Adds a text line by line. Its first line gets the `data`.
-    pub(crate) fn append_as(&self, kind: Kind, time_ms: u64, text: &str, mut data: &str) {
+    pub(crate) fn append_as(&self, kind: Kind, time_ms: u64, text: &str, data: &str) {
         let (mut buffer, room) = (self.buffer(), usize::from(kind == Kind::Note));
+        let (text, mut data) = (buffer.mask.text(text), buffer.mask.text(data));
         for line in text.lines() {
             let line = entry(kind, time_ms, line, std::mem::take(&mut data).into());
             let bytes = line.line.len() + line.data.len();
@@ -70,7 +81,8 @@ impl TaskLog {
 
     /// Sets the data of the final error, unless it is larger than a whole log.
     pub(crate) fn set_exception(&self, data: &str) {
-        self.buffer().exception = if data.len() <= LOG_BYTES { data.into() } else { String::new() };
+        let mut buffer = self.buffer();
+        buffer.exception = if data.len() <= LOG_BYTES { buffer.mask.text(data).into() } else { String::new() };
     }
 
     /// Ends the log with the final error, if there is one. The final error is kept even if the log is full.

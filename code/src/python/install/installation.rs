@@ -76,6 +76,14 @@ impl ScriptFlags {
         Ok(shipped)
     }
 
+    /// The values of `--cmdenv`, apart from those by which a worker passes secrets. A new key thus keeps a checkpoint valid.
+    pub(crate) fn variables_without_secrets(&self) -> &[String] {
+        const SECRETS: &str = "GRISTMILL_SECRETS=";
+        // The worker puts them first, and this variable after them.
+        let own = self.cmdenv.iter().position(|variable| variable.starts_with(SECRETS)).map_or(0, |last| last + 1);
+        &self.cmdenv[own..]
+    }
+
     /// Notes about variables of this process that the job's file reads, but does not get.
     fn notes(&self, variables: &[(String, String)]) -> Vec<String> {
         let text = std::fs::read_to_string(&self.script).unwrap_or_default();

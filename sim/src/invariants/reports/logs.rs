@@ -1,5 +1,5 @@
 //! Invariant 25, continued: Each log belongs to a job, and each line names its attempt. A failed attempt has its error there, and
-//! no other has one.
+//! no other has one. No line has the value of a secret.
 
 use std::collections::BTreeSet;
 
@@ -10,6 +10,7 @@ use prost::Message as _;
 
 use super::history::{attempt_name, task_name};
 use super::same;
+use crate::apps::script::KEY;
 use crate::causes::Cause;
 use crate::cluster::CLUSTER;
 use crate::invariants::{FinishedRun, names, objects};
@@ -43,6 +44,7 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), St
 fn agree(attempt: &Attempt, lines: &[&LogLine], may_lack: bool) -> Result<(), String> {
     let is_named = |line: &&&LogLine| line.task == task_name(attempt) && !line.worker.is_empty() && line.time_ms > 0;
     same!(lines.iter().find(|line| !is_named(line)), None);
+    same!(lines.iter().find(|line| line.line.contains(KEY.1)), None);
     let error = lines.iter().find(|line| line.kind() == log_line::Kind::Failure).map(|line| &line.line);
     match attempt.failure().filter(|failure| failure.cause() != failure::Cause::Returned) {
         Some(failure) => same!(error.map_or(may_lack, |line| line.contains(&failure.message)), true),

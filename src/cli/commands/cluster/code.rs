@@ -100,6 +100,12 @@ pub(super) fn of_worker(here: &[Entry], of: &ArgMatches, part: &mut WorkerPart) 
         // Report a missing sandbox when the worker starts, not for each job.
         gristmill_code::sandbox::flags::check(SandboxMode::Required).map_err(Failure::Usage)?;
     }
+    #[cfg(feature = "scripts")]
+    if flags.processes != Processes::Never {
+        for file in super::nodes::job_secrets::provided(of).filter_map(|secret| secret.file.as_ref()) {
+            policy.hides(file).map_err(|why| Failure::Usage(format!("--secret {}: {why}", file.display())))?;
+        }
+    }
     let chosen = here.iter().filter_map(|entry| match entry.name() {
         #[cfg(feature = "scripts")]
         streaming::NAME | python::NAME | mrjob::NAME if flags.processes == Processes::Never => None,

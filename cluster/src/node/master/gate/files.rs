@@ -56,7 +56,7 @@ impl<E: MasterEnv> MasterNode<E> {
     }
 
     /// Users choose the roles of their machine tokens, so the role of the user must be listed too.
-    fn has_role(&self, who: &Principal, roles: &[String]) -> bool {
+    pub(in crate::node::master) fn has_role(&self, who: &Principal, roles: &[String]) -> bool {
         let user = self.inner.log.read_stale(|replica| replica.state.access().user(&who.name).cloned());
         roles.iter().any(|role| **role == *who.role) && user.is_some_and(|user| roles.contains(&user.role))
     }

@@ -119,10 +119,10 @@ impl<E: Env> Helper<E> {
 
     /// Computes the pieces of an owner while it has some. `None` if it needs no more help, or cannot get any from here.
     async fn help(&mut self, call: &wire::HelpCall) -> Option<()> {
-        let (worker, app) = (self.worker.clone(), JobSpec::decode(call.spec.clone()).ok()?.app?);
+        let (worker, spec) = (self.worker.clone(), JobSpec::decode(call.spec.clone()).ok()?);
         let is_current = || worker.attempts().has_job(call.job);
         is_current().then_some(())?;
-        let job = worker.apps.get(call.job, (app, &call.principal), is_current).await.ok()?;
+        let (job, _) = worker.apps.get(call.job, (&spec, &call.principal), is_current).await.ok()?;
         let folder = worker.env.scratch().place(paths::CODE);
         self.offload(&job, move |code, context| code.prepare_helper(&folder, context).then_some(())).await??;
         (self.request.cluster, self.request.job, self.request.ticket) = (call.cluster, call.job, 0);

@@ -3,6 +3,7 @@
 
 mod accounts;
 mod build;
+pub(super) mod job_secrets;
 #[cfg(feature = "objects")]
 mod kubernetes;
 mod log;
@@ -75,6 +76,7 @@ fn node(name: &'static str, listen: &'static str) -> Command {
                      credentials are in variables that begin with PREFIX; may be given several times",
                 ),
         )
+        .arg(job_secrets::flag())
         .arg(
             Arg::new("listen")
                 .long("listen")
@@ -339,7 +341,7 @@ pub(super) fn run(program: &str, role: &str, here: &[Entry], of: &ArgMatches) ->
         Some(part) => super::code::of_worker(here, of, part)?,
         None => Vec::new(),
     };
-    let build = build::id()?;
+    let (build, secrets) = (build::id()?, job_secrets::secrets(of, worker.is_some())?);
     let log = Log::new(program, of.get_one::<Format>("log-format").copied().unwrap_or(Format::Text));
     let (told, libraries) = (log.clone(), log.clone());
     library_log::install(move |level, event| libraries.library(level, event));
@@ -349,7 +351,7 @@ pub(super) fn run(program: &str, role: &str, here: &[Entry], of: &ArgMatches) ->
     let runtime = runtime.map_err(|e| Failure::System("start network threads", e))?;
     let done = runtime.block_on(async {
         let mut stop = pin!(stopped(&log).map_err(|e| Failure::System("install signal handlers", e))?);
-        let apps = |entries: &[Entry]| Apps::new(entries.iter().cloned(), build.clone());
+        let apps = |entries: &[Entry]| Apps::new(entries.iter().cloned(), build.clone()).with_secrets(secrets.clone());
         let (master, worker) = (master.map(|part| (part, apps(here))), worker.map(|part| (part, apps(&of_worker))));
         let mut node = tokio::select! {
             node = Node::start_with(common, network::network(of), master, worker, notes) => node?,

@@ -92,6 +92,10 @@ struct SubmitFlags {
     /// Run the job only on workers with this capability (see worker --capability); may be given up to 16 times
     #[arg(id = "job.require", long = "require", value_name = "WORD", value_parser = super::nodes::capability)]
     require: Vec<String>,
+    /// Give the job's scripts or functions this secret of the cluster, as an environment variable; may be given up to 16
+    /// times
+    #[arg(id = "job.secret", long = "secret", value_name = "NAME", value_parser = super::nodes::job_secrets::name)]
+    secrets: Vec<String>,
     /// Maximum number of attempts of a task before the job fails, 1 to 16 [default: 4]
     #[arg(id = "job.max-attempts", long = "max-attempts", value_name = "N")]
     #[arg(value_parser = value_parser!(u32).range(1..=16))]
@@ -320,6 +324,7 @@ fn spec(
         max_running_tasks: flags.max_running_tasks.unwrap_or(0),
         checkpoint: run_flags::checkpoint(of).unwrap_or_default(),
         requires: flags.require.clone(),
+        secrets: flags.secrets.clone(),
         ..Default::default()
     };
     Steps::of(&spec).map_err(Failure::Usage)?;

@@ -1,0 +1,110 @@
+//! Secrets that jobs name, such as the key of a service. Masters know only their names and roles. A worker reads a value
+//! when a job's first task arrives, and masks it in everything that it reports of the job.
+
+use std::borrow::Cow;
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use crate::auth::Secret;
+
+/// The variable with the names of a job's secrets, separated by commas.
+pub const NAMES: &str = "GRISTMILL_SECRETS";
+/// What stands in the place of a value.
+const STARS: &str = "***";
+/// A shorter piece of a value is not masked, because it also occurs in other text.
+const MIN_PIECE: usize = 6;
+
+type Read = dyn Fn() -> Result<Secret, String> + Send + Sync;
+
+/// A secret that an administrator has provided.
+#[derive(Clone)]
+pub struct JobSecret {
+    pub(super) name: String,
+    pub(super) roles: Vec<String>,
+    pub(super) read: Option<Arc<Read>>,
+}
+
+impl JobSecret {
+    /// A secret that administrators and users of these roles may name.
+    pub fn new(name: String, roles: Vec<String>) -> Self {
+        Self { name, roles, read: None }
+    }
+
+    /// Sets how a worker gets the value. `read` may block.
+    #[must_use]
+    pub fn with_value(self, read: impl Fn() -> Result<Secret, String> + Send + Sync + 'static) -> Self {
+        Self { read: Some(Arc::new(read)), ..self }
+    }
+}
+
+/// Replaces the values of a job's secrets in text. Not `Debug`, because it holds them.
+#[derive(Clone, Default)]
+pub(super) struct Mask(Arc<[String]>);
+
+impl Mask {
+    /// Masks each value and each of its lines, also as JSON writes them.
+    pub(super) fn new<'v>(values: impl IntoIterator<Item = &'v str>) -> Self {
+        let lines = |value: &'v str| value.lines().map(str::trim).filter(|line| line.len() >= MIN_PIECE);
+        let plain = values.into_iter().flat_map(|value| lines(value).chain([value])).filter(|text| !text.is_empty());
+        let escaped = |text: &str| {
+            let quoted = serde_json::Value::from(text).to_string();
+            quoted[1..quoted.len() - 1].to_string()
+        };
+        let mut all = Vec::from_iter(plain.flat_map(|text| [escaped(text), text.into()]));
+        // A value may contain another, so the longest comes first.
+        all.sort_by_cached_key(|text| (Reverse(text.len()), text.clone()));
+        all.dedup();
+        Self(all.into())
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn text<'t>(&self, text: &'t str) -> Cow<'t, str> {
+        let replace = |text: Cow<'t, str>, value: &String| match text.contains(value) {
+            true => text.replace(value, STARS).into(),
+            false => text,
+        };
+        self.0.iter().fold(text.into(), replace)
+    }
+
+    /// Like [`Mask::text`], for a text that may have been cut in the middle of a value.
+    pub(super) fn cut_text(&self, text: &str) -> String {
+        let text = self.text(text);
+        let begins_value = |at: &usize| self.0.iter().any(|value| value.starts_with(&text[*at..]));
+        let mut starts = text.char_indices().map(|(at, _)| at).filter(|at| text.len() - at >= MIN_PIECE);
+        starts.find(begins_value).map_or_else(|| text.to_string(), |at| format!("{}{STARS}", &text[..at]))
+    }
+
+    /// Like [`Mask::text`], for bytes that need not be UTF-8.
+    pub(super) fn bytes(&self, bytes: &[u8]) -> Vec<u8> {
+        let mut masked = Vec::with_capacity(bytes.len());
+        for chunk in bytes.utf8_chunks() {
+            masked.extend_from_slice(self.text(chunk.valid()).as_bytes());
+            masked.extend_from_slice(chunk.invalid());
+        }
+        masked
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_masked_whole_by_lines_and_in_json() {
+        let mask = Mask::new(["abc", "sk-\"12\"-abc", "{\n  first line\n  second line\n}"]);
+        for (text, masked) in [
+            ("key=abc, twice abc", "key=***, twice ***"),
+            ("sk-\"12\"-abc", "***"),
+            (r#"{"key": "sk-\"12\"-abc"}"#, r#"{"key": "***"}"#),
+            ("only the second line {", "only the *** {"),
+            ("{\n  first line\n  second line\n}", "***"),
+        ] {
+            assert_eq!(mask.text(text), masked);
+        }
+        assert_eq!(mask.bytes(b"\xffabc\xfe"), b"\xff***\xfe");
+        assert_eq!([mask.cut_text("é: first li"), mask.cut_text("é: fir")], ["é: ***", "é: fir"]);
+    }
+}

@@ -1,0 +1,94 @@
+"""Secrets that jobs name: who gets them, and where their values never go."""
+
+from __future__ import annotations
+
+import os
+import traceback
+from pathlib import Path
+from typing import Any, Iterator
+
+import gristmill as gm
+import pytest
+from conftest import PYTHON, command, files_in, serving, succeeds
+
+pytestmark = pytest.mark.one_version
+# No escaping changes this part. It is random, because jobs ship this file.
+CORE = os.urandom(8).hex()
+VALUE = f'sk-"live"-{CORE}'
+
+
+@pytest.fixture(scope="module")
+def home(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    """The folder of a node with the secrets KEY, which `ann` may use, and OTHER. Their file is beside it."""
+    folder = tmp_path_factory.mktemp("secrets")
+    (folder / "key").write_text(f"{VALUE}\n")
+    (folder / "home").mkdir()
+    flags = [f"--secret=KEY,file={folder}/key,role=user", f"--secret=OTHER,file={folder}/key,role=operator"]
+    with serving(folder / "home", "keys", "--store=files", *flags):
+        yield folder / "home"
+
+
+def connect(**options: Any) -> gm.Place:
+    return gm.connect("keys", python=PYTHON, **options)
+
+
+def test_only_the_jobs_that_name_a_secret_get_it(home: Path) -> None:
+    def length(**options: Any) -> int:
+        with connect(**options):
+            return gm.from_list([0]).map(lambda _: len(os.environ.get("KEY", ""))).sum()
+
+    assert [length(secrets="KEY"), length(), length(secrets=["KEY"])] == [len(VALUE), 0, len(VALUE)]
+    file = home.parent / "key"
+    with connect(), pytest.raises(PermissionError):
+        gm.from_list([str(file)]).map(lambda name: Path(name).read_text()).count()
+    for name in ("OTHER", "UNKNOWN"):
+        with pytest.raises(gm.JobError, match=f"no secret {name} for the role user"):
+            length(secrets=name)
+
+
+def test_a_value_that_code_prints_raises_or_skips_is_stored_nowhere(home: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    def leak(_: int) -> int:
+        key = os.environ["KEY"]
+        print("calling with", key, flush=True)
+        gm.counter("errors", f"of {key}")
+        raise ValueError(f"{key} is refused")
+
+    with connect(secrets="KEY"):
+        with pytest.raises(ValueError, match=r"^\*+ is refused") as raised:
+            gm.from_list([0]).map(leak).count()
+        skipped = gm.from_list([0]).map(leak, on_error="skip").write_json("ann/skipped").skipped.collect()
+    told = "".join([*traceback.format_exception(raised.type, raised.value, raised.tb), *capfd.readouterr(), repr(skipped)])
+    assert "*** is refused" in repr(skipped) and "calling with ***" in told and CORE not in told
+
+    (home / "files/ann/line").write_text("a line\n")
+    script = ["--mapper", "sh -c 'echo reporter:counter:a,$KEY,1 >&2; echo with $KEY >&2; exit 3'", "--max-attempts=1"]
+    failed = command("submit", "streaming", "ann/line", "-o", "ann/none", *script, "--secret=KEY", "--context=keys")
+    assert "with ***" in failed.stderr and CORE not in failed.stderr
+    assert [path for path in files_in(home) if path.is_file() and CORE.encode() in path.read_bytes()] == []
+
+
+def test_a_new_value_needs_no_restart_and_keeps_a_checkpoint(home: Path) -> None:
+    def lengths(numbers: list[int]) -> list[int]:
+        return gm.from_list(numbers).map(lambda _: len(os.environ["KEY"]), retries=1).collect()
+
+    with connect(secrets="KEY", checkpoint="ann/saved"):
+        assert lengths([1]) == [len(VALUE)]
+        (home.parent / "key").write_text("another key")
+        try:
+            assert [lengths([1]), lengths([2])] == [[len(VALUE)], [len("another key")]]
+        finally:
+            (home.parent / "key").write_text(VALUE)
+
+
+def test_mistakes_with_secrets_are_refused_at_once(home: Path) -> None:
+    (home / "files/ann").mkdir(exist_ok=True)
+    (home / "files/ann/words").write_text("a b\n")
+    assert "cannot use secrets" in command("submit", "wordcount", "ann/words", "-o", "ann/w", "--secret=KEY", "--context=keys").stderr
+    assert "ann/w" not in succeeds("jobs", "--context=keys", "--output=json")
+    for flags, why in [
+        (["--secret=KEY"], "add ,file=FILE"),
+        (["--secret=KEY,file=missing"], "cannot read missing"),
+        ([f"--secret=KEY,file={home.parent}/key", f"--sandbox-read={home.parent}"], "lets all jobs read its folder"),
+    ]:
+        done = command("serve", "--data=node", "--listen=127.0.0.1:0", "--processes=isolated", *flags)
+        assert (done.returncode, why in done.stderr) == (2, True), done.stderr
