@@ -15,7 +15,7 @@ use k8s_openapi::api::authorization::v1::{
     LocalSubjectAccessReview, ResourceAttributes, SelfSubjectAccessReview, SelfSubjectAccessReviewSpec,
     SubjectAccessReviewSpec,
 };
-use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim, Pod, ResourceQuota, Service};
+use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim, Pod, ResourceQuota, Secret, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::storage::v1::StorageClass;
@@ -32,6 +32,7 @@ use crate::client::describe;
 use crate::crd::{self, MapReduceJob};
 use crate::json::Parsed;
 
+mod certificates;
 mod judge;
 mod rights;
 mod storage;
@@ -159,8 +160,15 @@ pub fn examine(client: Client, options: &Options) -> BoxFuture<'_, Vec<Finding>>
             found.push(reader.dns().await);
         }
         found.push(reader.network().await);
+        let pods = reader.some::<Pod>(&reader.of_installation()).await;
+        let of_masters = masters.there().and_then(|set| set.spec.template.spec.as_ref());
+        let of_pods = pods.there().into_iter().flatten().filter_map(|pod| pod.spec.as_ref());
+        let secrets = certificates::secrets_of(of_pods.chain(of_masters));
+        for name in secrets {
+            found.push(certificates::judge(&name, reader.one::<Secret>(&name).await, Timestamp::now()));
+        }
         found.push(judge::masters(masters, &options.name));
-        found.extend(judge::pods(reader.some::<Pod>(&reader.of_installation()).await));
+        found.extend(judge::pods(pods));
         found.push(judge::quota(reader.some::<ResourceQuota>(&ListParams::default()).await));
         found
     })

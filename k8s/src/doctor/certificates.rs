@@ -1,0 +1,81 @@
+//! Checks when the certificates of masters and workers expire. It uses only the public parts of their Secrets.
+
+use std::collections::BTreeSet;
+
+use k8s_openapi::api::core::v1::{PodSpec, Secret};
+use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use x509_parser::pem::Pem;
+
+use super::{Finding, Lookup};
+
+const CHECK: &str = "certificates";
+/// Warn this long before a certificate expires.
+const NOTICE: SignedDuration = SignedDuration::from_hours(30 * 24);
+const RENEW: &str = "renew it: see \"Renew certificates\" in k8s/operations.md";
+
+/// The Secrets that these pods mount as their volume `tls`.
+pub(super) fn secrets_of<'p>(pods: impl Iterator<Item = &'p PodSpec>) -> BTreeSet<String> {
+    let volumes = pods.flat_map(|pod| pod.volumes.iter().flatten()).filter(|volume| volume.name == "tls");
+    volumes.filter_map(|volume| volume.secret.as_ref()?.secret_name.clone()).collect()
+}
+
+/// When the certificate in a key of a Secret expires. A node needs all of its chain, but only one of the authorities.
+fn end(secret: &Secret, key: &str) -> Option<Timestamp> {
+    let all = Pem::iter_from_buffer(&secret.data.as_ref()?.get(key)?.0).map_while(Result::ok);
+    let ends =
+        all.filter_map(|pem| Timestamp::from_second(pem.parse_x509().ok()?.validity().not_after.timestamp()).ok());
+    if key == "ca.crt" { ends.max() } else { ends.min() }
+}
+
+pub(super) fn judge(name: &str, secret: Lookup<Secret>, now: Timestamp) -> Finding {
+    let what = format!("the Secret {name}");
+    let missing = || Finding::bad(CHECK, format!("{what} is missing"), "run `helm upgrade`, or create it");
+    let secret = match secret.or_tell(CHECK, &what, missing) {
+        Ok(secret) => secret,
+        Err(finding) => return finding,
+    };
+    // `None` is the least.
+    let (end, key) = (end(&secret, "tls.crt"), "tls.crt").min((end(&secret, "ca.crt"), "ca.crt"));
+    let Some(end) = end else { return Finding::bad(CHECK, format!("{what} has no certificate in {key}"), RENEW) };
+    let ends = |verb| format!("{key} of {what} {verb} {}", end.strftime("%F"));
+    match end.duration_since(now) {
+        left if left.is_negative() => Finding::bad(CHECK, ends("expired on"), RENEW),
+        left if left < NOTICE => Finding::warning(CHECK, ends("expires on"), RENEW),
+        _ => Finding::good(CHECK, ends("is valid until")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::ByteString;
+    use rcgen::{CertificateParams, KeyPair, date_time_ymd};
+
+    use super::*;
+    use crate::doctor::Verdict;
+
+    /// Certificates that expire at the start of these months of 2030.
+    fn pem(months: &[u8]) -> ByteString {
+        let one = |month: &u8| {
+            let mut params = CertificateParams::default();
+            params.not_after = date_time_ymd(2030, *month, 1);
+            params.self_signed(&KeyPair::generate().unwrap()).unwrap().pem()
+        };
+        ByteString(months.iter().map(one).collect::<String>().into())
+    }
+
+    #[test]
+    fn the_certificate_that_expires_first_decides() {
+        for (own, authorities, verdict, what) in [
+            (&[9][..], &[1, 12][..], Verdict::Good, "tls.crt of the Secret s is valid until 2030-09-01"),
+            (&[6], &[12], Verdict::Warning, "tls.crt of the Secret s expires on 2030-06-01"),
+            (&[9, 5], &[12], Verdict::Bad, "tls.crt of the Secret s expired on 2030-05-01"),
+            (&[9], &[2], Verdict::Bad, "ca.crt of the Secret s expired on 2030-02-01"),
+            (&[], &[12], Verdict::Bad, "the Secret s has no certificate in tls.crt"),
+        ] {
+            let data = Some([("tls.crt".into(), pem(own)), ("ca.crt".into(), pem(authorities))].into());
+            let secret = Lookup::Found(Secret { data, ..Secret::default() });
+            let found = judge("s", secret, "2030-05-20T00:00:00Z".parse().unwrap());
+            assert_eq!((found.verdict, &*found.what), (verdict, what));
+        }
+    }
+}
