@@ -40,6 +40,8 @@ masters:
   heartbeat: ""
   # Time without a sign of life after which a worker is lost. Default: 10s.
   workerTimeout: ""
+  # How long the history and the logs of a job stay after its end, at least 1d. Default: for ever.
+  retention: ""
   volume:
     # Size for each master. Holds the replicated log and uploads in progress. Default: 10Gi.
     size: 10Gi
@@ -107,6 +109,12 @@ poolDefaults:
   codeScratch: 2GiB
   # Devices that these programs may use, such as /dev/nvidia* (--sandbox-device). Default: none.
   devices: []
+  # With devices: size of /dev/shm, which counts towards the container's memory. Default: 1Gi.
+  sharedMemory: 1Gi
+  # Additional volumes, written like those of a pod, such as a claim with a cache of models. Default: none.
+  volumes: []
+  # Their mounts, written like those of a container. The programs of all jobs may read them. Default: none.
+  volumeMounts: []
   scratch:
     # Size for spills, segments and fetched inputs. A task fails when nine tenths are used. Default: 10Gi.
     size: 10Gi
@@ -168,9 +176,16 @@ store:
 # that may `read` and `write` it, and `existingSecret` and `env` like the store. Default: none.
 attached: {}
 
+# Secrets that jobs may name (docs/guides/secrets.md), by the names of their environment variables. Each has the `existingSecret` and
+# the `key` with its value, and the `roles` that may use it besides administrators. Default: none.
+secrets: {}
+
 tls:
   # false: connections are not encrypted, and nodes authenticate with nodeSecret. Only for networks that encrypt all traffic. Default: true.
   enabled: true
+  # Further host names and IP addresses for the masters' certificate, such as those of a LoadBalancer. The init job adds them only to a
+  # new certificate (k8s/operations.md). Default: none.
+  extraNames: []
   # Secrets with ca.crt, tls.crt and tls.key, such as those of cert-manager (docs/guides/tls.md).
   existingSecret:
     # Certificate with the URI gristmill://master and the names of masters and of the Service. Default: the init job creates it.
@@ -283,6 +298,12 @@ prometheusRule:
   enabled: false
   # Labels that Prometheus selects on. Default: none.
   labels: {}
+
+dashboard:
+  # Whether to create a ConfigMap with dashboard.json, for Grafana's sidecar. Default: false.
+  enabled: false
+  # Labels that the sidecar selects on. Default: grafana_dashboard.
+  labels: {grafana_dashboard: "1"}
 
 tests:
   # A Secret whose key `token` has a token from `gristmill token create`. `helm test` runs a job with it. Default: none, only the doctor

@@ -1,4 +1,4 @@
-# An Ingress, the Prometheus operator, and a job in `helm test`.
+# An Ingress, the Prometheus operator, Grafana, and a job in `helm test`.
 ingress:
   enabled: true
   className: nginx
@@ -19,5 +19,9 @@ serviceMonitor:
 prometheusRule:
   enabled: true
   labels: {release: prometheus}
+dashboard:
+  enabled: true
+tls:
+  extraNames: [gristmill.example.com, 192.0.2.7]
 tests:
   tokenSecret: tester

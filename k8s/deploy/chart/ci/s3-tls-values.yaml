@@ -1,4 +1,4 @@
-# A bucket, and existing Secrets for certificates and password: no init job and no shared volume.
+# A bucket, and existing Secrets for certificates and password: no init job and no shared volume. Also a pool with GPUs.
 store:
   url: s3://example-bucket/gristmill
   existingSecret: bucket
@@ -13,6 +13,15 @@ admin:
   existingSecret: first-password
 masters:
   replicas: 5
+  retention: 30d
+secrets:
+  SERVICE_KEY: {existingSecret: service, key: api-key, roles: [user]}
+pools:
+  gpu:
+    processes: network
+    devices: ["/dev/nvidia*"]
+    volumes: [{name: models, persistentVolumeClaim: {claimName: models, readOnly: true}}]
+    volumeMounts: [{name: models, mountPath: /models, readOnly: true}]
 networkPolicy:
   store:
     to: [{ipBlock: {cidr: 0.0.0.0/0, except: [169.254.0.0/16]}}]

@@ -57,6 +57,9 @@ a pod adds its host name, its labels and the environment variables that name it.
 {{- $root := index . 0 -}}
 {{- $of := index . 1 -}}
 {{- $name := include "gristmill.name" $root -}}
+{{- $runsPrograms := ne $of.processes "never" -}}
+{{- $hasSecrets := and $runsPrograms $root.Values.secrets -}}
+{{- $hasDevices := and $runsPrograms $of.devices -}}
 metadata:
   labels: {{ $of.podLabels | toJson }}
   annotations: {{ $of.podAnnotations | toJson }}
@@ -109,12 +112,18 @@ spec:
         {{- if or $root.Values.store.url $root.Values.attached }}
         - --input-cache={{ $of.inputCache }}
         {{- end }}
-        {{- if ne $of.processes "never" }}
+        {{- if $runsPrograms }}
         - --processes={{ $of.processes }}
         - --sandbox={{ $of.sandbox }}
         - --code-scratch={{ $of.codeScratch }}
         {{- range $of.devices }}
         - {{ printf "--sandbox-device=%s" . | quote }}
+        {{- end }}
+        {{- range $of.volumeMounts }}
+        - {{ printf "--sandbox-read=%s" .mountPath | quote }}
+        {{- end }}
+        {{- range $variable, $_ := $root.Values.secrets }}
+        - "--secret={{ $variable }},file=/etc/gristmill/secrets/{{ $variable }}"
         {{- end }}
         {{- end }}
         {{- include "gristmill.tlsFlags" $root | trim | nindent 8 }}
@@ -148,7 +157,32 @@ spec:
       volumeMounts:
         - {name: scratch, mountPath: /var/lib/gristmill}
         {{- include "gristmill.mounts" $root | nindent 8 }}
+        {{- if $hasSecrets }}
+        - {name: secrets, mountPath: /etc/gristmill/secrets, readOnly: true}
+        {{- end }}
+        {{- if $hasDevices }}
+        - {name: shm, mountPath: /dev/shm}
+        {{- end }}
+        {{- with $of.volumeMounts }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
   volumes:
+    {{- if $hasSecrets }}
+    - name: secrets
+      projected:
+        defaultMode: 288
+        sources:
+          {{- range $variable, $secret := $root.Values.secrets }}
+          - secret: {name: {{ $secret.existingSecret | quote }}, items: [{key: {{ $secret.key | quote }}, path: {{ $variable | quote }}}]}
+          {{- end }}
+    {{- end }}
+    {{- if $hasDevices }}
+    - name: shm
+      emptyDir: {medium: Memory, sizeLimit: {{ $of.sharedMemory | default "1Gi" }}}
+    {{- end }}
+    {{- with $of.volumes }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
     - name: tmp
       emptyDir: {sizeLimit: {{ $of.tmpSize }}}
     - name: scratch

@@ -100,6 +100,9 @@ spec:
             - secrets
             - --name={{ $name }}
             - --namespace=$(POD_NAMESPACE)
+            {{- range .Values.tls.extraNames }}
+            - {{ printf "--extra-name=%s" . | quote }}
+            {{- end }}
           env:
             {{- include "gristmill.downward" . | nindent 12 }}
           resources:

@@ -106,6 +106,9 @@ spec:
             {{- with include "gristmill.attachFlags" . | trim }}
             {{- . | nindent 12 }}
             {{- end }}
+            {{- range $variable, $secret := .Values.secrets }}
+            - "--secret={{ $variable }}{{ range $secret.roles }},role={{ . }}{{ end }}"
+            {{- end }}
             - --listen=0.0.0.0:{{ $port }}
             - --advertise=$(POD_NAME).{{ $name }}-masters.$(POD_NAMESPACE).svc:{{ $port }}
             {{- with include "gristmill.metricsFlag" . }}
@@ -115,7 +118,7 @@ spec:
             - --cluster-token={{ .Values.masters.clusterToken | default (printf "$(POD_NAMESPACE)/%s" $name) }}
             {{- include "gristmill.tlsFlags" . | trim | nindent 12 }}
             - --admin-password-file=/etc/gristmill/admin/password
-            {{- range $flag, $value := dict "election-timeout" "electionTimeout" "heartbeat" "heartbeat" "worker-timeout" "workerTimeout" }}
+            {{- range $flag, $value := dict "election-timeout" "electionTimeout" "heartbeat" "heartbeat" "retention" "retention" "worker-timeout" "workerTimeout" }}
             {{- with index $.Values.masters $value }}
             - --{{ $flag }}={{ . }}
             {{- end }}

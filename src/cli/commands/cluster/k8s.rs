@@ -6,7 +6,7 @@
 
 use std::time::SystemTime;
 
-use clap::{Arg, ArgMatches, Command, value_parser};
+use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use gristmill_cluster::auth::Secret;
 use gristmill_cluster::auth::password::{MADE_UP, made_up};
 use gristmill_k8s::doctor::{Finding, Verdict};
@@ -69,6 +69,10 @@ fn secrets_command(program: &str) -> Command {
     Command::new("secrets")
         .about("Create the missing Secrets of a new cluster: an authority, certificates, the first password")
         .arg(name.help("Name of the cluster; the Secrets are NAME-ca, NAME-master-tls, NAME-worker-tls and NAME-admin"))
+        .arg(Arg::new("extra-name").long("extra-name").value_name("HOST").action(ArgAction::Append).help(
+            "Further host name or IP address for a new certificate of the masters, such as that of a load balancer; may be \
+             given several times",
+        ))
         .arg(namespace("Namespace of the Secrets; by default that of this pod, or of the kubeconfig file"))
         .after_help(format!(
             "Example:\n  {program} k8s secrets --name gristmill --namespace gristmill\n\n\
@@ -130,7 +134,8 @@ fn make_secrets(program: &str, of: &ArgMatches) -> Result<(), Failure> {
         if found.missing.is_empty() {
             return Ok(Vec::new());
         }
-        let signed = Signed::new(found.authority.as_ref(), &name, &namespace, SystemTime::now())?;
+        let extra = Vec::from_iter(of.get_many::<String>("extra-name").into_iter().flatten().cloned());
+        let signed = Signed::new(found.authority.as_ref(), (&name, &namespace), &extra, SystemTime::now())?;
         secrets::make(&client, &namespace, &name, &found, &signed.parts()).await.map_err(failed)
     })?;
     match made.as_slice() {
@@ -189,8 +194,14 @@ struct Signed {
 }
 
 impl Signed {
-    /// Signs certificates with the existing authority, given as certificate and key, or with a new one.
-    fn new(there: Option<&(String, String)>, name: &str, namespace: &str, now: SystemTime) -> Result<Self, Failure> {
+    /// Signs certificates with the existing authority, given as certificate and key, or with a new one. That of the masters
+    /// also gets the `extra` names.
+    fn new(
+        there: Option<&(String, String)>,
+        (name, namespace): (&str, &str),
+        extra: &[String],
+        now: SystemTime,
+    ) -> Result<Self, Failure> {
         let cannot = |e: Error| Failure::Usage(e.to_string());
         let (signs, authority) = match there {
             Some((certificate, key)) => {
@@ -199,9 +210,11 @@ impl Signed {
             }
             None => Authority::new(now).map_err(cannot)?,
         };
-        let sign = |roles| signs.sign(roles, &names_of(roles, name, namespace), now, NODE_DAYS).map_err(cannot);
+        let sign = |roles, extra: &[String]| {
+            signs.sign(roles, &[&names_of(roles, name, namespace), extra].concat(), now, NODE_DAYS).map_err(cannot)
+        };
         let password = made_up(&rand::random::<[u8; MADE_UP]>());
-        Ok(Self { authority, master: sign(Roles::MASTER)?, worker: sign(Roles::WORKER)?, password })
+        Ok(Self { authority, master: sign(Roles::MASTER, extra)?, worker: sign(Roles::WORKER, &[])?, password })
     }
 
     fn parts(&self) -> secrets::Parts<'_> {
@@ -248,22 +261,26 @@ mod tests {
     #[test]
     fn certificates_name_the_addresses_of_pods() {
         let now = SystemTime::now();
-        let first = Signed::new(None, "gm", "batch", now).unwrap();
+        let first = Signed::new(None, ("gm", "batch"), &["gm.example.com".into(), "192.0.2.7".into()], now).unwrap();
         let here = ["localhost", "127.0.0.1", "::1"];
-        let of_master = ["*.gm-masters.batch.svc", "gm-masters.batch.svc", "gm.batch.svc", "gm"];
+        let of_master =
+            ["*.gm-masters.batch.svc", "gm-masters.batch.svc", "gm.batch.svc", "gm", "gm.example.com", "192.0.2.7"];
         let master = of_master.into_iter().chain(here).chain(["gristmill://master"]).map(String::from).collect();
         assert_eq!(names(&first.master), (Roles::MASTER, master));
         let worker = ["*.gm-workers.batch.svc"].into_iter().chain(here).chain(["gristmill://worker"]);
         assert_eq!(names(&first.worker), (Roles::WORKER, worker.map(String::from).collect()));
         // Secrets that are created later are signed by the same authority.
         let there = (first.authority.certificate.clone(), first.authority.key.to_string());
-        let again = Signed::new(Some(&there), "gm", "batch", now).unwrap();
+        let again = Signed::new(Some(&there), ("gm", "batch"), &[], now).unwrap();
         assert_eq!(again.authority.certificate, first.authority.certificate);
         assert_ne!(again.password.expose(), first.password.expose());
         assert_eq!(again.parts().authority.key, first.authority.key.as_str());
-        let other = Signed::new(None, "gm", "batch", now).unwrap();
+        let other = Signed::new(None, ("gm", "batch"), &[], now).unwrap();
         let mixed = (first.authority.certificate.clone(), other.authority.key.to_string());
-        assert!(Signed::new(Some(&mixed), "gm", "batch", now).is_err(), "a key of another authority is rejected");
+        assert!(
+            Signed::new(Some(&mixed), ("gm", "batch"), &[], now).is_err(),
+            "a key of another authority is rejected"
+        );
     }
 
     #[test]
