@@ -33,14 +33,22 @@ def connect(**options: Any) -> gm.Place:
 
 
 def test_only_the_jobs_that_name_a_secret_get_it(home: Path) -> None:
+    def readable(path: Path) -> bytes:
+        try:
+            return path.read_bytes()
+        except OSError:
+            return b""
+
     def length(**options: Any) -> int:
         with connect(**options):
             return gm.from_list([0]).map(lambda _: len(os.environ.get("KEY", ""))).sum()
 
     assert [length(secrets="KEY"), length(), length(secrets=["KEY"])] == [len(VALUE), 0, len(VALUE)]
-    file = home.parent / "key"
-    with connect(), pytest.raises(PermissionError):
-        gm.from_list([str(file)]).map(lambda name: Path(name).read_text()).count()
+    # The interpreters of those jobs wait for the next.
+    variables = [path for path in Path("/proc").glob("[0-9]*/environ") if CORE.encode() in readable(path)]
+    assert variables
+    with connect():
+        assert gm.from_list([home.parent / "key", *variables]).map(lambda path: len(readable(path))).sum() == 0
     for name in ("OTHER", "UNKNOWN"):
         with pytest.raises(gm.JobError, match=f"no secret {name} for the role user"):
             length(secrets=name)

@@ -100,11 +100,6 @@ pub fn first(bytes: &[u8]) -> &[u8] {
     memchr::memchr(END, bytes).map_or(bytes, |end| &bytes[..=end])
 }
 
-/// Number of bytes up to the last end of a record.
-pub fn whole(bytes: &[u8]) -> usize {
-    memchr::memrchr(END, bytes).map_or(0, |end| end + 1)
-}
-
 /// Calls `f` with each record of `bytes`. `None` if they are damaged or cut short, or `f` says so.
 #[inline(always)]
 pub(crate) fn read(bytes: &[u8], mut f: impl FnMut(&[u8]) -> Option<()>) -> Option<()> {

@@ -32,7 +32,7 @@ impl Default for Budgets {
 
 /// An amount that users share.
 pub(crate) struct Budget {
-    pub(crate) of_a_user: u64,
+    of_a_user: u64,
     of_all: u64,
     held: Mutex<BTreeMap<Arc<str>, u64>>,
     freed: Notify,

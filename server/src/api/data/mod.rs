@@ -294,8 +294,7 @@ impl api::data_server::Data for Data {
         }
         let quota = self.node.who_am_i(&who).quota.unwrap_or_default();
         let max_bytes = self.has_room(&who, quota).await?.unwrap_or(u64::MAX);
-        let most = self.budgets.uploads.of_a_user;
-        let full = || Status::resource_exhausted(format!("this master receives {most} files already; try again"));
+        let full = || Status::resource_exhausted("this master receives too many files at a time; try again");
         let _slot = self.budgets.uploads.take(&who.name, 1).ok_or_else(full)?;
         if !begin.overwrite && patiently(|| self.store.head(&name)).await.0.is_ok() {
             return Err(Status::already_exists(format!("{name} exists; choose another name or pass --overwrite")));

@@ -28,6 +28,7 @@ impl<E: MasterEnv> Operations<E> {
     }
 
     pub(in crate::node::master) async fn expire_histories(&self) {
+        // Without a retention, not even the earliest time has expired.
         if self.has_expired(1)
             && let Err(e) = self.delete_expired().await
         {
