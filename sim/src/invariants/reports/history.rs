@@ -142,8 +142,8 @@ impl History<'_> {
             same!(causes.any(&[Cause::Clock]) || event.time_ms >= given_ms, true);
         }
         let given = self.about(attempt, Kind::Given).next().is_some();
-        // The late end of an abandoned attempt has no start time, but the event that abandoned it has.
-        let abandoned = self.about(attempt, Kind::Gone);
+        // The late end of an abandoned or stopped attempt has no start time, but the event that gave it up has.
+        let abandoned = self.about(attempt, Kind::Gone).chain(self.about(attempt, Kind::Stopped));
         let has_start = abandoned.chain([event]).any(|event| event.given_ms > 0);
         match (event.kind(), attempt.done(), attempt.failure()) {
             (Kind::Done, Some(done), _) => {

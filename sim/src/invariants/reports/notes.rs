@@ -68,6 +68,9 @@ fn of_workers(timeline: &Timeline, ready: Duration, has_all: bool) -> Result<(),
     if has_all {
         let joined = count(timeline, |note| matches!(note, Note::WorkerJoined { .. }));
         let drained = count(timeline, |note| matches!(note, Note::WorkerLeft { how: Leaving::Drained, .. }));
+        // A registration that the log has applied just before the first leader's start has no note, and is answered after it.
+        let leads = timeline.notes.iter().find(|(.., note)| matches!(note, Note::Leads { .. }));
+        let ready = leads.map_or(ready, |(at, ..)| ready.max(*at + Duration::from_millis(10)));
         let later =
             timeline.notes.iter().filter(|(at, _, note)| *at > ready && matches!(note, Note::Registered { .. }));
         same!(joined >= later.count(), true);
