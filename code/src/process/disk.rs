@@ -9,7 +9,8 @@ const MAX_FILES: usize = 1_000_000;
 /// A folder with less than this fraction of the shared limit is not compared with the others, to save their measurement.
 const MIN_SHARE: u64 = 256;
 
-/// Whether the folders of all attempts of a worker exceed `most` bytes, and this one, of `bytes`, is the largest.
+/// Whether `folder`, which has `bytes`, is to blame for a full scratch. It is if all attempts' folders together exceed
+/// `most`, and it is the largest.
 pub(super) fn crowds_others(folder: &Path, bytes: u64, most: u64) -> bool {
     let Some(all_jobs) = folder.ancestors().nth(2).filter(|_| is_attempt(folder) && bytes > most / MIN_SHARE) else {
         return false;

@@ -26,7 +26,7 @@ pub(crate) const OUTPUT: &str = ".output";
 /// Names that user files may not have in the folder of an attempt or of shipped files, as this program uses them.
 const RESERVED: [&str; 4] = [TMP, OUTPUT, ".harness", ".wheels"];
 
-/// Begins the names of the folders of attempts in the job's folder.
+/// Prefix of the name of each attempt's folder.
 pub(super) const ATTEMPT: &str = "attempt-";
 
 /// Name of the folder for shipped files in the job's folder.

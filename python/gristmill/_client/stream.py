@@ -71,9 +71,10 @@ class Stream(Stored):
         return None
 
     def files(self) -> Iterator[str]:
-        task = number = 0
+        task = number = delivered = 0
         while path := self.wait_for(task, number):
             if size := os.path.getsize(path):
+                delivered += 1
                 yield path
             os.unlink(path)
             task, number = (task, number + 1) if size else (task + 1, 0)
@@ -81,7 +82,8 @@ class Stream(Stored):
             raise FileNotFoundError(f"records of a stream are gone from {self.chunks}")
         self.complete(self, {**self.report, "times": self.progress.times})
         # On this machine, a last step without functions, such as a union, stores its records as usual.
-        if None in self.folders:
+        # So does a cluster of a release without streams, which ignores `read_ahead`.
+        if None in self.folders or (self.folders and not delivered):
             yield from super().files()
 
     def close(self) -> None:

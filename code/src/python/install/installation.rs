@@ -76,7 +76,7 @@ impl ScriptFlags {
         Ok(shipped)
     }
 
-    /// The values of `--cmdenv`, apart from those by which a worker passes secrets. A new key thus keeps a checkpoint valid.
+    /// The user's own values of `--cmdenv`. Secrets are left out, so that a changed secret does not invalidate a checkpoint.
     pub(crate) fn variables_without_secrets(&self) -> &[String] {
         const SECRETS: &str = "GRISTMILL_SECRETS=";
         // The worker puts them first, and this variable after them.

@@ -75,7 +75,7 @@ pub(super) fn of_worker(here: &[Entry], of: &ArgMatches, part: &mut WorkerPart) 
     let flags = <CodeFlags as clap::FromArgMatches>::from_arg_matches(of)?;
     let share = || (limit::whole().saturating_sub(part.memory) / u64::from(part.slots.max(1))).max(MIN_MEMORY);
     let memory = flags.code_memory.map_or_else(share, |size| size.0);
-    // The engine needs room too.
+    // A quarter of the scratch stays free for the engine's segments and spills.
     #[cfg(feature = "scripts")]
     let shared_scratch = part.scratch.map(|all| all / 4 * 3);
     #[cfg(feature = "scripts")]
