@@ -65,6 +65,8 @@ def test_a_value_that_code_prints_raises_or_skips_is_stored_nowhere(home: Path, 
         with pytest.raises(ValueError, match=r"^\*+ is refused") as raised:
             gm.from_list([0]).map(leak).count()
         skipped = gm.from_list([0]).map(leak, on_error="skip").write_json("ann/skipped").skipped.collect()
+    with connect(secrets="KEY", checkpoint="ann/counted"):
+        gm.from_list([0]).map(lambda _: gm.counter("calls", os.environ["KEY"]), retries=1).count()
     told = "".join([*traceback.format_exception(raised.type, raised.value, raised.tb), *capfd.readouterr(), repr(skipped)])
     assert "*** is refused" in repr(skipped) and "calling with ***" in told and CORE not in told
 

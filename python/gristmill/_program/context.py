@@ -11,6 +11,7 @@ from typing import Callable, Dict, Iterator, List, NamedTuple, Optional, Tuple
 
 from gristmill._program import process
 from gristmill._program.failures import Joined, Restart, Unstorable
+from gristmill._program.masking import HIDDEN, masked
 
 # Highest value of a counter: it has 64 bits.
 MAX_COUNT = 2**63 - 1
@@ -143,8 +144,8 @@ def counter(group: object, name: object, amount: int = 1) -> None:
         >>> gm.from_list(["rye", "oats", "wheat"]).filter(is_long).write_text("long").counters
         {'words:long': 2, 'words:short': 1}
     """
-    name = f"{group}:{name}".encode("utf-8", "backslashreplace").decode()
-    add((CALL.get() or running or EARLY).counts, name, int(amount))
+    text = f"{group}:{name}".encode("utf-8", "backslashreplace").decode()
+    add((CALL.get() or running or EARLY).counts, masked(text) if HIDDEN else text, int(amount))
 
 
 def status(text: object) -> None:
