@@ -14,7 +14,7 @@ use gristmill_k8s::{client, crd, doctor, manifests, secrets};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
-use crate::cli::client::runtime;
+use crate::cli::client::call::runtime;
 use crate::cli::output::{Failure, format, one_line, say, stdout, table};
 use gristmill_engine::sizes::counted;
 use gristmill_server::tls::authority::{Authority, Error, NODE_DAYS, Pair};
