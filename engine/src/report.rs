@@ -111,6 +111,10 @@ pub trait Observer: Sync {
     fn journal(&self) -> Option<Arc<dyn Journal>> {
         None
     }
+    /// For a map task of a cluster's job with `concurrency`: the units that it holds, and those of the whole job.
+    fn share(&self) -> Option<(u32, u32)> {
+        None
+    }
 }
 
 impl Observer for () {}

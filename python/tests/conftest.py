@@ -169,7 +169,7 @@ def contexts(tmp_path_factory: pytest.TempPathFactory) -> None:
 def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """The cluster of the context `test`. Gives the folder of its store."""
     folder = tmp_path_factory.mktemp("cluster")
-    with serving(folder, "test", "--store=files"):
+    with serving(folder, "test", "--store=files", "--capability=tests"):
         yield folder / "files"
 
 

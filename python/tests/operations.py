@@ -220,6 +220,7 @@ OF_ROWS = {
     "filter": Operation(lambda d, f: d.filter(f(lambda row: row["v"] % 3)), thirds),
     "slow filter": Operation(lambda d, f: d.filter(f(slow_third)), thirds),
     "filter in actors": Operation(lambda d, f: d.filter(f(slow_third), concurrency=3), thirds),
+    "filter on its own workers": Operation(lambda d, f: d.filter(f(slow_third), require="tests"), thirds),
     "changing filter": Operation(lambda d, f: d.filter(f(raises_value)), lambda x, _: [(k, v + 1) for k, v in x]),
     "with_column": Operation(lambda d, f: d.with_column("v", f(slow_third)), lambda x, _: [(k, v % 3) for k, v in x]),
     "skipping with_column": Operation(

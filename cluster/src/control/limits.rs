@@ -4,7 +4,7 @@ use gristmill_engine::stats::heavy;
 
 /// The highest feature level whose commands this build understands. Once there is a release, raise it with every new
 /// command, and with every change in the effect of a command.
-pub const LEVEL: u32 = 7;
+pub const LEVEL: u32 = 8;
 /// The feature level from which masters run jobs with steps.
 pub const STEPS_LEVEL: u32 = 2;
 /// The feature level from which a job can begin again on another build.
@@ -17,6 +17,8 @@ pub const TEAMS_LEVEL: u32 = 5;
 pub const APPEND_LEVEL: u32 = 6;
 /// The feature level from which jobs can be streams, and can name secrets.
 pub const STREAMS_LEVEL: u32 = 7;
+/// The feature level from which tasks divide a `concurrency`, and steps can require their own workers.
+pub const NEEDS_LEVEL: u32 = 8;
 /// How long a submission key is remembered, in milliseconds. Meanwhile, a repeated submission returns the first job.
 pub const KEY_MS: u64 = 24 * 60 * 60 * 1000;
 /// Maximum submission keys that are remembered.

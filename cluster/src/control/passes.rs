@@ -13,7 +13,7 @@ use gristmill_engine::stats::counters;
 use gristmill_engine::steps::flags::KEPT_APART;
 use gristmill_engine::steps::{Call, Graph, Outcome, Pass, Progress, Source, Step, Writes};
 use gristmill_proto::internal::v1 as wire;
-use gristmill_proto::v1::{JobSpec, JobState, JobStatus, PassStatus, Phase, StepSource, StepStatus};
+use gristmill_proto::v1::{JobSpec, JobState, JobStatus, PassStatus, Phase, StepNeeds, StepSource, StepStatus};
 
 use super::ids::job_name;
 use super::job::Job;
@@ -43,6 +43,9 @@ impl<'s> Steps<'s> {
     /// Says what is wrong with the steps, or with the rest of the spec for a job with steps.
     pub fn of(spec: &'s JobSpec) -> Result<Option<Self>, String> {
         let Some(graph) = spec::steps(spec) else {
+            if !spec.step_needs.is_empty() {
+                return Err("the job has no steps, so none can have needs of its own".into());
+            }
             let is_plain = spec.input_names.is_empty() && spec.keep_steps.is_empty();
             return if is_plain { Ok(None) } else { Err("only a job with steps can name inputs or keep steps".into()) };
         };
@@ -51,6 +54,13 @@ impl<'s> Steps<'s> {
             named.entry(name.clone()).or_default().push(input.clone());
         }
         let steps = Self { spec, inputs: graph.assign(named, spec.inputs.clone())?, graph };
+        let mut names = Vec::from_iter(steps.graph.steps.iter().map(|step| &step.name));
+        for StepNeeds { step, .. } in &spec.step_needs {
+            if names.extract_if(.., |name| *name == step).count() == 0 {
+                let others = Vec::from_iter(names.into_iter().map(String::as_str)).join(", ");
+                return Err(format!("step {step:?} does not exist, or is named twice; the other steps are {others}"));
+            }
+        }
         let is_apart =
             |kept: String| !is_within(&kept, &spec.output) && !spec.inputs.iter().any(|input| is_within(input, &kept));
         let rules = [
@@ -108,6 +118,17 @@ impl<'s> Steps<'s> {
     fn spec(&self, call @ Call { pass, input, folder, .. }: &Call, datasets: &str, progress: &Progress) -> JobSpec {
         let mut spec = self.spec.clone();
         (spec.then, spec.input_names, spec.keep_steps, spec.only_new) = Default::default();
+        let is_own = |needs: &StepNeeds| self.graph.steps.get(pass.step).is_some_and(|step| step.name == needs.step);
+        let needs = std::mem::take(&mut spec.step_needs).into_iter().find(is_own).unwrap_or_default();
+        if !needs.requires.is_empty() {
+            spec.requires = needs.requires;
+        }
+        if needs.concurrency > 0 {
+            spec.concurrency = needs.concurrency;
+        }
+        if !pass.work.maps() {
+            spec.concurrency = 0;
+        }
         let app = spec.app.get_or_insert_default();
         app.steps.clear();
         app.arguments.insert(0, pass.flag());

@@ -47,6 +47,12 @@ pub(crate) fn folders(spec: &JobSpec) -> impl Iterator<Item = &str> {
     optional.chain([&spec.output]).map(|folder| folder.trim_end_matches('/'))
 }
 
+/// The capabilities that a job requires, and then those of each step that requires others.
+pub(super) fn requirements(spec: &JobSpec) -> impl Iterator<Item = &[String]> {
+    let of_steps = spec.step_needs.iter().map(|needs| &needs.requires[..]).filter(|words| !words.is_empty());
+    std::iter::once(&spec.requires[..]).chain(of_steps)
+}
+
 /// The description of a job's steps, if it has some.
 pub(super) fn steps(spec: &JobSpec) -> Option<&str> {
     spec.app.as_ref().map(|app| app.steps.as_str()).filter(|steps| !steps.is_empty())
@@ -55,6 +61,7 @@ pub(super) fn steps(spec: &JobSpec) -> Option<&str> {
 /// The feature level that a job and the jobs after it need.
 pub(crate) fn level(spec: &JobSpec) -> u32 {
     let of_one = |spec: &JobSpec| match steps(spec) {
+        _ if spec.concurrency > 0 || !spec.step_needs.is_empty() => limits::NEEDS_LEVEL,
         _ if spec.read_ahead > 0 || !spec.secrets.is_empty() => limits::STREAMS_LEVEL,
         _ if appends(spec) || !spec.only_new.is_empty() => limits::APPEND_LEVEL,
         _ if !spec.checkpoint.is_empty() || spec.max_running_tasks > 0 => limits::TEAMS_LEVEL,
@@ -122,7 +129,10 @@ fn check_one(spec: &JobSpec, follows: bool) -> Decision<()> {
         (spec.max_attempts <= limits::MAX_ATTEMPTS, "a task can have at most 16 attempts"),
         (spec.format.len() <= limits::SHORT_NAME_BYTES, "unknown input format"),
         (spec.encoding.len() <= limits::SHORT_NAME_BYTES, "unknown encoding"),
-        (limits::are_capabilities(&spec.requires), "a job can require at most 16 capabilities, of 1 to 64 bytes"),
+        (
+            requirements(spec).all(limits::are_capabilities),
+            "a job can require at most 16 capabilities, of 1 to 64 bytes",
+        ),
         (limits::are_capabilities(&spec.secrets), "a job can name at most 16 secrets, of 1 to 64 bytes"),
         (spec.labels.len() <= limits::LABELS, "too many labels: at most 32"),
         (

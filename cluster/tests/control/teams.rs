@@ -13,7 +13,7 @@ use wire::command::Action;
 use wire::reply::Outcome;
 
 use super::rules::{finish_all, pass, settle, tasks};
-use super::world::{World, spec};
+use super::world::{Worker, World, spec};
 
 pub fn upgraded(workers: usize, slots: u32) -> World {
     at_level(LEVEL, workers, slots)
@@ -121,6 +121,27 @@ fn a_job_keeps_within_its_limit_of_running_tasks() {
         world.calm_round();
     }
     assert_eq!(most, 3);
+}
+
+#[test]
+fn shares_of_a_concurrency_shrink_as_workers_come_and_outlast_a_leader() {
+    let shares = |world: &World| {
+        Vec::from_iter(world.workers.iter().flat_map(|worker| worker.tasks.values()).map(|task| task.assignment.share))
+    };
+    let mut world = upgraded(1, 4);
+    world.accepted("ann", "key", JobSpec { concurrency: 42, no_backups: true, ..spec("out", "maps=99 parts=1") });
+    pass(&mut world, 200, &[0]);
+    assert_eq!(shares(&world), [10, 10, 11, 11]);
+    assert_eq!(world.master.demand()[0].waiting, 38, "a pool grows although all units are held");
+    world.workers.push(Worker::new("second".into(), 10));
+    world.elect(|_| true);
+    pass(&mut world, 400, &[0, 1]);
+    assert_eq!(shares(&world), [10, 10, 11, 11]);
+    finish_all(&mut world, 0);
+    pass(&mut world, 400, &[0, 1]);
+    let shares = shares(&world);
+    assert!(shares.len() == 14 && shares.iter().sum::<u32>() <= 42 && !shares.contains(&0), "{shares:?}");
+    world.heal();
 }
 
 #[test]

@@ -96,6 +96,8 @@ mod tests {
             keep_steps: String::new(),
             checkpoint: String::new(),
             max_running_tasks: 0,
+            concurrency: 0,
+            step_needs: Vec::new(),
             append: false,
             replace_partitions: false,
             only_new: Vec::new(),

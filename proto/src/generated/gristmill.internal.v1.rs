@@ -919,6 +919,9 @@ pub struct Running {
     /// The others appear when the attempt is done.
     #[prost(message, repeated, tag = "5")]
     pub counters: ::prost::alloc::vec::Vec<Counter>,
+    /// As in the Assignment. 0 if the attempt has ended.
+    #[prost(uint32, tag = "6")]
+    pub share: u32,
 }
 /// The end of an attempt.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1200,6 +1203,9 @@ pub struct Assignment {
     /// The task may have killed workers. To find out, the worker runs no helper beside it, and asks for none.
     #[prost(bool, tag = "15")]
     pub alone: bool,
+    /// For a map of a job with `concurrency`: the units that it holds until it ends.
+    #[prost(uint32, tag = "16")]
+    pub share: u32,
     #[prost(oneof = "assignment::Kind", tags = "6, 7, 8")]
     pub kind: ::core::option::Option<assignment::Kind>,
 }

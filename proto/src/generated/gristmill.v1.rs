@@ -2750,6 +2750,26 @@ pub struct JobSpec {
     /// get each as the environment variable of that name.
     #[prost(string, repeated, tag = "26")]
     pub secrets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Number of units, such as calls of a service, that the running map tasks divide among them. Each holds a share of at
+    /// least one, and its code is told how many. 0: no limit.
+    #[prost(uint32, tag = "27")]
+    pub concurrency: u32,
+    /// For an app with steps: the steps that differ from the job, each at most once.
+    #[prost(message, repeated, tag = "28")]
+    pub step_needs: ::prost::alloc::vec::Vec<StepNeeds>,
+}
+/// What the tasks of a step need.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StepNeeds {
+    /// Name of the step.
+    #[prost(string, tag = "1")]
+    pub step: ::prost::alloc::string::String,
+    /// Replaces the job's `requires`, unless it is empty.
+    #[prost(string, repeated, tag = "2")]
+    pub requires: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Replaces the job's `concurrency`, unless it is 0.
+    #[prost(uint32, tag = "3")]
+    pub concurrency: u32,
 }
 /// An app with its flags.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -40,7 +40,7 @@ class Staff(NamedTuple):
 
     functions: list[Function]
     seeds: Mapping[str, int]
-    # Maximum running tasks on a cluster. They divide the `concurrency` of each function among them.
+    # On a cluster whose leader gives no shares: the maximum running tasks, which divide each `concurrency` evenly.
     most_tasks: int
     # With `in_process`: the one actor of each function, built at its first record. Otherwise None.
     here: dict[int, Actor] | None
@@ -58,8 +58,9 @@ class Actors(Window):
         self.called, self.staff, told = function, staff, task.told
         self.label = f"{told.pass_ and (told.pass_['step'], told.pass_['source'])} {told.number}" if staff.seeds else ""
         # The tasks of a cluster cannot know of each other, so each has its share.
-        tasks = min(max(told.maps, 1), staff.most_tasks) if function.is_bounded else 0
-        self.lane, self.limit = told.number if tasks else 0, (function.concurrency or 0) // (tasks or 1) * function.is_concurrent
+        own, units = (told.share or (1, min(max(told.maps, 1), staff.most_tasks))) if function.is_bounded else (1, 0)
+        self.lane = (told.number, own) if units else ()
+        self.limit = (function.concurrency or 0) * own // (units or 1) * function.is_concurrent
         # Numbers of records so far, of records in the window, and of actors.
         self.added, self.records, self.actors = 0, 0, 1
         # Recent seconds and result bytes per record. The bytes are None until the first reply.

@@ -125,7 +125,7 @@ class Concurrent:
     def use(self, function: Function) -> None:
         """Takes the method and the options of a job."""
         self.function, self.results_of, self.is_flat = function, function.results_of, function.method in FLAT
-        self.lanes: dict[int, Lane] = {}
+        self.lanes: dict[tuple[int, ...], Lane] = {}
 
     def serve(self) -> None:
         while not self.is_stopped:

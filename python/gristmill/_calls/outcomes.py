@@ -71,7 +71,7 @@ class Piece(NamedTuple):
     # For helpers, the state of the function in the task.
     state: Summary = {}
     # For actors: all pieces of a lane together have at most `limit` calls in flight.
-    lane: int = 0
+    lane: tuple[int, ...] = ()
     limit: int = 0
 
     def packed(self) -> bytes:

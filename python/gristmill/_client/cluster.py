@@ -30,6 +30,7 @@ class Cluster:
         self.kept: list[object] = []
         # Further sessions. Each follows one stream at a time.
         self.spares: list[Session] = []
+        self.level: int | None = None
         self.begin()
 
     def connected(self) -> tuple[Session, str]:
@@ -99,6 +100,12 @@ class Cluster:
 
     def slots(self) -> int:
         return sum(worker["slots"] for worker in self.ask("workers")["workers"])
+
+    def has_level(self, least: int) -> bool | None:
+        """Whether the cluster has this feature level. None if the user may not ask."""
+        if self.level is None or self.level < least:
+            self.level = self.ask("level")
+        return None if self.level is None else self.level >= least
 
     def check_python(self, wanted: str, requires: Sequence[str]) -> None:
         """Refuses a version that no pod has which could run the job. Other workers do not name their versions."""

@@ -214,6 +214,10 @@ def in_process(*, memory: int | str | None = None, skip_bad_records: int | None 
     return chosen(Place(None, flags(python=sys.executable, memory=memory, skip_bad_records=skip_bad_records), False, True))
 
 
+def capabilities(require: str | Sequence[str], pool: str | None) -> list[str]:
+    return [*([require] if isinstance(require, str) else require), *([f"pool:{pool}"] if pool else [])]
+
+
 def connect(
     context: str | None = None,
     *,
@@ -262,7 +266,7 @@ def connect(
     with LOCK:
         if address not in CLUSTERS or not CLUSTERS[address].is_current():
             CLUSTERS[address] = Cluster(address)
-    words = [*([require] if isinstance(require, str) else require), *([f"pool:{pool}"] if pool else [])]
+    words = capabilities(require, pool)
     own = flags(
         python=python or (sys.executable if sys.prefix != sys.base_prefix else VERSION),
         env=[f"{name}={value}" for name, value in (env or {}).items()],

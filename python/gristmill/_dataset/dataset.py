@@ -21,7 +21,7 @@ from gristmill._dataset.base import T
 from gristmill._dataset.iteration import Iteration
 from gristmill._dataset.joins import JoinOptions, by_name
 from gristmill._dataset.keys_method import hidden_from_dict
-from gristmill._dataset.options import Options, function_of
+from gristmill._dataset.options import Options, function_of, required
 from gristmill._dataset.writers import Writers
 from gristmill._operators import batches, columns, combine, each, ends, groups, limits, ordering, skipped, sums
 from gristmill._operators.base import Operator
@@ -120,12 +120,12 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     def __reduce__(self) -> str:
         raise TypeError("it is a Dataset; collect it first, or join it")
 
-    def _then(self, operator_: Operator, given: Given | None = None) -> Dataset[Any]:
-        return Dataset(Flow(self._flow, (operator_,), given))
+    def _then(self, operator_: Operator, given: Given | None = None, requires: tuple[str, ...] = ()) -> Dataset[Any]:
+        return Dataset(Flow(self._flow, (operator_,), given, requires=requires))
 
     def _apply(self, method: str, plain: type[each.Calling], f: Any, options: Options) -> Dataset[Any]:
         given, paid = Given(f, method, True), function_of(method, f, options)
-        return self._then(Call(paid) if paid else plain(f), given)
+        return self._then(Call(paid) if paid else plain(f), given, required(options))
 
     @overload
     def map(self, f: Callable[[T], Coroutine[Any, Any, U]], **options: Unpack[Options]) -> Dataset[U]: ...
@@ -235,7 +235,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         paid = function_of("map_batches", given.function, options, known_format(format_), column)
         sized = batches.Batches(at_least(1, size, "size"), format_ != "list" or column is not None, format_ == "numpy")
         call = Call(paid) if paid else batches.MapBatches(given.function, format_, column)
-        return Dataset(Flow(self._flow, (sized, call, batches.Unpack()), given))
+        return Dataset(Flow(self._flow, (sized, call, batches.Unpack()), given, requires=required(options)))
 
     def with_column(
         self,
@@ -268,7 +268,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         if size is not None:
             raise TypeError('size is for a function over batches; add a format, as in format="numpy"')
         paid = function_of("with_column", f, options, column=name)
-        return self._then(Call(paid) if paid else columns.WithColumn(f, name), given)
+        return self._then(Call(paid) if paid else columns.WithColumn(f, name), given, required(options))
 
     def select(self, *names: str | Sequence[str]) -> Dataset[dict[str, Any]]:
         """The rows with only these columns, in this order. Of Parquet files that it follows directly, no others are read.
@@ -730,7 +730,8 @@ class Grouped:
         """
         given, paid = Given(f, "map_groups", True), function_of("map_groups", f, options, known_format(format))
         call = Call(paid) if paid else batches.MapBatches(f, format)
-        return Dataset(Flow(self._step, (batches.Marked(), batches.Groups(format), call, batches.Unpack()), given, is_table=True))
+        operators = batches.Marked(), batches.Groups(format), call, batches.Unpack()
+        return Dataset(Flow(self._step, operators, given, requires=required(options), is_table=True))
 
 
 def by_columns(given: Names, end: str = "keys") -> Operator:

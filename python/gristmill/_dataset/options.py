@@ -7,6 +7,7 @@ import operator
 from typing import Any, Literal, Mapping, Sequence, TypedDict
 
 from gristmill._calls.function import Function
+from gristmill._client.places import capabilities
 from gristmill._plan.captures import is_async
 
 # Calls of an async function that are in flight on each machine by default.
@@ -41,6 +42,10 @@ class Options(TypedDict, total=False):
     """Most interpreters that hold the function, on each machine. By default one for each thread, or with `concurrency` one."""
     concurrency: int | None
     """Most calls in flight in the whole job. They run in threads, unless the function is async."""
+    pool: str | None
+    """On a cluster: the pool of workers that calls the function, instead of that of `connect`. It gets a step of its own."""
+    require: str | Sequence[str]
+    """Like `pool`, for capabilities that these workers must have, such as "gpu"."""
     retries: int
     """How often a record is tried again after an exception, a timeout or a crash."""
     timeout: float | None
@@ -79,6 +84,14 @@ def checked(options: Mapping[str, Any]) -> None:
         raise TypeError(f"version must be text, as in version={str(options['version'])!r}")
     if isinstance(options.get("args"), (str, bytes)):
         raise TypeError(f"args must be a tuple, as in args=({options['args']!r},)")
+
+
+def required(options: Options) -> tuple[str, ...]:
+    """The capabilities of the workers that may call a function."""
+    words = capabilities(options.get("require", ()), options.get("pool"))
+    if not all(isinstance(word, str) and len(word.split()) == 1 for word in words):
+        raise TypeError(f"pool and require take words, as in require='gpu', not {words}")
+    return tuple(sorted(set(words)))
 
 
 def function_of(method: str, function: Any, options: Options, format_: str = "list", column: str | None = None) -> Function | None:

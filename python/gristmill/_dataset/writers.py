@@ -12,7 +12,7 @@ from gristmill._client.paths import Path, listed, located
 from gristmill._connectors.sink import Sink, Write
 from gristmill._dataset.arguments import Names, Tabular, at_least, column_names, known_format, storable
 from gristmill._dataset.base import Base, T
-from gristmill._dataset.options import Options, function_of
+from gristmill._dataset.options import Options, function_of, required
 from gristmill._dataset.result import Detached, Result, written
 from gristmill._dataset.write_options import WriteOptions, flags_of, sources_read_once
 from gristmill._operators import batches, each, ends
@@ -233,4 +233,4 @@ class Writers(Base[T]):
         # Any option keeps a cluster from starting backup attempts.
         given, function = Given(f, "foreach", True), function_of("foreach", f, options or Options(retries=0))
         assert function, "it has options"
-        self._run(self._action(), UNKEYED, flow=Flow(self._flow, (Call(function),), given))
+        self._run(self._action(), UNKEYED, flow=Flow(self._flow, (Call(function),), given, requires=required(options)))

@@ -13,10 +13,8 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import Any, Iterable
 
-from gristmill._calls.function import Function
 from gristmill._client import attached, checkpoints
-from gristmill._client.cluster import Cluster
-from gristmill._client.errors import DataError, JobError, TaskError, UsageError
+from gristmill._client.errors import DataError, JobError, TaskError
 from gristmill._client.paths import located
 from gristmill._client.places import Place, flags, refuse_nesting
 from gristmill._client.profile import Profile
@@ -27,6 +25,7 @@ from gristmill._operators import ends, limits
 from gristmill._operators.base import Operator
 from gristmill._plan.captures import Given, References
 from gristmill._plan.graph import STORED, VALUES, Files, Flow, Step, jobs_before
+from gristmill._plan.needs import Needs, needs_of
 from gristmill._plan.planner import Planner
 from gristmill._plan.saving import Saving, saving_of
 from gristmill._program import logs, settings, user_warnings
@@ -34,10 +33,8 @@ from gristmill._worker import plan
 
 # The records that a job may skip by `on_error`, unless its place has `skip_bad_records`.
 SKIPPED = 1000
-# The slots that a cluster is expected to grow to.
-MIN_SLOTS = 4
-# Maximum threads for calls in an interpreter on a cluster. Its sandbox allows 512 processes and threads in all.
-MAX_THREADS = 480
+# As in cluster/src/control/limits.rs.
+STREAMS_LEVEL = 7
 
 
 @dataclass
@@ -131,7 +128,8 @@ class Action:
         self.has_shared |= planner.has_shared
         folder = None if output else (cluster or shared()).path("result")
         arguments, self.reports = output or ["--pairs", f"--output={folder}"], {}
-        stream = Stream(planner.inputs) if streams and not self.place._is_attached else None
+        can_stream = streams and not self.place._is_attached and not (cluster and cluster.has_level(STREAMS_LEVEL) is False)
+        stream = Stream(planner.inputs) if can_stream else None
         with meeting_classes() as met:
             for name, source in planner.inputs.items():
                 if isinstance(source, Files):
@@ -192,11 +190,11 @@ class Action:
         for given in planner.functions:
             given.check()
         references = References(given.function for given in [*planner.functions, *filter(None, [self.given])])
-        seeds, tasks = references.seeds(), most_tasks(paid, place._cluster) if place._cluster else 0
+        seeds, needs = references.seeds(), needs_of(planner, place._cluster) if place._cluster else Needs()
         kept = place._checkpoint
         saving = saving_of(planner, kept, seeds, bool(references.generators), place._is_attached) if kept else None
         keys = saving.keys if saving else {}
-        fields = dict(chains=planner.chains, seeds=seeds, functions=paid, keys=keys, most_tasks=tasks, instances=planner.instances)
+        fields = dict(chains=planner.chains, seeds=seeds, functions=paid, keys=keys, most_tasks=needs.tasks, instances=planner.instances)
         here, shows_tasks = None if place._cluster else saving, bool(seeds) or planner.shows_tasks(shows_parts)
         is_strict = any(one.skips for one in planner.operators()) and not any(
             word.startswith("--skip-bad-records=") for word in place._flags
@@ -219,7 +217,9 @@ class Action:
             skip_bad_records=SKIPPED if is_strict else None,
             # A backup attempt would repeat paid calls.
             no_backups=bool(place._cluster and paid),
-            max_running_tasks=tasks or None,
+            max_running_tasks=needs.tasks or None,
+            step_require=needs.capabilities,
+            step_concurrency=needs.concurrency,
         )
         try:
             return self.ship(fields, references, needed, [*own, *arguments], self.is_serial and take is not None, stream), saving
@@ -253,7 +253,8 @@ class Action:
             argv = sys.argv if process or "argv" in references.names else [""]
             limit = sys.getrecursionlimit()
             caller = plan.Caller(process, argv, settings.changed(), user_warnings.filters(), limit, references.checksums(), logs.levels())
-            large = shipping.write(path, caller, fields, needed)
+            has_shares = any(word.startswith("--step-concurrency=") for word in arguments)
+            large = shipping.write(path, plan.VERSION if has_shares else plan.UNSHARED, caller, fields, needed)
             if not place._cluster:
                 # The caller has run the same code without a sandbox already.
                 own = flags(sandbox="off", attempts=1, timeout=0, resident=True)
@@ -263,16 +264,6 @@ class Action:
             shipping.link_modules(modules)
             state = hashlib.sha1(shipping.pickled((place._cluster.folder, caller.settings))).hexdigest()
             return place._run([*flags(file=large, modules=modules, warm=state), *arguments, path], stream=stream)
-
-
-def most_tasks(functions: list[Function], cluster: Cluster) -> int:
-    """How many tasks may run at a time, so that each has a share of every `concurrency`. 0 if none was chosen."""
-    if any(not one.is_async and (one.concurrency or 0) > MAX_THREADS * (one.interpreters or 1) for one in functions):
-        raise UsageError(
-            f"on a cluster, an interpreter has at most {MAX_THREADS} threads; make the function async, or add interpreters=...", 2
-        )
-    bounds = [one.concurrency // (one.interpreters or 1) for one in functions if one.is_bounded and one.concurrency]
-    return min(*bounds, max(cluster.slots(), MIN_SLOTS)) if bounds else 0
 
 
 def sums_of(reports: Iterable[Report]) -> dict[str, int]:

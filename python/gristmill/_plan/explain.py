@@ -38,7 +38,8 @@ def lines(last: Flow) -> Iterator[str]:
         return "  " + " -> ".join(words)
 
     for n, told in enumerate(planner.described):
-        yield f"step {told['name']}"
+        words = planner.capabilities_of(planner.paid(n))
+        yield f"step {told['name']}" + f", on workers with {', '.join(words)}" * bool(words)
         for source, name in enumerate(source["name"] for source in told["sources"]):
             origin = planner.inputs.get(name)
             read = f"read_{origin.name.rpartition('-')[2]} {', '.join(origin.paths)}" if isinstance(origin, Files) else "stored records"

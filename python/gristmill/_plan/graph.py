@@ -68,6 +68,8 @@ class Flow:
     # The places of the `with` statements in which it was made.
     made_within: tuple[places.Place, ...] = field(default_factory=places.within)
 
+    # The capabilities that workers must have to call its function.
+    requires: tuple[str, ...] = ()
     # Whether its records may be the rows of tables. It stays the same when they are stored.
     is_table: bool = False
 
@@ -81,7 +83,7 @@ class Flow:
 
     def replace_by(self, stored: Stored) -> None:
         """Its parents are freed with their files, unless the user still has them."""
-        self.source, self.operators, self.given, self.is_cached, self.take = stored, (VALUES,), None, False, None
+        self.source, self.operators, self.given, self.is_cached, self.take, self.requires = stored, (VALUES,), None, False, None, ()
 
 
 def flows_of(last: Flow) -> Iterator[Flow]:

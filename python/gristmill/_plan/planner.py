@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import functools
 from collections import Counter
-from typing import Any, Iterator, NamedTuple, Sequence
+from typing import Any, Iterable, Iterator, NamedTuple, Sequence
 
 from gristmill._calls.function import Function
 from gristmill._checkpoint import fingerprints
@@ -39,6 +39,8 @@ class Source(NamedTuple):
     given: Given | None = None
     # Whether the origin is a shuffle that nothing else reads.
     is_alone: bool = False
+    # The capabilities that the functions of the chain require.
+    requires: tuple[str, ...] = ()
 
 
 def followed(sources: list[Source], chain: tuple[Operator, ...]) -> list[Source]:
@@ -79,6 +81,10 @@ class Planner:
         flows = list(flows_of(last))
         readers, sampled = Counter(parent for flow in flows for parent in flow.parents()), sampled_from(flows)
         self.functions = [flow.given for flow in flows if flow.given]
+        # The capabilities that functions require, by their identities.
+        self.requires = {id(one.paid): flow.requires for flow in flows for one in flow.operators if one.paid}
+        # The flows that end in a shuffle or a union.
+        self.shuffled = {parent for flow in flows if isinstance(flow.source, Step) for parent in flow.parents()}
         # The functions that run more than once for a record.
         self.repeated: list[Given] = []
         # Whether records are stored only because several flows read them.
@@ -128,14 +134,22 @@ class Planner:
         elif step.reduces() or step.parts:
             sources = [Source(self.add_shuffle(step), is_alone=bool(step.reduce))]
         else:
-            sources = list(self.branches(flow))
+            sources = self.released(self.branches(flow))
             while len(sources) > MAX_SOURCES:
                 sources = [self.single(sources[at : at + MAX_SOURCES]) for at in range(0, len(sources), MAX_SOURCES)]
         if draws(flow.operators):
             # Each branch numbers its tasks from 0.
             sources = [self.single(sources)]
         sources = [self.stored(source) if len(source.chain) >= MAX_OPERATORS else source for source in sources]
-        return [source._replace(given=flow.given or source.given) for source in followed(sources, flow.operators)]
+        if not flow.given:
+            return followed(self.released(sources) if flow in self.shuffled else sources, flow.operators)
+        # All functions of a step run on the same workers.
+        sources = [self.stored(source) if source.given and source.requires != flow.requires else source for source in sources]
+        return [source._replace(given=flow.given, requires=flow.requires) for source in followed(sources, flow.operators)]
+
+    def released(self, sources: Iterable[Source]) -> list[Source]:
+        """The same records, for a step that may run on any worker."""
+        return [self.stored(source) if source.requires else source for source in sources]
 
     def branches(self, union: Flow) -> Iterator[Source]:
         waiting = list(union.parents()[::-1])
@@ -203,7 +217,7 @@ class Planner:
         return list(found.items())
 
     def add_shuffle(self, step: Step) -> str:
-        sources = [self.sources[parent] for parent in step.parents]
+        sources = [self.released(self.sources[parent]) for parent in step.parents]
         own = sources[0] if step.parts else [self.of_pairs(branches) for branches in sources]
         # The program sorts or divides the result of a step.
         is_native = step.descends is not None or (step.parts and len(own) == 1)
@@ -229,9 +243,13 @@ class Planner:
     def operators(self) -> Iterator[Operator]:
         return (operator for chain in self.chains.values() for operator in chain)
 
-    def paid(self) -> list[Function]:
-        """The functions with options."""
-        return list({id(operator.paid): operator.paid for operator in self.operators() if operator.paid}.values())
+    def paid(self, step: int | None = None) -> list[Function]:
+        """The functions with options: of the job, or of the step with this number."""
+        chains = (chain for name, chain in self.chains.items() if step is None or name.startswith(f"{step}/"))
+        return list({id(operator.paid): operator.paid for chain in chains for operator in chain if operator.paid}.values())
+
+    def capabilities_of(self, functions: Iterable[Function]) -> list[str]:
+        return sorted({word for one in functions for word in self.requires.get(id(one), ())})
 
     @functools.cached_property
     def instances(self) -> dict[int, str]:
@@ -245,7 +263,10 @@ class Planner:
         """As `Limits` in code/src/python/plan/mod.rs."""
         for n, one in enumerate(self.paid()):
             kept = {"class": one.call.__qualname__, "digest": self.instances[n]} if one.is_kept else None
-            yield {"interpreters": one.interpreters, "is_concurrent": one.is_concurrent, "kept": kept}
+            # Helpers would exceed a concurrency.
+            spreads = one.needs_actors and not one.concurrency
+            names = [name for name, chain in self.chains.items() if spreads and any(operator.paid is one for operator in chain)]
+            yield {"interpreters": one.interpreters, "is_concurrent": one.is_concurrent, "kept": kept, "spreads_in": names}
 
     def shows_tasks(self, shows_parts: bool) -> bool:
         """Whether the result depends on how its files are divided into tasks. `shows_parts`: whether its own parts stay."""

@@ -128,11 +128,11 @@ def is_large(value: Any) -> bool:
     return type(value).__module__ == "numpy" and getattr(value, "nbytes", 0) >= LARGE_BYTES
 
 
-def write(path: str, caller: plan.Caller, fields: dict[str, object], needed: dict[str, type]) -> list[str]:
+def write(path: str, version: int, caller: plan.Caller, fields: dict[str, object], needed: dict[str, type]) -> list[str]:
     """Writes a plan, and adds its classes to `needed`. Returns the paths of its large values, and removes others."""
     folder = os.path.dirname(path)
     with open(path, "wb") as file:
-        pickle.dump((plan.versions(), None), file)
+        pickle.dump((plan.versions(version), None), file)
         pickle.dump(tuple(caller), file)
         pickler = PlanPickler(file, folder)
         try:

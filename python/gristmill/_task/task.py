@@ -56,6 +56,8 @@ class Description(NamedTuple):
     opens_files: bool
     # Whether the calling program gets its output while it runs. It then cannot start again.
     delivers: bool
+    # On a cluster: the units of its step's concurrency that it holds, and the number of all.
+    share: tuple[int, int] | None
 
 
 class Enough(BaseException):

@@ -30,7 +30,9 @@ if TYPE_CHECKING:
     from gristmill._calls.actor import Actor
 
 # Rises when a plan may have something that earlier releases do not know. The second is the oldest version that still runs.
-VERSION, OLDEST = 8, 5
+VERSION, OLDEST = 9, 5
+# The version of a plan whose tasks get no shares of a concurrency. Workers of the previous release can run it.
+UNSHARED = 8
 # Variables that keep the value which the program has given them.
 OWN_VARIABLES = ("OMP_NUM_THREADS", "PYTHONHASHSEED")
 
@@ -74,9 +76,9 @@ class Plan:
         return Work(Chain(self.chains[name], self.keys.get(name, {}), self.staff))
 
 
-def versions() -> str:
+def versions(version: int = VERSION) -> str:
     """What the reader of a plan must know first: compiled functions work only in their version of Python."""
-    return f"Python {sys.version_info[0]}.{sys.version_info[1]} and plans of version {VERSION}"
+    return f"Python {sys.version_info[0]}.{sys.version_info[1]} and plans of version {version}"
 
 
 def version_in(wanted: object) -> int:

@@ -83,6 +83,8 @@ const MARKS: &[&str] = &[
     "a task waits for its helpers",
     "a piece returns from a silent helper",
     "a job with a limit gets helpers",
+    "maps divide a concurrency",
+    "a step has needs of its own",
     "a suspect runs alone",
     "a saved call is reused",
     "a job is retried twice",

@@ -30,6 +30,7 @@ pub(super) struct Division {
     pub(super) backups: bool,
 }
 
+#[expect(clippy::large_enum_variant, reason = "few are due at a time")]
 enum Due {
     Commit { ticket: u64, command: wire::Command, answered: Duration },
     Proposed { ticket: u64 },

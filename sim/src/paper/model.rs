@@ -314,6 +314,7 @@ impl<'m> Model<'m> {
     fn poll(&mut self, n: usize) -> wire::Poll {
         let running = |task: &Task| wire::Running {
             task: Some(task.task),
+            share: 0,
             progress_ppm: self.progress(task),
             fetched: matches!(task.phase, Phase::Sorts | Phase::Writes),
             given_ms: task.given_ms,

@@ -73,6 +73,7 @@ const INVALID_JOBS: &[Spoil] = &[
     |spec| spec.max_attempts = 17,
     |spec| spec.skip_bad_records = 100_001,
     |spec| spec.requires = vec![String::new()],
+    |spec| spec.step_needs = vec![api::StepNeeds { step: "nonsense".into(), ..Default::default() }],
     |spec| spec.labels = [(String::new(), String::new())].into(),
     |spec| spec.labels = [("long".into(), "n".repeat(256))].into(),
     |spec| spec.labels = (0..33).map(|n| (n.to_string(), String::new())).collect(),

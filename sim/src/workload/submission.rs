@@ -111,6 +111,14 @@ impl Workload {
             needs_large: roll(5) == 0 && offers.has_large,
             no_backups: roll(if has_calls { 2 } else { 6 }) == 0,
             max_running: if offers.is_new { limit } else { 0 },
+            concurrency: [1, 2, 3, 50].get(roll(24)).copied().filter(|_| offers.is_new).unwrap_or(0),
+            step_needs: Vec::from_iter(
+                test.steps().ok().flatten().into_iter().flat_map(|graph| graph.steps).filter_map(|step| {
+                    let requires = Vec::from_iter((roll(2) == 0 && offers.has_large).then(|| LARGE.into()));
+                    let needs = api::StepNeeds { step: step.name, requires, concurrency: [0, 1, 5][roll(3)] };
+                    (offers.is_new && roll(4) == 0).then_some(needs)
+                }),
+            ),
             checkpoint: is_saved.then(|| format!("{home}saved/{}", [user, name][roll(2)])),
             build: if roll(if offers.is_new { 12 } else { 3 }) > 0 {
                 ""
@@ -136,7 +144,8 @@ impl Workload {
             }
             1 if test.entry.name() != crate::apps::run_ids::NAME && !test.entry.brings_code() => {
                 let (before, test) = (Some(test.clone()), self.followers[roll(self.followers.len())].clone());
-                (Phases::Both, Submission { test, before, output, has_steps: false, keep: None, ..submission.clone() })
+                let (has_steps, keep, step_needs) = Default::default();
+                (Phases::Both, Submission { test, before, output, has_steps, keep, step_needs, ..submission.clone() })
             }
             2..=4 if ["wordcount", "distinct", "sort", "grep"].contains(&test.entry.name()) => {
                 let format = ["csv", "jsonl", "parquet"][roll(3)];
@@ -187,6 +196,8 @@ pub(crate) struct Submission {
     needs_large: bool,
     no_backups: bool,
     max_running: u32,
+    concurrency: u32,
+    pub(crate) step_needs: Vec<api::StepNeeds>,
     max_attempts: u32,
     /// Above 0 for a stream.
     pub(crate) read_ahead: u32,
@@ -231,6 +242,8 @@ impl Submission {
             needs_large,
             no_backups,
             max_running,
+            concurrency: 0,
+            step_needs: Vec::new(),
             max_attempts,
             read_ahead: 0,
             checkpoint: None,
@@ -324,6 +337,8 @@ impl Submission {
             requires: self.needs_large.then(|| LARGE.into()).into_iter().collect(),
             no_backups: self.no_backups,
             max_running_tasks: self.max_running,
+            concurrency: self.concurrency,
+            step_needs: self.step_needs.clone(),
             max_attempts: self.max_attempts,
             read_ahead: self.read_ahead,
             secrets: self.has_secret.then(|| script::KEY.0.into()).into_iter().collect(),

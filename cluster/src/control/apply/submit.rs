@@ -96,18 +96,22 @@ impl Workers {
     }
 
     fn pin_build(&self, level: u32, spec: &mut JobSpec) -> Decision<()> {
-        let app = spec.app.get_or_insert_default();
-        let Some(build) = self.build_of(level, (&app.name, &app.build), &spec.requires) else {
-            let of = if app.build.is_empty() { String::new() } else { format!(" in build {}", app.build) };
-            let with = if spec.requires.is_empty() {
-                String::new()
-            } else {
-                format!(" with the capabilities {}", spec.requires.join(", "))
+        let mut app = spec.app.take().unwrap_or_default();
+        // The first round chooses the build, which the workers of all steps must then have.
+        for requires in spec::requirements(spec) {
+            let Some(build) = self.build_of(level, (&app.name, &app.build), requires) else {
+                let of = if app.build.is_empty() { String::new() } else { format!(" in build {}", app.build) };
+                let with = if requires.is_empty() {
+                    String::new()
+                } else {
+                    format!(" with the capabilities {}", requires.join(", "))
+                };
+                let message = format!("no worker offers app {:?}{of}{with}", app.name);
+                return Err(refused(Code::Unavailable, message, "start a worker that has it, or correct the name"));
             };
-            let message = format!("no worker offers app {:?}{of}{with}", app.name);
-            return Err(refused(Code::Unavailable, message, "start a worker that has it, or correct the name"));
-        };
-        app.build = build;
+            app.build = build;
+        }
+        spec.app = Some(app);
         Ok(())
     }
 }

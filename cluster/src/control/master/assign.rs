@@ -6,7 +6,7 @@ use gristmill_proto::internal::v1 as wire;
 
 use super::Master;
 use super::fleet::Worker;
-use super::scheduler::{Rules, RunningAttempt};
+use super::scheduler::{ActiveJob, Rules, RunningAttempt};
 use crate::control::ids::{AttemptId, Stage, TaskId};
 use gristmill_engine::knob;
 
@@ -75,13 +75,26 @@ impl Master {
         let Some(job) = self.scheduler.job(task.job) else { return };
         let early = task.stage == Stage::Reduce && job.record.maps_missing() > 0;
         let backup = !job.attempts_of(task).is_empty();
+        let is_limited = task.stage == Stage::Map && job.record.spec.concurrency > 0;
+        let share = if is_limited { job.next_share(self.slots_of(job)) } else { 0 };
         let running = RunningAttempt::new(task, job.record.epoch, id, now, given_ms);
         let assignment = job.assignment(task, attempt, given_ms, self.state.level());
         let is_alone = job.is_suspect(task) && self.fleet.get(id).is_some_and(Worker::is_empty);
-        self.fleet.assign(id, wire::Assignment { alone: is_alone, ..assignment }, job.objects_of(task), now);
-        self.begin_attempt(attempt, RunningAttempt { early, backup, ..running });
+        self.fleet.assign(id, wire::Assignment { alone: is_alone, share, ..assignment }, job.objects_of(task), now);
+        self.begin_attempt(attempt, RunningAttempt { early, backup, share, ..running });
         if is_alone {
             self.fleet.update(id, now, |worker| worker.suspect = Some(attempt));
+        }
+    }
+
+    /// Number of slots that a job could have.
+    fn slots_of(&self, job: &ActiveJob) -> u64 {
+        let suits = |worker: &&Worker| !worker.draining && worker.can_run(job.offer, &job.record.spec.requires);
+        let slots =
+            self.fleet.iter().map(|(_, worker)| worker).filter(suits).map(|worker| u64::from(worker.slots)).sum();
+        match self.state.access().quota(&job.record.principal).cores {
+            0 => slots,
+            quota => u64::from(quota).min(slots),
         }
     }
 

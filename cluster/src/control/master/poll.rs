@@ -106,7 +106,7 @@ impl Master {
         cancelled: &BTreeSet<AttemptId>,
     ) -> Option<AttemptId> {
         let (task, attempt, epoch) = TaskId::read(report.task.as_ref()?)?;
-        if !self.adopt(id, task, attempt, epoch, report.given_ms) {
+        if !self.adopt(id, task, attempt, epoch, (report.given_ms, report.share)) {
             let worker = self.fleet.get_mut(id)?;
             worker.cancelling.insert(attempt);
             // Repeat the cancellation in every answer, because an answer may be lost. But only the first one is sent at
@@ -125,7 +125,7 @@ impl Master {
     }
 
     /// Whether the attempt may continue. Takes it over if an earlier leader assigned it.
-    fn adopt(&mut self, id: u64, task: TaskId, attempt: AttemptId, epoch: u32, given_ms: u64) -> bool {
+    fn adopt(&mut self, id: u64, task: TaskId, attempt: AttemptId, epoch: u32, (given_ms, share): (u64, u32)) -> bool {
         if let Some(running) = self.scheduler.attempt(attempt) {
             return running.worker == id && running.task == task && running.epoch == epoch;
         }
@@ -138,7 +138,10 @@ impl Master {
             Some(job) if job.attempts_of(task).len() < MAX_CONCURRENT_ATTEMPTS => {}
             _ => return false,
         }
-        self.begin_attempt(attempt, RunningAttempt::new(task, epoch, id, self.now.mono, given_ms));
+        self.begin_attempt(
+            attempt,
+            RunningAttempt { share, ..RunningAttempt::new(task, epoch, id, self.now.mono, given_ms) },
+        );
         true
     }
 
@@ -158,7 +161,7 @@ impl Master {
                 return None;
             }
         }
-        if self.adopt(id, task, attempt, epoch, report.given_ms) && self.scheduler.record_report(attempt) {
+        if self.adopt(id, task, attempt, epoch, (report.given_ms, 0)) && self.scheduler.record_report(attempt) {
             let now = self.now.mono;
             match end {
                 End::Failure(failure) if failure.cause() == Cause::Returned => {}

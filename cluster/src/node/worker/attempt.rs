@@ -149,7 +149,8 @@ impl<E: Env> Inner<E> {
             folder => Some(Arc::new(StoredJournal::open(&self.env, folder, task).await?)),
         };
         journal.iter().for_each(|journal| journal.follow(self.env.clone()));
-        let (shared, controls) = ((task.job, &job.clone()), &Controls { journal, ..controls.clone() });
+        let share = (assignment.share, spec.concurrency);
+        let (shared, controls) = ((task.job, &job.clone()), &Controls { journal, share, ..controls.clone() });
         let attempt = async {
             match kind {
                 Kind::Survey(_) => {

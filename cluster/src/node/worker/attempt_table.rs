@@ -49,6 +49,8 @@ pub(crate) struct Controls {
     pub(crate) log: TaskLog,
     /// Set if its job has a checkpoint.
     pub(super) journal: Option<Arc<StoredJournal>>,
+    /// The units of its job's `concurrency` that it holds, and the number of all.
+    pub(super) share: (u32, u32),
 }
 
 struct Attempt {
@@ -160,6 +162,7 @@ impl AttemptTable {
             progress_ppm: attempt.controls.progress.load(Relaxed).min(1_000_000),
             fetched: attempt.controls.fetched.load(Relaxed),
             given_ms: attempt.given_ms,
+            share: attempt.controls.share.0,
             counters: attempt.controls.counters.lock().unwrap_or_else(PoisonError::into_inner).clone(),
         });
         let (mut running, mut reports, mut bytes) = (Vec::from_iter(running), Vec::new(), 0);
@@ -252,7 +255,7 @@ impl AttemptTable {
             if self.running.contains_key(&id_of(task)) || self.reports.contains_key(&id_of(task)) {
                 continue;
             }
-            let controls = Controls::default();
+            let controls = Controls { share: (assignment.share, 0), ..Controls::default() };
             // The datasets of a job with steps stay in the cache beyond their pass.
             self.scratch_jobs.extend([task.job, assignment.parent].into_iter().filter(|job| *job != 0));
             let given_ms = assignment.given_ms;

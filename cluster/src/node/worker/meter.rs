@@ -33,6 +33,7 @@ pub(super) fn on_wire(all: BTreeMap<String, u64>, mask: &Mask) -> impl Iterator<
 pub(super) struct Meter {
     log: TaskLog,
     journal: Option<Arc<StoredJournal>>,
+    units: (u32, u32),
     wall_ms: Box<dyn Fn() -> u64 + Send + Sync>,
     progress: Arc<AtomicU32>,
     counters: Arc<Mutex<Vec<wire::Counter>>>,
@@ -54,6 +55,7 @@ impl Meter {
         Self {
             log,
             journal: controls.journal.clone(),
+            units: controls.share,
             wall_ms,
             progress,
             counters,
@@ -102,6 +104,10 @@ impl Observer for Meter {
 
     fn journal(&self) -> Option<Arc<dyn Journal>> {
         Some(self.journal.clone()?)
+    }
+
+    fn share(&self) -> Option<(u32, u32)> {
+        Some(self.units).filter(|(own, _)| *own > 0)
     }
 
     fn so_far(&self, task: &str, counted: &BTreeMap<String, i64>, status: Option<&str>) {

@@ -22,7 +22,7 @@ use wire::command::Action;
 use wire::reply::Outcome;
 
 use ledger::Ledger;
-use worker::Worker;
+pub use worker::Worker;
 
 pub const CLUSTER: u64 = 0xC0FFEE;
 

@@ -79,6 +79,7 @@ impl Worker {
             progress_ppm: 500_000,
             fetched: r.fetched,
             given_ms: r.assignment.given_ms,
+            share: r.assignment.share,
             counters: vec![wire::Counter { name: "tasks".into(), value: 1 }],
         };
         let busy = u32::try_from(self.tasks.len()).unwrap();

@@ -119,6 +119,7 @@ impl Feeder {
             "pairs": pairs, "plan": plan, "room": room, "reads_file": attempt.stage == Stage::Map && !reads_pairs,
             "is_raw": is_raw, "maps": attempt.maps, "size": attempt.split.map_or(0, |split| split.len),
             "isolates": settings.isolates, "opens_files": opens_files, "delivers": settings.delivers,
+            "share": attempt.observer.share(),
         });
         let mut feeder =
             Self { kind, batch: Vec::new(), router: Router::new(takes, outlet), given: VecDeque::new(), is_strict };

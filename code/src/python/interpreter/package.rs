@@ -36,7 +36,7 @@ pub(super) const PROGRAMS: Programs = package!(
     "_job_file/": "__init__" "check" "fingerprints" "job" "operators" "shadowed_builtins" "steps";
     "_operators/": "__init__" "base" "batches" "chains" "columns" "combine" "each" "ends" "groups" "joins" "limits"
         "skipped" "ordering" "sums" "views";
-    "_plan/": "__init__" "actions" "captures" "explain" "graph" "planner" "saving" "schema" "shipping" "steps";
+    "_plan/": "__init__" "actions" "captures" "explain" "graph" "needs" "planner" "saving" "schema" "shipping" "steps";
     "_program/": "__init__" "bytecode" "context" "failures" "generators" "logs" "masking" "modules" "process" "settings"
         "state" "subscripts" "user_warnings" "values" "variables";
     "_task/": "__init__" "frames" "output" "pairs" "position" "profile" "raised" "shuffle" "streams" "task"

@@ -78,6 +78,9 @@ fn of_spec(spec: &api::JobSpec) -> Vec<String> {
         api::Phase::Unspecified => {}
     }
     spec.requires.iter().for_each(|word| flag("--require", word.clone()));
+    for api::StepNeeds { step, requires, .. } in &spec.step_needs {
+        requires.iter().for_each(|word| flag("--step-require", format!("{step}={word}")));
+    }
     let switches = [
         ("--overwrite", spec.overwrite),
         ("--append", spec.append),

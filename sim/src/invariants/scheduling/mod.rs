@@ -1,6 +1,7 @@
 //! Invariant 24: The leader assigns tasks as the manual says. It respects capabilities, slots and limits. While nothing fails,
 //! it also leaves no slot idle and keeps the order of users and jobs (`order`).
 
+mod needs;
 mod order;
 
 use std::collections::BTreeSet;
@@ -51,6 +52,7 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Option<Violat
     let limits = |new: &Attempt| {
         let quota = if new.assigned < causes.first(&[Cause::Removal]) { cores } else { 0 };
         exceeds(timeline, new, new.spec.max_running_tasks, |other| other.task.0 == new.task.0)
+            .or_else(|| needs::exceeds_concurrency(timeline, new))
             .or_else(|| exceeds(timeline, new, quota, |other| other.assignment.principal == new.assignment.principal))
     };
     let failures = timeline.attempts.values().filter(|attempt| attempt.failure().is_some());
@@ -58,6 +60,7 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Option<Violat
     let wrong = timeline.attempts.values().enumerate().find_map(|(n, new)| {
         let why = match new {
             _ if !suits(run.cluster, timeline, new.worker, new) => Some("its worker does not suit it".into()),
+            _ if needs::are_ignored(run, new) => Some("it lacks what its step needs".into()),
             _ if is_beyond_its_reader(run, new) => Some("the reader of its stream never came so far".into()),
             _ if n % stride(timeline.attempts.len()) > 0 => return None,
             _ if new.assigned >= causes.first(&OF_NODES) => None,

@@ -19,7 +19,8 @@ const NO_PROGRESS_PPM: u32 = 50_000;
 
 /// Says what is wrong with the first attempt of a task. Looks only at the time before `calm`.
 pub(super) fn check(cluster: &Cluster, timeline: &Timeline, new: &Attempt, calm: Duration) -> Option<String> {
-    if !is_first(timeline, new) || new.spec.max_running_tasks > 0 || new.spec.read_ahead > 0 || new.assigned >= calm {
+    let is_limited = new.spec.max_running_tasks > 0 || new.spec.concurrency > 0 || new.spec.read_ahead > 0;
+    if !is_first(timeline, new) || is_limited || new.assigned >= calm {
         return None;
     }
     let idle = |from: Duration, except: u64| {

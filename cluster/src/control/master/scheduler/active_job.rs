@@ -66,7 +66,7 @@ pub(crate) struct ActiveJob {
     pub(crate) epoch: Option<u32>,
     /// No task starts before this time, unless all workers report their running attempts sooner. Set by a new leader.
     pub(crate) held_until: Duration,
-    survey_waits: bool,
+    pub(super) survey_waits: bool,
     pub(super) maps_wait: MapQueue,
     pub(super) reduces_wait: BTreeSet<u32>,
     /// Tasks that should get a backup attempt.
@@ -74,7 +74,9 @@ pub(crate) struct ActiveJob {
     /// Running attempts of each task.
     pub(super) attempts: BTreeMap<(Stage, u32), Vec<AttemptId>>,
     /// Number of these attempts.
-    running: u64,
+    pub(super) running: u64,
+    /// Sum of their shares of the job's `concurrency`.
+    pub(super) held_units: u64,
     /// Parts with an attempt that has fetched all segments.
     pub(super) fetched: BTreeSet<u32>,
     /// Maps that were done but whose segments are lost.
@@ -114,6 +116,7 @@ impl ActiveJob {
             stragglers: BTreeSet::new(),
             attempts: BTreeMap::new(),
             running: 0,
+            held_units: 0,
             fetched: BTreeSet::new(),
             lost_maps: BTreeSet::new(),
             failed_at: BTreeMap::new(),
@@ -166,57 +169,22 @@ impl ActiveJob {
             .flat_map(move |(stage, count)| (0..count).map(move |partition| TaskId { job, stage, partition }))
     }
 
-    fn is_surveyed(&self) -> bool {
+    pub(super) fn is_surveyed(&self) -> bool {
         self.record.survey.as_ref().is_none_or(|survey| survey.is_done())
     }
 
     /// Whether enough maps are done for reducers to start fetching.
-    fn may_start_reducers(&self) -> bool {
+    pub(super) fn may_start_reducers(&self) -> bool {
         let maps = self.record.maps.len() as u64;
         let done = maps - u64::from(self.record.maps_missing());
         // They would take the places of a limited job's maps.
-        let may_be_early = self.record.spec.max_running_tasks == 0;
+        let may_be_early = self.record.spec.max_running_tasks == 0 && self.record.spec.concurrency == 0;
         self.record.maps_missing() == 0 || (may_be_early && done * 100 >= maps * u64::from(self.slow_start_percent))
     }
 
     /// Whether lost maps can stay lost, because every unfinished reduce task has fetched all segments.
     fn all_fetched(&self) -> bool {
         !self.record.reduces.is_empty() && self.fetched.len() as u64 >= u64::from(self.record.reduces_open())
-    }
-
-    /// Whether any task could start now, on any worker.
-    pub(crate) fn is_runnable(&self, now: Duration) -> bool {
-        let maps = !self.maps_wait.is_empty() && self.is_surveyed();
-        let reduces = !self.reduces_wait.is_empty() && self.may_start_reducers();
-        let waits = self.survey_waits || maps || reduces || !self.stragglers.is_empty();
-        waits && self.plan.is_some() && now >= self.held_until && !self.record.is_spoilt() && self.room() > 0
-    }
-
-    /// Number of further attempts that the job's own limit allows.
-    fn room(&self) -> u64 {
-        match self.record.spec.max_running_tasks {
-            0 => u64::MAX,
-            most => u64::from(most).saturating_sub(self.running),
-        }
-    }
-
-    /// Number of tasks that could start now if there were free slots. `early` is the number of reducers, over all jobs,
-    /// that may still start before their maps are done. Subtracts the reducers of this job from it.
-    pub(super) fn waiting_tasks(&self, now: Duration, early: &mut u64) -> u64 {
-        if !self.is_runnable(now) {
-            return 0;
-        }
-        let maps = if self.is_surveyed() { self.maps_wait.len() } else { 0 };
-        let reduces = match self.reduces_wait.len() as u64 {
-            all if self.record.maps_missing() == 0 => all,
-            all if self.may_start_reducers() => {
-                let some = all.min(*early);
-                *early -= some;
-                some
-            }
-            _ => 0,
-        };
-        self.room().min(u64::from(self.survey_waits) + maps as u64 + reduces)
     }
 
     /// Number of maps that wait for a slot, including the survey.
@@ -314,7 +282,7 @@ impl ActiveJob {
     pub(super) fn may_run_alone(&self, task: TaskId, worker: &Worker) -> bool {
         let waits = match task.stage {
             Stage::Survey => self.survey_waits,
-            Stage::Map => self.is_surveyed() && self.maps_wait.contains(task.partition),
+            Stage::Map => self.is_surveyed() && self.has_free_units() && self.maps_wait.contains(task.partition),
             _ => self.record.maps_missing() == 0 && self.reduces_wait.contains(&task.partition),
         };
         let has_failed = self.failed_at.contains_key(&(task.stage, task.partition));
@@ -357,7 +325,7 @@ impl ActiveJob {
         if self.survey_waits {
             return (!self.avoids(Stage::Survey, 0, worker, rules)).then(|| task(Stage::Survey, 0));
         }
-        if self.is_surveyed() && !self.maps_wait.is_empty() {
+        if self.is_surveyed() && self.has_free_units() && !self.maps_wait.is_empty() {
             let mut waiting = std::mem::take(&mut self.maps_wait);
             let may_run = |map| !self.avoids(Stage::Map, map, worker, rules);
             let map = match self.record.is_stream() && self.record.only_maps() {
@@ -378,7 +346,11 @@ impl ActiveJob {
         let runs_once_elsewhere = |task: &&TaskId| {
             matches!(self.attempts_of(**task), [first] if runs_elsewhere(*first)) && !self.is_suspect(**task)
         };
-        self.stragglers.iter().find(runs_once_elsewhere).copied()
+        self.stragglers
+            .iter()
+            .filter(|task| task.stage != Stage::Map || self.has_free_units())
+            .find(runs_once_elsewhere)
+            .copied()
     }
 
     pub(super) fn record_duration(&mut self, stage: Stage, took: Duration) {

@@ -48,6 +48,7 @@ impl ActiveJob {
             level,
             principal: record.principal.to_string(),
             alone: false,
+            share: 0,
         }
     }
 }

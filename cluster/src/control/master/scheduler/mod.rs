@@ -10,6 +10,7 @@ mod backups;
 mod map_outputs;
 mod map_queue;
 mod progress;
+mod room;
 mod running_attempt;
 mod shares;
 
@@ -208,6 +209,7 @@ impl Scheduler {
         let id = running.task.job;
         let Some(job) = self.jobs.get_mut(&id) else { return };
         job.begin(attempt, running.task);
+        job.held_units += u64::from(running.share);
         self.shares.began(&job.record.principal);
         self.early_reducers += u64::from(running.early);
         self.attempts.insert(attempt, running);
@@ -225,6 +227,8 @@ impl Scheduler {
         self.has_new_tasks |= access.quota(&job.record.principal).cores > 0;
         // A small job may start its next task beyond the slots.
         self.has_new_tasks |= self.shares.running(&job.record.principal) == 0;
+        self.has_new_tasks |= ended.share > 0;
+        job.held_units -= u64::from(ended.share);
         job.end(attempt, task);
         let other_has_fetched = job.attempts_of(task).iter().any(|a| self.attempts.get(a).is_some_and(|r| r.fetched));
         if ended.fetched && !other_has_fetched {

@@ -24,6 +24,8 @@ pub(crate) struct RunningAttempt {
     pub(crate) given_ms: u64,
     /// Whether it was assigned while another attempt of the task was running.
     pub(crate) backup: bool,
+    /// The units of its job's `concurrency` that it holds.
+    pub(crate) share: u32,
     /// Values of the app's counters so far.
     pub(crate) counters: Vec<wire::Counter>,
 }
@@ -31,8 +33,8 @@ pub(crate) struct RunningAttempt {
 impl RunningAttempt {
     /// An attempt that no worker has reported yet.
     pub(crate) fn new(task: TaskId, epoch: u32, worker: u64, since: Duration, given_ms: u64) -> Self {
-        let (progress_ppm, fetched, reported, early, backup, counters) = Default::default();
-        Self { task, epoch, worker, since, progress_ppm, fetched, reported, early, given_ms, backup, counters }
+        let (progress_ppm, fetched, reported, early, backup, share, counters) = Default::default();
+        Self { task, epoch, worker, since, progress_ppm, fetched, reported, early, given_ms, backup, share, counters }
     }
 
     /// Whether it is a reducer that still needs segments.

@@ -61,6 +61,8 @@ pub(crate) enum Request {
     Submit(OsString, Vec<String>),
     /// Like `Submit`, for a stream with this `read_ahead`. Delivers its records to the last folder.
     Stream(OsString, Vec<String>, u32, PathBuf),
+    /// The cluster's feature level; null if the user may not read it.
+    Level,
     /// Follows a job that stays if the request is cancelled.
     Follow(String),
     /// Lets the session's folder outlive it, because a detached job reads it.
@@ -134,6 +136,7 @@ impl Connection {
         match request {
             Request::Connect(_) => Ok(json!(self.folder)),
             Request::Reconnect => self.reconnect().map(Value::Bool),
+            Request::Level => until_cancelled(async { Ok(level(client).await) }),
             Request::Workers => until_cancelled(async { Ok(workers(client).await) }),
             Request::Sizes(folder) => until_cancelled(async {
                 let (below, sizes) = (format!("{folder}/"), |file: api::FileInfo| (file.name, file.bytes));
@@ -233,6 +236,11 @@ async fn refresh(client: Client, folder: String) {
         // The folder outlasts many failures.
         let _ = client.overwrite(&format!("{folder}/alive"), std::io::empty()).await;
     }
+}
+
+async fn level(client: &Client) -> Value {
+    let status = answered(ClusterClient::new(client.clone()).status(request(api::StatusRequest {}))).await;
+    json!(status.ok().map(|status| status.feature_level))
 }
 
 async fn workers(client: &Client) -> Value {

@@ -3,6 +3,7 @@
 
 mod follow;
 mod local;
+mod needs;
 pub(crate) mod notes;
 mod run_flags;
 pub(crate) mod then;
@@ -92,6 +93,11 @@ struct SubmitFlags {
     /// Run the job only on workers with this capability (see worker --capability); may be given up to 16 times
     #[arg(id = "job.require", long = "require", value_name = "WORD", value_parser = super::nodes::capability)]
     require: Vec<String>,
+    /// Run this step only on workers with this capability, instead of those of --require; may be given several times
+    #[arg(id = "job.step-require", long = "step-require", value_name = "STEP=WORD", value_parser = needs::capability)]
+    step_require: Vec<api::StepNeeds>,
+    #[arg(id = "job.step-concurrency", long = "step-concurrency", hide = true, value_parser = needs::concurrency)]
+    step_concurrency: Vec<api::StepNeeds>,
     /// Give the job's scripts or functions this secret of the cluster, as an environment variable; may be given up to 16
     /// times
     #[arg(id = "job.secret", long = "secret", value_name = "NAME", value_parser = super::nodes::job_secrets::name)]
@@ -324,6 +330,7 @@ fn spec(
         max_running_tasks: flags.max_running_tasks.unwrap_or(0),
         checkpoint: run_flags::checkpoint(of).unwrap_or_default(),
         requires: flags.require.clone(),
+        step_needs: needs::merged(flags.step_require.iter().chain(&flags.step_concurrency)),
         secrets: flags.secrets.clone(),
         ..Default::default()
     };

@@ -1,0 +1,73 @@
+//! Which tasks of a job can start, within its own limits: `max_running_tasks` and `concurrency`.
+//!
+//! Each map of a job with `concurrency` holds a share of its units until it ends. Shares follow the number of slots, so those of
+//! later maps shrink as the cluster grows. Workers repeat them in their polls, so a new leader knows what is taken.
+
+use std::time::Duration;
+
+use gristmill_engine::knob;
+
+use super::ActiveJob;
+
+/// A `concurrency` is divided for at least this many slots, so that the first workers of a pool leave some to the next.
+const MIN_SLOTS: u64 = 4;
+
+impl ActiveJob {
+    /// Whether any task could start now, on any worker.
+    pub(crate) fn is_runnable(&self, now: Duration) -> bool {
+        let maps = !self.maps_wait.is_empty() && self.is_surveyed() && self.has_free_units();
+        let reduces = !self.reduces_wait.is_empty() && self.may_start_reducers();
+        let waits = self.survey_waits || maps || reduces || !self.stragglers.is_empty();
+        waits && self.is_released(now) && self.room() > 0
+    }
+
+    fn is_released(&self, now: Duration) -> bool {
+        self.plan.is_some() && now >= self.held_until && !self.record.is_spoilt()
+    }
+
+    /// Number of further attempts that `max_running_tasks` allows.
+    fn room(&self) -> u64 {
+        match self.record.spec.max_running_tasks {
+            0 => u64::MAX,
+            most => u64::from(most).saturating_sub(self.running),
+        }
+    }
+
+    /// Whether `concurrency` allows another map.
+    pub(super) fn has_free_units(&self) -> bool {
+        self.record.spec.concurrency == 0 || self.held_units < u64::from(self.record.spec.concurrency)
+    }
+
+    /// The share of a map that was just taken from its queue, if the job can use this many slots.
+    pub(crate) fn next_share(&self, slots: u64) -> u32 {
+        let (units, running) = (u64::from(self.record.spec.concurrency), self.running_maps() as u64);
+        let others = (self.maps_wait.len() as u64).min(self.room().saturating_sub(1));
+        let width = (running + 1 + others).min(slots.max(knob!(MIN_SLOTS, 1, 2)));
+        let of_free = units.saturating_sub(self.held_units) / width.saturating_sub(running).max(1);
+        u32::try_from(of_free.min(units.div_ceil(width)).max(1)).unwrap_or(u32::MAX)
+    }
+
+    /// Number of tasks that further slots could run. Maps that only wait for units count, because more slots mean smaller shares.
+    /// `early` is the number of reducers, over all jobs, that may still start before their maps are done. Subtracts the
+    /// reducers of this job from it.
+    pub(super) fn waiting_tasks(&self, now: Duration, early: &mut u64) -> u64 {
+        if !self.is_released(now) {
+            return 0;
+        }
+        let maps = match u64::from(self.record.spec.concurrency) {
+            _ if !self.is_surveyed() => 0,
+            0 => self.maps_wait.len() as u64,
+            units => units.saturating_sub(self.running_maps() as u64).min(self.maps_wait.len() as u64),
+        };
+        let reduces = match self.reduces_wait.len() as u64 {
+            all if self.record.maps_missing() == 0 => all,
+            all if self.may_start_reducers() => {
+                let some = all.min(*early);
+                *early -= some;
+                some
+            }
+            _ => 0,
+        };
+        self.room().min(u64::from(self.survey_waits) + maps + reduces)
+    }
+}

@@ -1,0 +1,46 @@
+"""What the steps of a job need of a cluster: certain workers, and shares of a `concurrency`."""
+
+from __future__ import annotations
+
+from typing import Iterable, NamedTuple
+
+from gristmill._calls.function import Function
+from gristmill._client.cluster import Cluster
+from gristmill._client.errors import ClusterError, UsageError
+from gristmill._plan.planner import Planner
+
+# As in cluster/src/control/limits.rs.
+NEEDS_LEVEL = 8
+# The slots that a cluster below that level is expected to grow to.
+MIN_SLOTS = 4
+# Maximum threads for calls in an interpreter on a cluster. Its sandbox allows 512 processes and threads in all.
+MAX_THREADS = 480
+
+
+class Needs(NamedTuple):
+    # Each as STEP=VALUE.
+    capabilities: list[str] = []
+    concurrency: list[str] = []
+    # Below `NEEDS_LEVEL`: how many tasks may run at a time, each with an equal share of every concurrency. 0: any number.
+    tasks: int = 0
+
+
+def units_of(functions: Iterable[Function]) -> int:
+    """The most shares, such that each has a call for every interpreter of these functions. 0 if none has a `concurrency`."""
+    return min((one.concurrency // (one.interpreters or 1) for one in functions if one.is_bounded and one.concurrency), default=0)
+
+
+def needs_of(planner: Planner, cluster: Cluster) -> Needs:
+    if any(not one.is_async and (one.concurrency or 0) > MAX_THREADS * (one.interpreters or 1) for one in planner.paid()):
+        raise UsageError(
+            f"on a cluster, an interpreter has at most {MAX_THREADS} threads; make the function async, or add interpreters=...", 2
+        )
+    steps = {told["name"]: planner.paid(number) for number, told in enumerate(planner.described)}
+    capabilities = [f"{name}={word}" for name, functions in steps.items() for word in planner.capabilities_of(functions)]
+    concurrency = [f"{name}={units}" for name, functions in steps.items() if (units := units_of(functions))]
+    has_level = bool(capabilities or concurrency) and cluster.has_level(NEEDS_LEVEL)
+    if capabilities and has_level is False:
+        raise ClusterError("this cluster cannot give a function its own workers; upgrade it, or pass pool or require to gm.connect")
+    if concurrency and not has_level:
+        return Needs(capabilities, [], min(units_of(planner.paid()), max(cluster.slots(), MIN_SLOTS)))
+    return Needs(capabilities, concurrency)

@@ -1,0 +1,41 @@
+//! The needs of steps reach their tasks, and the shares of running maps fit into their job's `concurrency`.
+
+use gristmill_cluster::control::ids::job_name;
+use gristmill_engine::steps::Pass;
+use gristmill_proto::internal::v1::Stage;
+
+use super::SAME_INSTANT;
+use crate::cluster::CLUSTER;
+use crate::invariants::FinishedRun;
+use crate::marks::sometimes;
+use crate::timeline::{Attempt, Timeline};
+
+/// Whether an attempt has other capabilities or another concurrency than its user has asked for its step.
+pub(super) fn are_ignored(run: &FinishedRun<'_>, new: &Attempt) -> bool {
+    let asked = || {
+        let flag = new.spec.app.as_ref()?.arguments.first()?;
+        let pass: Pass = flag.strip_prefix("--pass=")?.parse().ok()?;
+        let ledger = run.users.ledger();
+        let submission = &ledger.jobs.get(&job_name(CLUSTER, new.assignment.parent))?.submission;
+        let step = submission.test.steps().ok()??.steps.get(pass.step)?.name.clone();
+        Some((submission.step_needs.iter().find(|needs| needs.step == step)?.clone(), pass.work.maps()))
+    };
+    let has_share = new.task.1 == Stage::Map && new.spec.concurrency > 0;
+    has_share != (new.assignment.share > 0)
+        || asked().is_some_and(|(needs, maps)| {
+            sometimes("a step has needs of its own");
+            let is_elsewhere = !needs.requires.is_empty() && needs.requires != new.spec.requires;
+            is_elsewhere || (maps && needs.concurrency > 0 && needs.concurrency != new.spec.concurrency)
+        })
+}
+
+pub(super) fn exceeds_concurrency(timeline: &Timeline, new: &Attempt) -> Option<String> {
+    let (share, units) = (new.assignment.share, new.spec.concurrency);
+    let runs = |other: &&Attempt| other.id < new.id && other.ran_until() > new.assigned + SAME_INSTANT;
+    let held = || timeline.of_job(new.task.0).filter(runs).map(|other| other.assignment.share).sum::<u32>();
+    if share > 0 && held() > 0 {
+        sometimes("maps divide a concurrency");
+    }
+    (share > 0 && held() + share > units)
+        .then(|| format!("it gets {share} of {units} units, of which {} are held", held()))
+}
