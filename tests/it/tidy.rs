@@ -108,7 +108,7 @@ const PYTHON_MODULES: [(&str, &str); 9] = [
     ("input", "columns rows views router probe csv json dataset groups join feeder"),
     ("install", "warm wheels environment bytecode installation pack"),
     ("interpreter", "package attached reports flags pool kept file"),
-    ("calls", "replies journal helpers actors"),
+    ("calls", "journal replies helpers piece actors at_actors"),
     ("task", "delivery limit precautions helper"),
 ];
 

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use gristmill_engine::error::Error;
-use gristmill_engine::job::sharing::Sharing;
+use gristmill_engine::job::sharing::{Offers, Sharing};
 use gristmill_engine::job::{Context, Job, Observer};
 use gristmill_engine::mem::digest::Digest;
 use gristmill_engine::row::{Batch, Rows};
@@ -17,6 +17,7 @@ use super::calls::actors::Actors;
 use super::calls::journal::{Entries, LocalJournal};
 use super::codec::key;
 use super::codec::values::Values;
+use super::frame::Site;
 use super::input::feeder::{Feeder, Joining, Settings};
 use super::input::join::{self, Joiner, Shuffling};
 use super::input::probe::{self, Probe};
@@ -88,7 +89,10 @@ impl Functions {
             Some((plan, pass)) => plan.limit(pass),
             None => file.flags.limit.filter(|_| reads_files).map(|most| (most, Stage::Map)),
         };
-        let (limit, actors) = (limit.map(|(most, stage)| Limit::new(most, stage)), Actors::new(&file));
+        let (limit, actors) = (
+            limit.map(|(most, stage)| Limit::new(most, stage)),
+            Actors::new(&file, &function_name(pass.as_ref(), Stage::Map)),
+        );
         let delivery = file.flags.deliver.as_ref().zip(pass.as_ref().and_then(plan::last_stage));
         let delivery = delivery.map(|(folder, stage)| Delivery::new(folder, stage));
         Self { file, rows, pass, pairs, table, limit, delivery, actors, precautions: Precautions::default(), job_of }
@@ -266,7 +270,7 @@ impl Runner for Functions {
     }
 
     fn sharing(&self) -> Option<&dyn Sharing> {
-        self.file.shares().then_some(&*self.file)
+        self.file.shares().then_some(self)
     }
 
     fn batches(&self) -> Option<&dyn EncodeBatch> {
@@ -364,6 +368,24 @@ impl Runner for Functions {
         };
         let kept = loaded.place.files.keep(&command, &mut frames).ok()?;
         Some(format!("sh {}", kept.display()))
+    }
+}
+
+impl Sharing for Functions {
+    fn offers(&self) -> &Offers {
+        &self.file.offers
+    }
+
+    fn prepare_helper(&self, folder: &Path, context: &Context<'_>) -> bool {
+        self.file.prepare_helper(folder, context) && self.actors.prepare_helper(context)
+    }
+
+    fn compute(&self, piece: &[u8], context: &Context<'_>) -> Vec<u8> {
+        let result = piece.split_first().and_then(|(site, piece)| match *site == Site::Actors as u8 {
+            true => self.actors.compute(piece, context.stop),
+            false => self.file.compute(piece, context),
+        });
+        result.unwrap_or_default()
     }
 }
 

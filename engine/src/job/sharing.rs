@@ -94,6 +94,11 @@ impl Offers {
         }
     }
 
+    /// Takes a piece back, unless a helper has taken it.
+    pub fn take_back(&self, ticket: u64) -> bool {
+        lock(&self.state).waiting.remove(&ticket).is_some()
+    }
+
     /// Forgets the pieces of an attempt that has ended.
     pub fn withdraw(&self, tickets: &VecDeque<u64>) {
         let State { waiting, taken, done, .. } = &mut *lock(&self.state);

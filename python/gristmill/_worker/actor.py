@@ -68,8 +68,12 @@ def serve(streams: Streams, program_of: Callable[[str | None], Program], role: R
     if actor.concurrent:
         profile.pause()
     while (frame := streams.read())[0] is Down.PIECE:
-        (ticket,), piece = TICKET.unpack_from(frame[1]), piece_of(memoryview(frame[1])[TICKET.size :])
-        actor.begin(piece, functools.partial(journal.save, streams, ticket), functools.partial(send, ticket))
+        (ticket,), piece = TICKET.unpack_from(frame[1]), memoryview(frame[1])[TICKET.size :]
+        if piece:
+            actor.begin(piece_of(piece), functools.partial(journal.save, streams, ticket), functools.partial(send, ticket))
+        else:
+            # A helper asks whether the function is built.
+            send(ticket, iter([(Reply([], 0.0, []), True)]))
     if frame[0] is not Down.END:
         raise ValueError(f"an actor cannot take a frame of the kind {frame[0].name}")
     actor.release()

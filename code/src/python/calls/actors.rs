@@ -1,24 +1,27 @@
 //! Actors: interpreters that call only one function of a Dataset, for all tasks of a pass on this machine. `_worker/actor.py` is
 //! such an interpreter, and `_calls/actors.py` the side of a task.
 //!
-//! A task offers its records in pieces, and asks for their results in order. A thread for each actor takes pieces, starts its
-//! interpreter, and starts it again after a crash. It knows nothing of records or retries.
+//! A task offers its records in pieces, and asks for their results in order (`at_actors`). A thread for each actor takes pieces,
+//! starts its interpreter, and starts it again after a crash. It knows nothing of records or retries. On a cluster, helpers bring
+//! the pieces of other workers' tasks too.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use gristmill_engine::error::{CodeFailed, Error};
 use gristmill_engine::job::Context;
+use gristmill_engine::job::sharing::Offers;
 use gristmill_engine::runner::{AttemptError, Failed};
 use gristmill_engine::sync::lock;
 use serde_json::json;
 
-use super::journal::{self, Entries};
-use super::replies::{Replies, Reply};
+use super::piece::{Owner, Piece};
+use super::replies::Reply;
 use crate::process::session::Process;
-use crate::python::frame::{self, Address, Answer, Down, Site, Up};
+use crate::python::frame::{self, Answer, Down, Up};
 use crate::python::install::installation::THREADS;
 use crate::python::interpreter::file::File;
 use crate::python::interpreter::pool::Interpreter;
@@ -26,7 +29,7 @@ use crate::python::interpreter::reports::{Reported, ReportedFailure, failed};
 use crate::python::plan::Limits;
 
 /// Longest wait of a task for a result, after which it checks whether it was stopped.
-const LOOK: Duration = Duration::from_millis(100);
+pub(super) const LOOK: Duration = Duration::from_millis(100);
 /// Time limits for closing an actor's function: normally, and while it still runs the pieces of a failed job.
 const CLOSING: Duration = Duration::from_secs(60);
 const ABORTING: Duration = Duration::from_secs(2);
@@ -34,19 +37,24 @@ const ABORTING: Duration = Duration::from_secs(2);
 const IDLE: Duration = Duration::from_secs(30);
 /// On a worker, an actor with `keep` is released for other jobs after this idle time.
 const KEPT_IDLE: Duration = Duration::from_millis(5);
+/// Actors work for this long before helpers are called, and at least as long as their function took to build.
+const PATIENCE: Duration = Duration::from_millis(500);
 /// The name of an actor's task in messages.
 const NAME: &str = "an actor";
 
 /// The actors of a pass, by the numbers of their functions. Dropping it ends them in the background.
-pub(crate) struct Actors(Vec<Arc<Group>>);
+pub(crate) struct Actors(pub(super) Vec<Arc<Group>>);
 
 /// The actors of one function.
-struct Group {
+pub(super) struct Group {
     file: Arc<File>,
     function: usize,
     limits: Limits,
     /// The threads of the job on this machine.
     threads: AtomicUsize,
+    /// Whether its function may spread over workers, and whether it still does: helpers may fail, or results be too large.
+    pub(super) may_have_helpers: bool,
+    pub(super) spreads: AtomicBool,
     state: Mutex<State>,
     changed: Condvar,
 }
@@ -59,29 +67,43 @@ struct State {
     /// The numbers of the actors that have a thread, each with whether it has pieces.
     is_busy: BTreeMap<usize, bool>,
     is_ending: bool,
+    /// Whether a helper has failed to build the function. No other tries it on this worker.
+    is_broken: bool,
+    /// When it begins to pay to build the function on other workers too.
+    spreads_from: Option<Instant>,
     reported: Reported,
     /// A failure that was not reported as the reply for a piece.
     failure: Option<ReportedFailure>,
 }
 
-struct Piece {
-    content: Vec<u8>,
-    /// Whether its actor must have no other piece meanwhile, so that it is to blame for a crash.
-    is_alone: bool,
-    /// The number of its actor, unless any idle one may take it.
-    actor: Option<usize>,
-    replies: Mutex<Replies>,
-    /// The journal of its task.
-    entries: Option<Arc<Entries>>,
-}
-
 impl Actors {
-    pub(crate) fn new(file: &Arc<File>) -> Self {
+    /// `maps` is the name that the plan has for the map tasks of the pass.
+    pub(crate) fn new(file: &Arc<File>, maps: &str) -> Self {
         let group = |(function, limits): (usize, &Limits)| {
             let (threads, state, changed) = Default::default();
-            Arc::new(Group { file: file.clone(), function, limits: limits.clone(), threads, state, changed })
+            let may_have_helpers = !file.is_here && limits.spreads_in.iter().any(|name| name == maps);
+            let (file, limits, spreads) = (file.clone(), limits.clone(), may_have_helpers.into());
+            Arc::new(Group { file, function, limits, threads, may_have_helpers, spreads, state, changed })
         };
         Self(file.flags.plan.iter().flat_map(|plan| &plan.actors).enumerate().map(group).collect())
+    }
+
+    /// Builds the functions that spread, so that no task waits while a helper loads a model. Returns whether that has succeeded.
+    pub(crate) fn prepare_helper(&self, context: &Context<'_>) -> bool {
+        self.set_threads(context.exec.threads());
+        let build = |group: &Arc<Group>| {
+            // An actor answers an empty piece once it is built.
+            let is_built = !lock(&group.state).is_broken && group.compute(&[], context.stop).is_some();
+            lock(&group.state).is_broken |= !is_built && !context.stop.load(Ordering::Relaxed);
+            is_built
+        };
+        self.0.iter().filter(|group| group.spreads.load(Ordering::Relaxed)).all(build)
+    }
+
+    /// The result of a piece that another task has offered to helpers.
+    pub(crate) fn compute(&self, piece: &[u8], stop: &AtomicBool) -> Option<Vec<u8>> {
+        let (function, content) = piece.split_first_chunk()?;
+        self.0.get(u32::from_le_bytes(*function) as usize)?.compute(content, stop)
     }
 
     pub(crate) fn set_threads(&self, threads: usize) {
@@ -126,8 +148,18 @@ impl Group {
         self.changed.wait_timeout_while(lock(&self.state), most, waits).unwrap_or_else(PoisonError::into_inner).0
     }
 
+    /// Waits at most this long for a reply to a piece. Returns what the actors have reported.
+    pub(super) fn wait_for(&self, piece: &Piece, most: Duration) -> Reported {
+        std::mem::take(&mut self.wait_while(most, |_| lock(&piece.replies).is_empty()).reported)
+    }
+
+    /// Whether to offer pieces to helpers now.
+    pub(super) fn wants_helpers(&self) -> bool {
+        self.spreads.load(Ordering::Relaxed) && lock(&self.state).spreads_from.is_some_and(|from| from < Instant::now())
+    }
+
     /// The maximum number of actors.
-    fn count(&self) -> usize {
+    pub(super) fn count(&self) -> usize {
         self.limits.interpreters.unwrap_or(self.threads.load(Ordering::Relaxed)).max(1)
     }
 
@@ -140,18 +172,20 @@ impl Group {
         Some(actor)
     }
 
-    /// Queues a piece, and starts an actor if it needs one.
-    fn offer(
-        self: &Arc<Self>,
-        content: &[u8],
-        is_alone: bool,
-        entries: Option<Arc<Entries>>,
-    ) -> std::io::Result<Arc<Piece>> {
-        let state = &mut *lock(&self.state);
+    /// Queues a piece.
+    pub(super) fn offer(self: &Arc<Self>, content: &[u8], is_alone: bool, owner: Owner) -> io::Result<Arc<Piece>> {
+        let mut state = lock(&self.state);
         let actor = self.limits.is_concurrent.then(|| state.offered % self.count());
-        let piece = Arc::new(Piece { content: content.into(), is_alone, actor, replies: Mutex::default(), entries });
+        let piece = Arc::new(Piece::new(content, is_alone, actor, owner));
         state.offered += 1;
         state.waiting.push_back(Arc::downgrade(&piece));
+        drop(state);
+        self.wake(actor).map(|()| piece)
+    }
+
+    /// Tells the actors of a waiting piece, and starts one if it needs that. `actor` is the only one that may take it.
+    pub(super) fn wake(self: &Arc<Self>, actor: Option<usize>) -> io::Result<()> {
+        let state = &mut *lock(&self.state);
         let is_short = state.waiting.len() > state.is_busy.values().filter(|is_busy| !**is_busy).count();
         let mut absent = (0..self.count()).filter(|number| !state.is_busy.contains_key(number));
         if let Some(number) = absent.find(|number| actor.map_or(is_short, |actor| actor == *number)) {
@@ -160,20 +194,30 @@ impl Group {
             state.is_busy.insert(number, false);
         }
         self.changed.notify_all();
-        Ok(piece)
+        Ok(())
+    }
+
+    /// Computes a piece for a helper. Its result has the form that `task/helper.rs` describes.
+    fn compute(self: &Arc<Self>, content: &[u8], stop: &AtomicBool) -> Option<Vec<u8>> {
+        let piece = self.offer(content, false, Owner::Elsewhere(Mutex::default())).ok()?;
+        let mut reported = Reported::default();
+        while lock(&piece.replies).is_empty() && !stop.load(Ordering::Relaxed) {
+            reported.add(self.wait_for(&piece, LOOK));
+        }
+        Some([&serde_json::to_vec(&reported).ok()?[..], b"\n", &piece.frames()?].concat())
     }
 
     /// The thread of an actor.
     fn serve(&self, number: usize) {
         loop {
             let mut state = lock(&self.state);
-            let Some(piece) = state.take(number, false) else {
+            let Some(piece) = state.take(number, false, &self.file.offers) else {
                 state.is_busy.remove(&number);
                 return self.changed.notify_all();
             };
             drop(state);
-            let mut actor =
-                Actor { group: self, number, running: BTreeMap::new(), unsent: Vec::new(), is_built: false };
+            let (running, unsent, is_built) = Default::default();
+            let mut actor = Actor { group: self, number, running, unsent, started: Instant::now(), is_built };
             if let Err(reply) = actor.run(piece) {
                 let state = &mut *lock(&self.state);
                 actor.running.values().for_each(|piece| lock(&piece.replies).end_with(reply.clone()));
@@ -187,16 +231,19 @@ impl Group {
 }
 
 impl State {
-    /// The position of an actor's next piece.
-    fn next(&mut self, actor: usize) -> Option<(usize, Arc<Piece>)> {
+    /// The position of an actor's next piece, unless the actor `has_others` that it cannot run beside.
+    fn next(&mut self, actor: usize, has_others: bool, offers: &Offers) -> Option<(usize, Arc<Piece>)> {
         self.waiting.retain(|piece| piece.strong_count() > 0 && !self.is_ending);
-        let mut pieces = self.waiting.iter().enumerate().filter_map(|(at, piece)| Some((at, piece.upgrade()?)));
-        pieces.find(|(_, piece)| piece.actor.is_none_or(|own| own == actor))
+        let pieces = self.waiting.iter().enumerate().filter_map(|(at, piece)| Some((at, piece.upgrade()?)));
+        pieces
+            .filter(|(_, piece)| piece.actor.is_none_or(|own| own == actor))
+            .take_while(|(_, piece)| !has_others || (piece.actor.is_some() && !piece.is_alone))
+            .find(|(_, piece)| piece.claim(offers))
     }
 
-    /// Takes the next piece, unless the actor `has_others` that it cannot run beside.
-    fn take(&mut self, actor: usize, has_others: bool) -> Option<Arc<Piece>> {
-        let next = self.next(actor).filter(|(_, piece)| !has_others || (piece.actor.is_some() && !piece.is_alone));
+    /// Takes that piece.
+    fn take(&mut self, actor: usize, has_others: bool, offers: &Offers) -> Option<Arc<Piece>> {
+        let next = self.next(actor, has_others, offers);
         self.is_busy.insert(actor, has_others || next.is_some());
         let (at, piece) = next?;
         self.waiting.remove(at);
@@ -211,6 +258,7 @@ struct Actor<'a> {
     /// The pieces that it has, by their addresses.
     running: BTreeMap<u64, Arc<Piece>>,
     unsent: Vec<u8>,
+    started: Instant,
     /// Whether it has built its function. No record is to blame for a crash before that.
     is_built: bool,
 }
@@ -277,10 +325,10 @@ impl Actor<'_> {
         let most = if group.file.is_here { Duration::MAX } else { on_worker };
         let mut state = group.wait_while(most, |state| {
             state.is_busy.insert(number, !self.running.is_empty());
-            self.running.is_empty() && !state.is_ending && state.next(number).is_none()
+            self.running.is_empty() && !state.is_ending && state.next(number, false, &group.file.offers).is_none()
         });
         while !self.running.values().any(|piece| piece.is_alone)
-            && let Some(piece) = state.take(number, !self.running.is_empty())
+            && let Some(piece) = state.take(number, !self.running.is_empty(), &group.file.offers)
         {
             self.send(piece);
         }
@@ -296,21 +344,20 @@ impl Actor<'_> {
         state.reported.lines.extend(interpreter.process().into_iter().flat_map(Process::take_lines));
         let (mut at, mut is_closed) = (0, false);
         while let Some(frame) = frame::first(&interpreter.inbox[at..]).map_err(|what| fatal(failed(what)))? {
-            let (ticket, rest) = frame.payload.split_first_chunk().unwrap_or((&[0; 8], &[]));
-            let ticket = u64::from_le_bytes(*ticket);
-            match (frame.kind, self.running.get(&ticket), rest) {
-                (Up::Outcomes, Some(piece), [0, outcomes @ ..]) => {
-                    let pushed = lock(&piece.replies).push(outcomes, (interpreter.folder.path(), scratch));
-                    pushed.map_err(|e| fatal(failed(format!("cannot keep the results of a call: {e}"))))?;
+            let ticket = frame.payload.first_chunk().map_or(0, |ticket| u64::from_le_bytes(*ticket));
+            match (frame.kind, self.running.get(&ticket)) {
+                (Up::Outcomes | Up::Save, Some(piece)) => {
+                    if piece
+                        .receive(&frame, (interpreter.folder.path(), scratch))
+                        .map_err(|what| fatal(failed(what)))?
+                    {
+                        self.running.remove(&ticket);
+                    }
                 }
-                (Up::Outcomes, Some(piece), [_, outcomes @ ..]) => {
-                    lock(&piece.replies).end_with(Reply { kind: Answer::Outcomes, payload: outcomes.into() });
-                    self.running.remove(&ticket);
+                (Up::Built, ..) => {
+                    self.is_built = true;
+                    state.spreads_from.get_or_insert(Instant::now() + self.started.elapsed().max(PATIENCE));
                 }
-                (Up::Save, Some(piece), _) => {
-                    journal::save(piece.entries.as_deref(), frame.payload).map_err(|what| fatal(failed(what)))?;
-                }
-                (Up::Built, ..) => self.is_built = true,
                 (Up::Note, ..) => state.reported.notes.push(String::from_utf8_lossy(frame.payload).into()),
                 (Up::Warning, ..) => state.reported.warnings.push(String::from_utf8_lossy(frame.payload).into()),
                 (Up::Loaded | Up::Heartbeat, ..) => {}
@@ -325,47 +372,5 @@ impl Actor<'_> {
         }
         interpreter.inbox.drain(..at);
         Ok(is_closed)
-    }
-}
-
-/// The pieces that a task has offered to actors.
-pub(super) struct AtActors<'a> {
-    actors: &'a Actors,
-    entries: Option<Arc<Entries>>,
-    /// By the numbers of the function and of the piece.
-    pieces: BTreeMap<(u32, u32), Arc<Piece>>,
-}
-
-impl<'a> AtActors<'a> {
-    pub(super) fn new(actors: &'a Actors, entries: Option<Arc<Entries>>) -> Self {
-        Self { actors, entries, pieces: BTreeMap::new() }
-    }
-
-    fn group(&self, function: u32) -> Result<&'a Arc<Group>, &'static str> {
-        self.actors.0.get(function as usize).ok_or("its plan has no such function")
-    }
-
-    pub(super) fn offer(&mut self, Address { site, function, piece }: Address, content: &[u8]) -> Result<(), String> {
-        let offered = self.group(function)?.offer(content, site == Site::LoneActor, self.entries.clone());
-        self.pieces.insert((function, piece), offered.map_err(|e| format!("cannot start an actor: {e}"))?);
-        Ok(())
-    }
-
-    /// The numbers and the reply for an [`Answer`].
-    pub(super) fn answer(
-        &mut self,
-        address: Address,
-        waits: bool,
-        reported: &mut Reported,
-    ) -> Result<([u32; 3], Reply), String> {
-        let (group, key) = (self.group(address.function)?, (address.function, address.piece));
-        let piece = self.pieces.get(&key).ok_or("it has asked for a piece that it has not offered")?;
-        reported
-            .add(std::mem::take(&mut group.wait_while(LOOK, |_| waits && lock(&piece.replies).is_empty()).reported));
-        let reply = lock(&piece.replies).pop().map_err(|e| format!("cannot read the results of a call: {e}"))?;
-        if lock(&piece.replies).is_exhausted() {
-            self.pieces.remove(&key);
-        }
-        Ok(([group.count() as u32, 0, address.piece], reply.unwrap_or(Reply::empty(Answer::Nothing))))
     }
 }

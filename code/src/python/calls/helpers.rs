@@ -7,7 +7,7 @@ use gristmill_engine::job::sharing::{Next, Offers};
 
 use super::journal::{self, Entries};
 use super::replies::Reply;
-use crate::python::frame::{self, Address, Answer, Down, Up};
+use crate::python::frame::{self, Address, Answer, Down, Site, Up};
 use crate::python::interpreter::reports::Reported;
 
 pub(super) struct AtHelpers<'h> {
@@ -32,7 +32,8 @@ impl<'h> AtHelpers<'h> {
     }
 
     pub(super) fn offer(&mut self, address: Address, content: &[u8]) {
-        let (mut piece, stage) = (self.head.clone(), self.stages.entry(address.function).or_default());
+        let (mut piece, stage) =
+            ([&[Site::Helpers as u8], &self.head[..]].concat(), self.stages.entry(address.function).or_default());
         frame::append(Down::Piece, &[&u64::from(address.function).to_le_bytes(), content], &mut piece);
         self.offers.offer(piece.into(), &mut stage.tickets);
         stage.numbers.push_back(address.piece);
@@ -43,8 +44,8 @@ impl<'h> AtHelpers<'h> {
         for stage in self.stages.values_mut().filter(|_| self.entries.is_some()) {
             for at in (0..stage.tickets.len()).rev() {
                 if let (Next::Result(result), ..) = self.offers.next(&mut [stage.tickets[at]].into(), usize::MAX) {
-                    let reply = unpacked(&result, self.entries.as_deref(), reported)?;
-                    stage.finished.extend(stage.tickets.remove(at).and(stage.numbers.remove(at)).zip(Some(reply)));
+                    let reply = unpacked(&result, self.entries.as_deref(), reported)?.pop();
+                    stage.finished.extend(stage.tickets.remove(at).and(stage.numbers.remove(at)).zip(reply));
                 }
             }
         }
@@ -62,31 +63,39 @@ impl<'h> AtHelpers<'h> {
         let least = if stage.finished.is_empty() { least as usize } else { usize::MAX };
         let (next, helpers, waiting) = self.offers.next(&mut stage.tickets, least);
         let (at, reply) = match next {
-            Next::Nothing => (usize::MAX, Reply::empty(Answer::Nothing)),
-            Next::Own(at) => (at, Reply::empty(Answer::TakeBack)),
-            Next::Result(result) => (0, unpacked(&result, self.entries.as_deref(), reported)?),
+            Next::Nothing => (usize::MAX, None),
+            Next::Own(at) => (at, Some(Reply::empty(Answer::TakeBack))),
+            Next::Result(result) => (0, unpacked(&result, self.entries.as_deref(), reported)?.pop()),
         };
-        stage.finished.extend(stage.numbers.remove(at).zip(Some(reply)));
+        stage.finished.extend(stage.numbers.remove(at).zip(reply));
         let (number, reply) = stage.finished.pop_front().unwrap_or((0, Reply::empty(Answer::Nothing)));
         Ok(([helpers as u32, waiting as u32, number], reply))
     }
 }
 
-/// Saves the calls in a helper's result, and returns its outcomes. The result of a helper that has crashed is empty.
-fn unpacked(result: &[u8], entries: Option<&Entries>, reported: &mut Reported) -> Result<Reply, String> {
+/// Saves the calls in a helper's result, and returns its replies. The result of a helper that has crashed is empty.
+pub(super) fn unpacked(
+    result: &[u8],
+    entries: Option<&Entries>,
+    reported: &mut Reported,
+) -> Result<Vec<Reply>, String> {
     let (report, mut frames) = result.split_at(memchr::memchr(b'\n', result).map_or(0, |end| end + 1));
     reported.add(serde_json::from_slice(report).unwrap_or_default());
+    let mut replies = Vec::new();
     while let Some(frame) = frame::first(frames)? {
         match (frame.kind, frame.payload.split_first_chunk::<9>()) {
             (Up::Save, _) => journal::save(entries, frame.payload)?,
-            (Up::Outcomes, Some((_, outcomes))) => {
-                return Ok(Reply { kind: Answer::Outcomes, payload: outcomes.into() });
+            (Up::Outcomes, Some(([.., is_last], outcomes))) => {
+                replies.push(Reply { kind: Answer::Outcomes, payload: outcomes.into() });
+                if *is_last != 0 {
+                    return Ok(replies);
+                }
             }
             _ => return Err(frame.unexpected()),
         }
         frames = &frames[frame.whole.len()..];
     }
-    Ok(Reply::empty(Answer::Crash))
+    Ok(vec![Reply { kind: Answer::Crash, payload: "it was a helper's, and has crashed or returned too much".into() }])
 }
 
 impl Drop for AtHelpers<'_> {

@@ -4,8 +4,10 @@
 //! which hold one function. Whoever makes a call saves it in the task's `journal`.
 
 pub(crate) mod actors;
+mod at_actors;
 mod helpers;
 pub(crate) mod journal;
+mod piece;
 mod replies;
 
 use std::collections::VecDeque;
@@ -15,7 +17,8 @@ use gristmill_engine::job::sharing::Offers;
 
 use super::frame::{self, Address, Down, Frame, Site, Up};
 use super::interpreter::reports::Reported;
-use actors::{Actors, AtActors};
+use actors::Actors;
+use at_actors::AtActors;
 use helpers::AtHelpers;
 use journal::Entries;
 use replies::Reply;
@@ -39,7 +42,8 @@ impl<'c> Calls<'c> {
     /// `head` is the frame that begins the task, and so each of its pieces for helpers.
     pub(crate) fn new(offers: &'c Offers, actors: &'c Actors, entries: Option<Entries>, head: Vec<u8>) -> Self {
         let entries = entries.map(Arc::new);
-        let (helpers, actors) = (AtHelpers::new(offers, head, entries.clone()), AtActors::new(actors, entries.clone()));
+        let (helpers, actors) =
+            (AtHelpers::new(offers, head, entries.clone()), AtActors::new(actors, offers, entries.clone()));
         Self { helpers, actors, entries, question: None, answer: VecDeque::new(), holds_input: false }
     }
 
@@ -71,6 +75,7 @@ impl<'c> Calls<'c> {
     pub(crate) fn advance(&mut self) -> Result<Reported, String> {
         let mut reported = Reported::default();
         self.helpers.save_finished(&mut reported)?;
+        self.actors.spread(&mut reported)?;
         let Some((address, least)) = self.question.take() else { return Ok(reported) };
         let (numbers, Reply { kind, payload }) = match address.site {
             Site::Helpers => self.helpers.answer(address.function, least, &mut reported)?,

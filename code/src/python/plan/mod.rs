@@ -78,6 +78,9 @@ pub(crate) struct Limits {
     pub(crate) is_concurrent: bool,
     /// Set if they stay for later jobs.
     pub(crate) kept: Option<Instance>,
+    /// The names of the tasks whose helpers may hold the function too.
+    #[serde(default)]
+    pub(crate) spreads_in: Vec<String>,
 }
 
 /// The name of a class, and a digest of its code and its arguments.

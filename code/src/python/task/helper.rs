@@ -1,13 +1,12 @@
 //! A helper: an idle interpreter that computes a piece of another task. `calls/helpers.rs` is the side of that task.
 //!
-//! A piece is the frames of a small task. Its result is a line of JSON with all that this task has reported, and then its frames
-//! of the kinds `Save` and `Outcomes`.
+//! A piece begins with its [`Site`](frame::Site). Then come the frames of a small task, or the number of a function and a piece for its actors.
+//! Its result is a line of JSON with all that was reported, and then the frames of the kinds `Save` and `Outcomes`.
 
 use std::path::Path;
 use std::sync::Mutex;
 use std::sync::atomic::Ordering;
 
-use gristmill_engine::job::sharing::{Offers, Sharing};
 use gristmill_engine::job::{Context, Observer};
 use gristmill_engine::runner::Session as _;
 use gristmill_engine::sync::lock;
@@ -35,12 +34,9 @@ impl Observer for Recorder {
     }
 }
 
-impl Sharing for File {
-    fn offers(&self) -> &Offers {
-        &self.offers
-    }
-
-    fn prepare_helper(&self, folder: &Path, context: &Context<'_>) -> bool {
+impl File {
+    /// Starts an interpreter, unless one is idle.
+    pub(crate) fn prepare_helper(&self, folder: &Path, context: &Context<'_>) -> bool {
         let (pool, context) = (&self.interpreters.pool, &Context { observer: &(), ..*context });
         let start = || {
             let mut interpreter = self.interpreter(self.interpreters.loaded.get()?).ok()?;
@@ -53,24 +49,21 @@ impl Sharing for File {
             .is_some()
     }
 
-    fn compute(&self, piece: &[u8], context: &Context<'_>) -> Vec<u8> {
+    pub(crate) fn compute(&self, piece: &[u8], context: &Context<'_>) -> Option<Vec<u8>> {
         let (pool, notes, recorder) = (&self.interpreters.pool, Notes::default(), Recorder::default());
         // The piece names the plan by its path on the owner's machine.
         let mut frames = Vec::new();
         self.plan_path().iter().for_each(|path| frame::append(Down::Plan, &[path.as_bytes()], &mut frames));
         frames.extend_from_slice(piece);
-        let run = || {
-            let interpreter = pool.take().or_else(|| self.interpreter(self.interpreters.loaded.get()?).ok())?;
-            let mut task = Task::new((pool, &notes), interpreter, &recorder, Feeder::of_frames(&frames));
-            let mut out = Vec::new();
-            while !context.stop.load(Ordering::Relaxed) {
-                if let Some(counters) = task.finish(&mut out).ok()? {
-                    let reported = Reported { counters, ..std::mem::take(&mut lock(&recorder.0)) };
-                    return Some([&serde_json::to_vec(&reported).ok()?[..], b"\n", &out].concat());
-                }
+        let interpreter = pool.take().or_else(|| self.interpreter(self.interpreters.loaded.get()?).ok())?;
+        let mut task = Task::new((pool, &notes), interpreter, &recorder, Feeder::of_frames(&frames));
+        let mut out = Vec::new();
+        while !context.stop.load(Ordering::Relaxed) {
+            if let Some(counters) = task.finish(&mut out).ok()? {
+                let reported = Reported { counters, ..std::mem::take(&mut lock(&recorder.0)) };
+                return Some([&serde_json::to_vec(&reported).ok()?[..], b"\n", &out].concat());
             }
-            None
-        };
-        run().unwrap_or_default()
+        }
+        None
     }
 }

@@ -1,0 +1,135 @@
+//! The pieces that a task has offered to actors. On a cluster, those that wait are offered to helpers too, so that a class spreads
+//! over the idle workers.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use gristmill_engine::job::sharing::{Next, Offers};
+use gristmill_engine::sync::lock;
+
+use super::actors::{Actors, Group, LOOK};
+use super::helpers::unpacked;
+use super::journal::Entries;
+use super::piece::{MAX_RESULT, Owner, Piece, Place};
+use super::replies::Reply;
+use crate::python::frame::{Address, Answer, Site};
+use crate::python::interpreter::reports::Reported;
+
+/// Helpers are called for a piece that has waited for this long.
+const BACKLOG: Duration = Duration::from_millis(10);
+/// Interval at which a waiting task looks for the results of its helpers.
+const LOOK_AT_HELPERS: Duration = Duration::from_millis(4);
+/// A function stays with its task's worker after this many pieces have come back without a result.
+const MAX_FAILURES: u32 = 3;
+
+pub(super) struct AtActors<'a> {
+    actors: &'a Actors,
+    offers: &'a Offers,
+    entries: Option<Arc<Entries>>,
+    /// By the numbers of the function and of the piece, each with the bytes of its replies so far.
+    pieces: BTreeMap<(u32, u32), (Arc<Piece>, usize)>,
+    /// The last known number of helpers, and that of the pieces at which they have failed.
+    helpers: usize,
+    failures: u32,
+}
+
+fn unstarted(e: std::io::Error) -> String {
+    format!("cannot start an actor: {e}")
+}
+
+impl<'a> AtActors<'a> {
+    pub(super) fn new(actors: &'a Actors, offers: &'a Offers, entries: Option<Arc<Entries>>) -> Self {
+        Self { actors, offers, entries, pieces: BTreeMap::new(), helpers: 0, failures: 0 }
+    }
+
+    fn group(&self, function: u32) -> Result<&'a Arc<Group>, &'static str> {
+        self.actors.0.get(function as usize).ok_or("its plan has no such function")
+    }
+
+    pub(super) fn offer(&mut self, Address { site, function, piece }: Address, content: &[u8]) -> Result<(), String> {
+        let offered = self.group(function)?.offer(content, site == Site::LoneActor, Owner::Here(self.entries.clone()));
+        self.pieces.insert((function, piece), (offered.map_err(unstarted)?, 0));
+        Ok(())
+    }
+
+    /// Offers waiting pieces to helpers, and takes their results.
+    pub(super) fn spread(&mut self, reported: &mut Reported) -> Result<(), String> {
+        for (function, group) in (0..).zip(&self.actors.0).filter(|(_, group)| group.may_have_helpers) {
+            let wants_helpers = group.wants_helpers();
+            let pieces = self.pieces.range((function, 0)..=(function, u32::MAX));
+            for piece in Vec::from_iter(pieces.map(|(_, (piece, _))| piece.clone())) {
+                if self.follow(&piece, function, wants_helpers, reported)? {
+                    reported.notes.push("repeats the calls of a helper that has fallen silent".into());
+                    group.wake(None).map_err(unstarted)?;
+                }
+            }
+            group.spreads.fetch_and(self.failures < MAX_FAILURES, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Brings a piece's place up to date. Returns whether it has come back from a helper that gave no answer.
+    fn follow(&mut self, piece: &Piece, function: u32, offers: bool, reported: &mut Reported) -> Result<bool, String> {
+        let (place, mut tickets) = (&mut *lock(&piece.place), VecDeque::new());
+        let ticket = match *place {
+            Place::Waiting(since) if offers && !piece.is_alone && (self.helpers > 0 || since.elapsed() > BACKLOG) => {
+                let content = [&[Site::Actors as u8], &function.to_le_bytes()[..], &piece.content].concat();
+                self.offers.offer(content.into(), &mut tickets);
+                *place = Place::Offered(tickets[0]);
+                return Ok(false);
+            }
+            Place::Away(ticket) if self.offers.take_back(ticket) => {
+                *place = Place::Waiting(Instant::now());
+                return Ok(true);
+            }
+            Place::Offered(ticket) | Place::Away(ticket) => ticket,
+            _ => return Ok(false),
+        };
+        let (next, helpers, waiting) = self.offers.next(&mut [ticket].into(), usize::MAX);
+        self.helpers = helpers;
+        if let Next::Result(result) = next {
+            let replies = unpacked(&result, self.entries.as_deref(), reported)?;
+            self.failures += u32::from(replies.iter().any(|reply| reply.kind != Answer::Outcomes));
+            replies.into_iter().for_each(|reply| lock(&piece.replies).end_with(reply));
+            *place = Place::Returned;
+        } else if waiting == 0 {
+            *place = Place::Away(ticket);
+        }
+        Ok(false)
+    }
+
+    /// The numbers and the reply for an [`Answer`].
+    pub(super) fn answer(
+        &mut self,
+        address: Address,
+        waits: bool,
+        reported: &mut Reported,
+    ) -> Result<([u32; 3], Reply), String> {
+        let (group, key) = (self.group(address.function)?, (address.function, address.piece));
+        let (piece, bytes) = self.pieces.get_mut(&key).ok_or("it has asked for a piece that it has not offered")?;
+        let look = if self.helpers > 0 { LOOK_AT_HELPERS } else { LOOK };
+        reported.add(group.wait_for(piece, look * u32::from(waits)));
+        let reply = lock(&piece.replies).pop().map_err(|e| format!("cannot read the results of a call: {e}"))?;
+        // For a journal, a helper returns each result twice.
+        *bytes += reply.as_ref().map_or(0, |reply| reply.payload.len()) * if self.entries.is_some() { 2 } else { 1 };
+        group.spreads.fetch_and(*bytes < MAX_RESULT * 7 / 8, Ordering::Relaxed);
+        if lock(&piece.replies).is_exhausted() {
+            self.pieces.remove(&key);
+        }
+        // The task then offers a piece more than all of them can take, for which further helpers are called.
+        let elsewhere = if group.wants_helpers() { self.helpers + 1 } else { 0 };
+        Ok(([(group.count() + elsewhere) as u32, 0, address.piece], reply.unwrap_or(Reply::empty(Answer::Nothing))))
+    }
+}
+
+impl Drop for AtActors<'_> {
+    fn drop(&mut self) {
+        let ticket = |(piece, _): &(Arc<Piece>, usize)| match *lock(&piece.place) {
+            Place::Offered(ticket) | Place::Away(ticket) => Some(ticket),
+            _ => None,
+        };
+        self.offers.withdraw(&self.pieces.values().filter_map(ticket).collect());
+    }
+}

@@ -1,0 +1,174 @@
+"""Functions on several workers: a concurrency that they divide, a class that spreads over them, and steps that choose them."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import json
+import os
+import re
+import socket
+import socketserver
+import subprocess
+import sys
+import threading
+import time
+from pathlib import Path
+from typing import Any, Callable, Iterator
+
+import cloudpickle
+import gristmill as gm
+import pytest
+from conftest import PROGRAM, PYTHON, node, succeeds, wait_until
+
+pytestmark = pytest.mark.one_version
+# Workers cannot import this module.
+cloudpickle.register_pickle_by_value(sys.modules[__name__])
+
+
+class Cluster:
+    """A master with a worker of one slot, named `node`, and a service that functions can ask."""
+
+    def __init__(self, folder: Path, stack: contextlib.ExitStack) -> None:
+        self.folder, self.stack = folder, stack
+        self.at = stack.enter_context(node(folder, "--no-login", "--store=files", "--slots=1", "--name=node"))[1]
+        self.wait_for("node")
+
+    def wait_for(self, name: str) -> None:
+        wait_until(lambda: re.search(rf"(?m)^{name} .*ready", subprocess.getoutput(f"{PROGRAM} workers --at={self.at}")))
+
+    def add(self, name: str, *flags: str) -> subprocess.Popen[bytes]:
+        words = f"worker --data={name} --name={name} --masters={self.at} --store=files --processes=network".split()
+        worker = self.stack.enter_context(subprocess.Popen([PROGRAM, *words, *flags], cwd=self.folder, stderr=subprocess.DEVNULL))
+        self.stack.callback(worker.kill)
+        self.wait_for(name)
+        return worker
+
+    def connect(self, **options: Any) -> gm.Place:
+        return gm.connect(at=self.at, python=PYTHON, network=True, **options)
+
+    def service(self, answer: Callable[[str], object]) -> Callable[[object], str]:
+        class Handler(socketserver.StreamRequestHandler):
+            def handle(self) -> None:
+                self.wfile.write(str(answer(self.rfile.readline().decode().strip())).encode())
+
+        server = self.stack.enter_context(socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler, False))
+        server.daemon_threads, server.request_queue_size = True, 128
+        server.server_bind()
+        server.server_activate()
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        self.stack.callback(server.shutdown)
+        return functools.partial(ask, server.socket.getsockname())
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[Cluster]:
+    with contextlib.ExitStack() as stack:
+        yield Cluster(tmp_path, stack)
+
+
+def ask(address: tuple[str, int], question: object) -> str:
+    with socket.create_connection(address) as connection:
+        connection.sendall(f"{question}\n".encode())
+        return connection.makefile().read()
+
+
+def worker() -> str:
+    return next(part for part in reversed(Path.cwd().parts) if part in ("node", "second", "third"))
+
+
+def test_a_concurrency_holds_while_the_cluster_grows(cluster: Cluster) -> None:
+    running: list[str] = []
+    seen: list[tuple[int, int]] = []
+    has_grown = threading.Event()
+
+    def answer(task: str) -> None:
+        running.append(task)
+        seen.append((len(running), len(set(running))))
+        if seen[-1][1] > 4:
+            has_grown.set()
+        if not has_grown.wait(90):
+            has_grown.set()
+        running.remove(task)
+
+    call = cluster.service(answer)
+    with cluster.connect(detach=True):
+        job = gm.from_list(range(160), parts=8).map(lambda n: call(n // 20) and {"n": n}, concurrency=32).write_json("out").job
+        wait_until(lambda: len(running) == 8)
+        cluster.add("second", "--slots=7")
+        assert gm.result_of(job).output.count() == 160
+    assert max(calls for calls, _ in seen) <= 32 and max(tasks for _, tasks in seen) > 4
+
+
+class Model:
+    """Is slow until its service says otherwise."""
+
+    def __init__(self, call: Callable[[object], str]) -> None:
+        self.call = call
+
+    def __call__(self, n: int) -> tuple[int, str]:
+        gm.counter("model", "calls")
+        answer = self.call(f"{worker()} {n}")
+        if answer == "crash":
+            os._exit(1)
+        time.sleep(0.05 * (answer == "slow"))
+        return n, worker()
+
+
+def test_a_class_spreads_over_idle_workers_and_saves_their_calls(cluster: Cluster) -> None:
+    calls: list[list[str]] = []
+    call = cluster.service(lambda text: calls.append(text.split()) or ("slow" if len(dict(calls)) < 3 else "quick"))
+    for name in ("second", "third"):
+        cluster.add(name, "--slots=1")
+    with cluster.connect(checkpoint="kept"):
+        made = gm.from_list(range(1500), parts=1).map(Model, args=[call], version="1").map(lambda pair: dict(n=pair[0], at=pair[1]))
+        result = made.write_json("first")
+        rows = result.output.collect()
+        assert [row["n"] for row in rows] == list(range(1500)) and {row["at"] for row in rows} == {"node", "second", "third"}
+        assert len(calls) == result.counters["model:calls"] == 1500
+        assert made.collect() == rows and len(calls) == 1500
+
+
+def test_a_task_outlives_the_classes_of_its_helpers(cluster: Cluster, capfd: pytest.CaptureFixture[str]) -> None:
+    workers: list[str] = []
+
+    def answer(text: str) -> str:
+        workers.append(text.split()[0])
+        return "crash" if workers[-1] != workers[0] else "slow" if len(set(workers)) == 1 else "quick"
+
+    cluster.add("second", "--slots=1")
+    with cluster.connect():
+        made = gm.from_list(range(1500), parts=1).map(Model, args=[cluster.service(answer)]).collect()
+    assert made == [(n, workers[0]) for n in range(1500)] and "one by one" in capfd.readouterr().err
+
+
+def test_a_function_runs_on_the_workers_that_it_requires(cluster: Cluster) -> None:
+    cluster.add("second", "--capability=gpu", "--capability=reserved")
+    cluster.add("third", "--capability=pool:large", "--capability=reserved")
+
+    def marked(row: dict[str, Any]) -> dict[str, Any]:
+        return {**row, "way": f"{row['way']} {worker()}"}
+
+    with cluster.connect():
+        rows = gm.from_list([{"n": n, "way": ""} for n in range(40)], parts=4).map(marked)
+        scored = rows.map(marked, require="gpu").map_batches(lambda rows: list(map(marked, rows)), size=7, require=["gpu"])
+        both = scored.select("way").union(rows.map(marked, pool="large")).map(marked).map(lambda row: (row["way"], 1))
+        assert dict(both.sum_by_key().collect()) == {" node second second node": 40, " node third node": 40}
+        assert scored.map(lambda row: (0, worker()), pool="large").reduce_by_key(min).collect() == [(0, "third")]
+        with pytest.raises(gm.ClusterError, match="no worker offers .* with the capabilities tpu"):
+            rows.map(marked, require="tpu").count()
+    numbers = gm.from_list(range(9)).map(abs).map(str, require="gpu")
+    assert numbers.collect() == list("012345678")
+    with pytest.raises(TypeError, match="take words"):
+        numbers.map(abs, require="two words")
+
+
+def test_a_cluster_of_an_earlier_level_has_no_streams_and_no_shares(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("GRISTMILL_LEVEL", "6")
+    with contextlib.ExitStack() as stack, (cluster := Cluster(tmp_path, stack)).connect():
+        if json.loads(succeeds("cluster", "status", "--output=json", f"--at={cluster.at}"))["feature_level"] != 6:
+            pytest.skip("needs a program with the feature failpoints")
+        numbers = gm.from_list(range(100), parts=5).map(lambda n: n + 1, concurrency=8)
+        assert list(numbers.stream()) == list(range(1, 101))
+        with pytest.raises(gm.ClusterError, match="upgrade it"):
+            numbers.map(abs, require="gpu").count()
