@@ -9,8 +9,9 @@ import gristmill as gm
 import pytest
 from gristmill import counter
 from gristmill._calls.function import Function
+from gristmill._operators import each
 from gristmill._plan import saving, shipping
-from gristmill._worker import names, plan
+from gristmill._worker import names, plan, released
 from operations import ACTIONS, TRANSFORMATIONS
 
 # Released plans have these names. Add to them, and never remove one.
@@ -55,6 +56,13 @@ def test_another_release_is_told_what_to_install(version: int, advice: str, monk
     monkeypatch.setattr(plan, "UNSHARED", version)
     with pytest.raises(gm.TaskError, match=advice):
         gm.from_list([1]).map(abs).collect()
+
+
+def test_a_function_with_options_of_version_5_keeps_them() -> None:
+    called = released.Called(abs, each.Map, "list", None, False, 8, True, 1, 2, 9.0, True)
+    (function,) = released.converted(([], {}, None, None, [called], {}, 4))["functions"]
+    options = dict(concurrency=8, is_bounded=True, interpreters=1, retries=2, timeout=9.0, skips=True)
+    assert function == Function("map", abs, needs_actors=True, **options)
 
 
 def price(_: object) -> None:

@@ -51,10 +51,15 @@ METHODS = {
 }
 
 
+def function_of(called: Called) -> Function:
+    options = {name: value for name, value in called._asdict().items() if name in Function._fields}
+    return Function(METHODS[called.generator], called.function, needs_actors=True, **options)
+
+
 def converted(plan: Sequence[Any]) -> dict[str, Any]:
     """The fields of today's `Plan`."""
     steps, seeds, _, _, actors, fingerprints, most_tasks = plan
-    functions = {id(one): Function._make((METHODS[one.generator], one.function, *one[2:5], True, *one[5:], None, None)) for one in actors}
+    functions = {id(one): function_of(one) for one in actors}
     keys = {id(function): fingerprints.get(f"actor/{n}") for n, function in enumerate(functions.values())}
     found: dict[str, list[Operator]] = {}
     for n, (maps, reduce, how, then) in enumerate(steps):
