@@ -43,7 +43,7 @@ def test_uploads_leave_room_for_the_log() -> None:
             wait_until(lambda: command("data", "put", "small", "small", "--at", at).returncode == 0)
             refusal = command("data", "put", "large", "large", "--at", at).stderr
             held = re.search(r"no room for more than ([\d.]+) MiB", refusal)
-            assert held and 20 < float(held[1]) <= 30, refusal
+            assert held and 20 < float(held[1]) <= 30 and "may have been" not in refusal, refusal
             succeeds("submit", "wordcount", "small", "-o", "words", "--at", at)
         finally:
             server.kill()

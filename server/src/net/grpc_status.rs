@@ -67,6 +67,7 @@ pub fn outcome(status: &Status) -> Error {
         | Code::NotFound
         | Code::AlreadyExists
         | Code::PermissionDenied
+        | Code::ResourceExhausted
         | Code::Unauthenticated
         | Code::Unimplemented
             if status.source().is_none() =>
