@@ -384,7 +384,7 @@ def test_no_call_stops_the_others_or_the_job(capsys: pytest.CaptureFixture[str])
 
 
 @pytest.mark.one_version
-def test_many_threads_make_each_call_once_or_are_refused(request: pytest.FixtureRequest) -> None:
+def test_many_threads_make_each_call_once(request: pytest.FixtureRequest, capfd: pytest.CaptureFixture[str]) -> None:
     note = notes()
 
     class Meeting:
@@ -399,8 +399,9 @@ def test_many_threads_make_each_call_once_or_are_refused(request: pytest.Fixture
 
     numbers = gm.from_list(range(600), parts=1).map(Meeting, concurrency=600)
     assert numbers.count() == len(noted()) == 600
-    with choose("cluster", request), pytest.raises(gm.UsageError, match="480 threads"):
-        numbers.count()
+    with choose("cluster", request):
+        threads = gm.from_list(range(600), parts=1).map(lambda _: time.sleep(3) or threading.active_count(), concurrency=600).max()
+    assert threads < 500 and "makes only 480 calls" in capfd.readouterr().err
 
 
 def test_one_call_at_a_time_is_made_by_the_thread_that_has_built_the_instance(place: str) -> None:

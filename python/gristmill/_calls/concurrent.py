@@ -26,6 +26,7 @@ from gristmill._calls.function import FLAT, Function, halves
 from gristmill._calls.outcomes import REPLY_BYTES, Item, Piece
 from gristmill._program import process
 from gristmill._program.context import CALL, Scope
+from gristmill._program.user_warnings import note
 from gristmill._task import profile
 from gristmill._task.tracebacks import reason_of
 from gristmill._task.writer import Record, Records, UserFunction
@@ -33,6 +34,8 @@ from gristmill._task.writer import Record, Records, UserFunction
 T = TypeVar("T")
 # Maximum threads that still run a call after its timeout.
 MAX_ABANDONED = 500
+# Maximum threads for calls on a cluster. The sandbox of a worker allows 512 processes and threads in all.
+MAX_THREADS = 480
 # Seconds between checks for a blocked event loop.
 TICK = 0.1
 
@@ -49,15 +52,21 @@ class Ended(NamedTuple):
 class Lane:
     """Bounds the calls in flight. A retry goes first, so that it does not wait behind all later records."""
 
-    def __init__(self, free: int) -> None:
-        self.free = free
+    def __init__(self, free: int, threads: Lane | None = None) -> None:
+        """Each call also needs its turn in `threads`, which several lanes share."""
+        self.free, self.threads = free, threads
         self.waiting: deque[Callable[[], object]] = deque()
 
     def advance(self, freed: int = 0) -> None:
         self.free += freed
         while self.free > 0 and self.waiting:
             self.free -= 1
-            self.waiting.popleft()()
+            if self.threads:
+                self.threads.waiting.append(self.waiting.popleft())
+            else:
+                self.waiting.popleft()()
+        if self.threads:
+            self.threads.advance(freed)
 
     async def pause(self, seconds: float) -> None:
         self.advance(1)
@@ -126,6 +135,7 @@ class Concurrent:
         """Takes the method and the options of a job."""
         self.function, self.results_of, self.is_flat = function, function.results_of, function.method in FLAT
         self.lanes: dict[tuple[int, ...], Lane] = {}
+        self.all_threads = Lane(MAX_THREADS)
 
     def serve(self) -> None:
         while not self.is_stopped:
@@ -190,7 +200,9 @@ class Concurrent:
 
     def queue(self, call: UserFunction, piece: Piece, calls: Calls[T]) -> None:
         if piece.lane not in self.lanes:
-            self.lanes[piece.lane] = Lane(piece.limit // self.count + (self.number < piece.limit % self.count))
+            # Only the tasks of a cluster have lanes of their own.
+            threads = self.all_threads if piece.lane and not self.function.is_async else None
+            self.lanes[piece.lane] = Lane(piece.limit // self.count + (self.number < piece.limit % self.count), threads)
         lane = self.lanes[piece.lane]
 
         def start(n: int, item: Item) -> None:
@@ -211,6 +223,9 @@ class Concurrent:
         self.since, self.pieces = self.since if self.pieces else perf_counter(), self.pieces + 1
         lane.waiting.extend(functools.partial(start, n, item) for n, item in enumerate(piece.items))
         lane.advance()
+        if self.all_threads.waiting:
+            advice = "for more, make the function async, or add interpreters=..."
+            note(f"makes only {MAX_THREADS} calls of {profile.name_of(call)} at once in an interpreter of a cluster; {advice}")
         if self.function.timeout and not self.is_ticking:
             self.looked = perf_counter()
             self.tick(self.function.timeout)

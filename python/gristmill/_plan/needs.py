@@ -6,15 +6,13 @@ from typing import Iterable, NamedTuple
 
 from gristmill._calls.function import Function
 from gristmill._client.cluster import Cluster
-from gristmill._client.errors import ClusterError, UsageError
+from gristmill._client.errors import ClusterError
 from gristmill._plan.planner import Planner
 
 # As in cluster/src/control/limits.rs.
 NEEDS_LEVEL = 8
 # The slots that a cluster below that level is expected to grow to.
 MIN_SLOTS = 4
-# Maximum threads for calls in an interpreter on a cluster. Its sandbox allows 512 processes and threads in all.
-MAX_THREADS = 480
 
 
 class Needs(NamedTuple):
@@ -31,10 +29,6 @@ def units_of(functions: Iterable[Function]) -> int:
 
 
 def needs_of(planner: Planner, cluster: Cluster) -> Needs:
-    if any(not one.is_async and (one.concurrency or 0) > MAX_THREADS * (one.interpreters or 1) for one in planner.paid()):
-        raise UsageError(
-            f"on a cluster, an interpreter has at most {MAX_THREADS} threads; make the function async, or add interpreters=...", 2
-        )
     steps = {told["name"]: planner.paid(number) for number, told in enumerate(planner.described)}
     capabilities = [f"{name}={word}" for name, functions in steps.items() for word in planner.capabilities_of(functions)]
     concurrency = [f"{name}={units}" for name, functions in steps.items() if (units := units_of(functions))]
