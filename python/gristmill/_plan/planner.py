@@ -263,7 +263,7 @@ class Planner:
         """As `Limits` in code/src/python/plan/mod.rs."""
         for n, one in enumerate(self.paid()):
             kept = {"class": one.call.__qualname__, "digest": self.instances[n]} if one.is_kept else None
-            # Helpers would exceed a concurrency.
+            # A function with a concurrency does not spread, because its limit would not count the calls of helpers.
             spreads = one.needs_actors and not one.concurrency
             names = [name for name, chain in self.chains.items() if spreads and any(operator.paid is one for operator in chain)]
             yield {"interpreters": one.interpreters, "is_concurrent": one.is_concurrent, "kept": kept, "spreads_in": names}

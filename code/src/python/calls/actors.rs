@@ -69,7 +69,7 @@ struct State {
     is_ending: bool,
     /// Whether a helper has failed to build the function. No other tries it on this worker.
     is_broken: bool,
-    /// When it begins to pay to build the function on other workers too.
+    /// The time from which helpers are called. See [`PATIENCE`].
     spreads_from: Option<Instant>,
     reported: Reported,
     /// A failure that was not reported as the reply for a piece.

@@ -118,7 +118,7 @@ impl<'a> AtActors<'a> {
         if lock(&piece.replies).is_exhausted() {
             self.pieces.remove(&key);
         }
-        // The task then offers a piece more than all of them can take, for which further helpers are called.
+        // With one interpreter too many, the task keeps a piece waiting. That piece attracts the next helper.
         let elsewhere = if group.wants_helpers() { self.helpers + 1 } else { 0 };
         Ok(([(group.count() + elsewhere) as u32, 0, address.piece], reply.unwrap_or(Reply::empty(Answer::Nothing))))
     }

@@ -33,18 +33,18 @@ pub(super) enum Owner {
     Elsewhere(Mutex<Vec<u8>>),
 }
 
-/// Who may compute a piece.
+/// Where a piece is. Only one actor or helper has it at a time.
 #[derive(Clone, Copy)]
 pub(super) enum Place {
-    /// The actors of this machine, for which it has waited since then.
+    /// It has waited for an actor of this machine since this time.
     Waiting(Instant),
-    /// These, or a helper that takes this ticket.
+    /// It still waits for one, and is also offered to helpers under this ticket.
     Offered(u64),
-    /// The helper that has taken this ticket.
+    /// A helper has taken it, under this ticket.
     Away(u64),
-    /// The actor of this machine that has reserved it.
+    /// An actor of this machine has reserved it.
     Claimed,
-    /// Nobody: a helper has computed it.
+    /// A helper has returned its result.
     Returned,
 }
 

@@ -24,7 +24,7 @@ pub(crate) struct RunningAttempt {
     pub(crate) given_ms: u64,
     /// Whether it was assigned while another attempt of the task was running.
     pub(crate) backup: bool,
-    /// The units of its job's `concurrency` that it holds.
+    /// This attempt's share of its job's `concurrency`; 0 if it needs none.
     pub(crate) share: u32,
     /// Values of the app's counters so far.
     pub(crate) counters: Vec<wire::Counter>,
