@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import _thread
 import asyncio
+import contextlib
 import importlib
 import json
 import os
@@ -100,9 +101,14 @@ def test_a_killed_caller_leaves_nothing_on_a_cluster(store: Path) -> None:
 
 def test_no_file_that_others_can_open_and_no_store_has_the_environment(store: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def holders(folder: Path, mode: int) -> list[Path]:
-        paths = [path for path in folder.iterdir() if path.stat().st_mode & mode]
-        files = [path for path in paths if path.is_file() and b"only-a-sample" in path.read_bytes()]
-        return files + [found for path in paths if path.is_dir() for found in holders(path, mode)]
+        found = []
+        for path in files_in(folder):
+            # The cluster removes the files of the job meanwhile.
+            with contextlib.suppress(FileNotFoundError):
+                way = [part for part in (path, *path.parents) if folder in part.parents]
+                if all(part.stat().st_mode & mode for part in way) and path.is_file() and b"only-a-sample" in path.read_bytes():
+                    found.append(path)
+        return found
 
     os.mkdir("tmp")
     monkeypatch.setenv("TMPDIR", os.path.abspath("tmp"))
