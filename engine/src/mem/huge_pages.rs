@@ -15,12 +15,11 @@ const HUGE: usize = 2 << 20;
 
 /// Requests huge pages for a vector with a capacity of at least 8 MiB. Filling it then causes fewer page faults.
 pub(crate) fn prefer_huge_pages(bytes: &mut Vec<u8>) {
-    const PAGE: usize = 4096;
     if cfg!(miri) || bytes.capacity() < 4 * HUGE {
         return;
     }
     // From the start of the page: advice for less would split the allocator's mapping, which `mremap` cannot grow then.
-    let before = bytes.as_ptr().addr() % PAGE;
+    let before = bytes.as_ptr().addr() % super::pages::size();
     #[cfg(target_os = "linux")]
     // SAFETY: the advice changes no contents, and the kernel checks the range. If it is ignored, only speed suffers.
     unsafe {

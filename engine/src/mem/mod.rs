@@ -7,6 +7,7 @@ pub(crate) mod huge_pages;
 pub mod isa;
 pub mod limit;
 pub mod multimap;
+pub(crate) mod pages;
 pub(crate) mod prefetch;
 pub(crate) mod prefixed;
 pub(crate) mod sigbus;

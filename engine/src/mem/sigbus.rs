@@ -105,8 +105,9 @@ extern "C" fn on_bus(_: libc::c_int, info: *mut libc::siginfo_t, _: *mut libc::c
                 let size = libc::sysconf(libc::_SC_PAGESIZE) as usize;
                 let page = std::ptr::with_exposed_provenance_mut(address & !(size - 1));
                 let flags = libc::MAP_FIXED | libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
+                // Set first: another thread may read the zeros as soon as they are mapped.
+                slot.hit.store(true, SeqCst);
                 if libc::mmap(page, size, libc::PROT_READ, flags, -1, 0) != libc::MAP_FAILED {
-                    slot.hit.store(true, SeqCst);
                     return;
                 }
             }

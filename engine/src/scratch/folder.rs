@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::{Error, Fill, Mapping, ReadAt, Scratch, Temporary, check_name};
+use crate::mem::pages;
 use crate::mem::sigbus::Guard;
 
 /// Scratch below a folder.
@@ -234,11 +235,9 @@ impl Mapping for Mapped {
     }
 
     fn release(&self, range: Range<usize>) {
-        const PAGE: usize = 4096;
-        let (start, end) = (range.start / PAGE * PAGE, range.end.min(self.map.len()) / PAGE * PAGE);
-        if start < end && !self.guard.was_hit() {
-            // SAFETY: the mapping is of a file: dropped pages come back with the file's bytes.
-            let _ = unsafe { self.map.unchecked_advise_range(memmap2::UncheckedAdvice::DontNeed, start, end - start) };
+        if !self.guard.was_hit() {
+            // SAFETY: the mapping is of a file, and the guard has replaced none of its pages.
+            unsafe { pages::release(&self.map, range) };
         }
     }
 }

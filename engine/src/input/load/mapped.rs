@@ -9,6 +9,7 @@ use super::{RELEASED, Sources};
 use crate::error::Error;
 use crate::exec::{Exec, in_order};
 use crate::input::Source;
+use crate::mem::pages;
 use crate::mem::sigbus::Guard;
 use crate::sync::lock;
 
@@ -93,14 +94,9 @@ impl Mapped {
     /// Drops the pages of a range from memory. Files are mapped whole and released in ranges: if each range had a
     /// mapping of its own, records would cross their borders.
     pub(super) fn release(&self, range: Range<usize>) {
-        if self.guard.was_hit() {
-            return;
-        }
-        const PAGE: usize = 4096;
-        let (start, end) = (range.start / PAGE * PAGE, range.end / PAGE * PAGE);
-        if start < end {
-            // SAFETY: the mapping is backed by a file, so the kernel reads dropped pages from it again.
-            let _ = unsafe { self.map.unchecked_advise_range(memmap2::UncheckedAdvice::DontNeed, start, end - start) };
+        if !self.guard.was_hit() {
+            // SAFETY: the mapping is of a file, and the guard has replaced none of its pages.
+            unsafe { pages::release(&self.map, range) };
         }
     }
 }
