@@ -38,7 +38,7 @@ use crate::sandbox::flags::Policy;
 use crate::trial::{self, FunctionId, Kind, RowCodec, Trial};
 use input::{join, probe, rows};
 pub use install::environment::PACKED;
-pub use install::pack;
+pub use install::{compiled, pack};
 use interpreter::file::File;
 pub use interpreter::file::end_resident;
 use interpreter::flags::Flags;

@@ -1,9 +1,11 @@
 //! Puts a job's Python file and its interpreter in place (`installation`).
 //!
-//! `wheels` finds the packages that the file imports, `pack` packs a virtual environment for a cluster, `environment` chooses the
-//! interpreter, and `bytecode` speeds up its start. A worker keeps environments and interpreters `warm`.
+//! `wheels` finds the packages that the file imports, `pack` packs a virtual environment for a cluster, and `compiled` finds the
+//! processor that it needs. `environment` chooses the interpreter, and `bytecode` speeds up its start. A worker keeps
+//! environments and interpreters `warm`.
 
 mod bytecode;
+pub mod compiled;
 pub(crate) mod environment;
 pub(crate) mod installation;
 pub mod pack;

@@ -106,24 +106,32 @@ pub fn modules_in(entries: Vec<PathBuf>, most_bytes: u64) -> Packed {
     packed(None, most_bytes, add).unwrap_or_else(|e| left_behind(&name, &e, most_bytes))
 }
 
-/// A text that changes with all that [`pack`] would put into its archive; `None` if it would pack nothing.
+/// A digest of the names, sizes and times of the files that [`pack`] would pack; `None` if it would pack nothing.
 ///
-/// That takes a look at every file. So later calls of a process look only whether packages were installed or removed.
+/// The first call visits every file. Later calls of a process do so again only if packages were installed or removed.
 pub fn stamp(of: &ArgMatches) -> Option<String> {
     static LAST: Mutex<Option<(Digest, Digest)>> = Mutex::new(None);
-    let python = ScriptFlags::from_arg_matches(of).ok()?.python;
+    let (python, root) = (ScriptFlags::from_arg_matches(of).ok()?.python, root(of)?);
     let is_default = of.value_source("python") == Some(ValueSource::DefaultValue);
-    let named = || Some(std::path::absolute(&python).ok()?.ancestors().nth(2)?.into());
-    let root: PathBuf = if is_default { active(&python)? } else { python.contains('/').then(named)?? };
     let digest = |depth| {
         let mut digester = Digester::default();
         digester.update(format!("{python:?} {root:?} {is_default}").as_bytes());
         FOLDERS.into_iter().chain([CONFIGURATION]).for_each(|name| look_at(&root.join(name), depth, &mut digester));
         digester.finish()
     };
-    let (packages, mut last) = (root.join(CONFIGURATION).is_file().then(|| digest(PACKAGES_DEPTH))?, lock(&LAST));
+    let (packages, mut last) = (digest(PACKAGES_DEPTH), lock(&LAST));
     let whole = last.filter(|last| last.0 == packages).map_or_else(|| digest(DEPTH), |last| last.1);
     Some(last.insert((packages, whole)).1.to_string())
+}
+
+/// The folder of the virtual environment that the flags name, or of the active one if they name none.
+pub(super) fn root(of: &ArgMatches) -> Option<PathBuf> {
+    let python = ScriptFlags::from_arg_matches(of).ok()?.python;
+    if of.value_source("python") == Some(ValueSource::DefaultValue) {
+        return active(&python);
+    }
+    let program = std::path::absolute(&python).ok().filter(|_| python.contains('/'))?;
+    program.ancestors().nth(2).filter(|root| root.join(CONFIGURATION).is_file()).map(Path::to_path_buf)
 }
 
 fn look_at(path: &Path, depth: usize, digester: &mut Digester) {

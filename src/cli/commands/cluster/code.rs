@@ -158,7 +158,7 @@ fn pythons() -> std::collections::BTreeSet<String> {
 /// environment and the modules of Python. Returns the files that it has uploaded for them, and passes its notes to `tell`.
 #[cfg(feature = "scripts")]
 pub(super) fn portable(
-    at: &ClusterArgs,
+    (at, requires): (&ClusterArgs, &[String]),
     (entry, of): (&Entry, &ArgMatches),
     arguments: &mut Vec<String>,
     tell: &mut dyn FnMut(&str),
@@ -168,6 +168,7 @@ pub(super) fn portable(
             streaming::inline_settings(of, arguments).map_err(Failure::Usage)?.iter().for_each(|note| tell(note));
         }
         python::NAME | mrjob::NAME if entry.brings_code() => {
+            super::environments::check_processor(|| at.clone().channel(), (entry.name(), of), requires)?;
             let environment = super::environments::ship(|| at.clone().channel(), of)?;
             let (mut files, notes) = (environment.files(), environment.notes);
             arguments.splice(..0, (!files.is_empty()).then(|| format!("--file={}", python::PACKED)));
@@ -198,7 +199,7 @@ pub(super) fn portable(
 
 #[cfg(not(feature = "scripts"))]
 pub(super) fn portable(
-    _: &ClusterArgs,
+    _: (&ClusterArgs, &[String]),
     _: (&Entry, &ArgMatches),
     _: &mut Vec<String>,
     _: &mut dyn FnMut(&str),

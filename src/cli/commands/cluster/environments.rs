@@ -1,27 +1,31 @@
 //! Uploads the virtual environment of a Python job, and remembers its files, so that it is packed and sent once.
 //!
-//! The memory is a cache: environments.json beside the credentials, with the newest environments first.
+//! The file environments.json beside the credentials lists the uploaded environments, newest first. It may be deleted.
 
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 
 use clap::ArgMatches;
-use gristmill_cluster::control::limits::FILE_BYTES;
+use gristmill_cluster::control::limits::{CAPABILITIES, FILE_BYTES};
+use gristmill_cluster::control::pools::RESERVED;
+use gristmill_code::python::compiled::{self, Compiled, PROCESSORS};
 use gristmill_code::python::{PACKED, pack};
 use gristmill_proto::v1 as api;
+use gristmill_proto::v1::cluster_client::ClusterClient;
 use serde::{Deserialize, Serialize};
 
 use super::app::{missing, send};
-use crate::cli::client::Client;
+use crate::cli::client::{Client, answered, block_on};
 use crate::cli::output::Failure;
 use crate::client::credentials::Store;
+use crate::client::request;
 
 const FILE: &str = "environments.json";
 const MAX_REMEMBERED: usize = 32;
-/// Most bytes of a compressed environment.
+/// Maximum bytes of a compressed environment.
 const MAX_BYTES: u64 = 4 << 30;
-/// Bytes of each piece of one that exceeds the size of an app's file.
+/// Chunk size for uploading an environment that exceeds [`FILE_BYTES`].
 const PIECE_BYTES: u64 = 128 << 20;
 
 /// An environment in a cluster's store. It has no files if the workers' own interpreter runs the job.
@@ -38,6 +42,39 @@ impl Shipped {
         let file = |(path, digest, bytes): (_, Vec<u8>, _)| api::AppFile { path, digest: digest.into(), bytes };
         self.files.iter().cloned().map(file).collect()
     }
+}
+
+/// Refuses an environment with compiled packages, if a worker that could run the job has another processor.
+pub(super) fn check_processor(
+    channel: impl Fn() -> Result<Client, Failure>,
+    (app, of): (&str, &ArgMatches),
+    requires: &[String],
+) -> Result<(), Failure> {
+    let Some(Compiled { package, processor, .. }) = compiled::first(of) else { return Ok(()) };
+    let mut cluster = ClusterClient::new(channel()?);
+    // A user may lack the right to list the workers. An import then fails on a worker of the wrong kind.
+    let workers = block_on(async { Ok(answered(cluster.workers(request(api::WorkersRequest {}))).await.ok()) })?;
+    let has = |worker: &api::Worker, word: &str| worker.capabilities.iter().any(|own| own == word);
+    let is_able = |worker: &&api::Worker| {
+        let is_open = !requires.is_empty() || !has(worker, RESERVED);
+        is_open && worker.apps.iter().any(|own| own == app) && requires.iter().all(|word| has(worker, word))
+    };
+    let workers = workers.unwrap_or_default().workers;
+    let theirs = Vec::from_iter(workers.iter().filter(is_able).filter_map(processor_of));
+    let Some(other) = theirs.iter().find(|own| **own != processor) else { return Ok(()) };
+    let remedy = match theirs.contains(&processor) {
+        true => format!("require the capability {processor}, to use only the other workers"),
+        false => "install the packages on the workers, and choose their interpreter with --python python3".into(),
+    };
+    Err(Failure::Usage(format!(
+        "your virtual environment has {package}, which is compiled for {processor}, but workers have {other}; {remedy}"
+    )))
+}
+
+/// A worker names its processor as a capability, if it has room for one. Release 0.1.0 did not, and ran only on x86-64.
+fn processor_of(worker: &api::Worker) -> Option<&'static str> {
+    let named = PROCESSORS.into_iter().find(|name| worker.capabilities.iter().any(|word| word == name));
+    named.or((worker.capabilities.len() < CAPABILITIES).then_some("x86_64"))
 }
 
 pub(super) fn ship(channel: impl Fn() -> Result<Client, Failure>, of: &ArgMatches) -> Result<Shipped, Failure> {

@@ -1,5 +1,6 @@
 //! What `submit` takes along from the user's machine: Python environments, and the settings of `-conf`.
 
+use std::env::consts::ARCH;
 use std::fs;
 use std::os::unix::fs::symlink;
 
@@ -49,6 +50,28 @@ fn virtual_environments_travel_to_workers() {
     assert!(failed.err.contains("mine.pth names code outside of the environment"), "{}", failed.err);
     let refused = cluster.ask("submit python job.py in --python other/bin/python -o out/other");
     assert!(refused.code == Some(2) && refused.err.contains("not in a virtual environment"), "{}", refused.err);
+}
+
+#[test]
+fn an_environment_for_another_processor_is_refused_before_it_is_sent() {
+    let mut cluster = cluster();
+    let packages = cluster.folder.environment("env", "!");
+    let other = if ARCH == "x86_64" { "aarch64" } else { "x86_64" };
+    let wheel = format!("{packages}/fast-1.0.dist-info/WHEEL");
+    cluster.folder.file(&wheel, format!("Tag: cp39-abi3-manylinux_2_28_{ARCH}\n"));
+    let job = cluster.submit(&format!("python job.py in --python env/bin/python --require {ARCH} -o out/same"));
+    cluster.complete(&job);
+    assert_eq!(cluster.folder.read("store/out/same/part-00000"), "A!\n");
+
+    let stored = |cluster: &Cluster| crate::cluster::nodes::files(&cluster.folder.path().join("store"));
+    let apps =
+        |cluster: &Cluster| stored(cluster).iter().filter(|path| path.to_string_lossy().contains("apps/")).count();
+    let before = apps(&cluster);
+    cluster.folder.file(&wheel, format!("Tag: cp39-abi3-manylinux_2_28_{other}\n"));
+    let refused = cluster.ask("submit python job.py in --python env/bin/python -o out/other");
+    let cause = format!("has fast-1.0, which is compiled for {other}, but workers have {ARCH}");
+    assert!(refused.code == Some(2) && refused.err.contains(&cause), "{}", refused.err);
+    assert_eq!(apps(&cluster), before);
 }
 
 #[test]

@@ -12,6 +12,7 @@ mod network;
 mod pools;
 mod secret;
 
+use std::env::consts::ARCH;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
@@ -179,7 +180,7 @@ fn working(command: Command) -> Command {
                 .action(ArgAction::Append)
                 .value_parser(capability)
                 .help(
-                    "Capability of the worker that jobs can ask for with submit --require; may be given up to 16 times. With the capability 'reserved', it runs only jobs that require one",
+                    "Capability of the worker that jobs can ask for with submit --require; may be given up to 16 times. Its processor, x86_64 or aarch64, is added. With the capability 'reserved', it runs only jobs that require one",
                 ),
         )
 }
@@ -296,13 +297,16 @@ pub(super) fn run(program: &str, role: &str, here: &[Entry], of: &ArgMatches) ->
     let access = (role != "worker").then(|| accounts::access(of)).transpose()?;
     #[cfg(feature = "kubernetes")]
     let kubernetes_pools = pools::config(of);
-    let capabilities: Vec<String> = texts("capability");
+    let mut capabilities: Vec<String> = texts("capability");
     if capabilities.len() > CAPABILITIES {
         let what = format!(
             "--capability is given {} times, but a worker may have at most {CAPABILITIES} capabilities",
             capabilities.len()
         );
         return Err(Failure::Usage(what));
+    }
+    if capabilities.len() < CAPABILITIES && !capabilities.iter().any(|word| word == ARCH) {
+        capabilities.push(ARCH.into());
     }
     let (restore, peers): (_, Vec<String>) = (text("restore"), texts("peers"));
     if restore.is_some() && peers.len() > 1 {

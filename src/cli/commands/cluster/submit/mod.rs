@@ -93,7 +93,8 @@ struct SubmitFlags {
     /// Run the job only on workers with this capability (see worker --capability); may be given up to 16 times
     #[arg(id = "job.require", long = "require", value_name = "WORD", value_parser = super::nodes::capability)]
     require: Vec<String>,
-    /// Run this step only on workers with this capability, instead of those of --require; may be given several times
+    /// Run this step only on workers with this capability, instead of those of --require; may be given several times.
+    /// run --explain lists the names of the steps
     #[arg(id = "job.step-require", long = "step-require", value_name = "STEP=WORD", value_parser = needs::capability)]
     step_require: Vec<api::StepNeeds>,
     #[arg(id = "job.step-concurrency", long = "step-concurrency", hide = true, value_parser = needs::concurrency)]
@@ -282,8 +283,8 @@ fn spec(
             app.arguments.splice(..0, steps.flags);
             with_steps = Some(entry.command().no_binary_name(true).try_get_matches_from(&app.arguments)?);
         }
-        app.files =
-            super::code::portable(&flags.at, (entry, of), &mut app.arguments, &mut |note| reporting.note(note))?;
+        let tell = &mut |note: &str| reporting.note(note);
+        app.files = super::code::portable((&flags.at, &flags.require), (entry, of), &mut app.arguments, tell)?;
     }
     if app.steps.is_empty() {
         request.without_steps().map_err(Failure::Usage)?;

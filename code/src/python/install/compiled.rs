@@ -1,0 +1,74 @@
+//! Finds out whether a virtual environment works only on one kind of processor.
+//!
+//! Each installed package keeps the tags of its wheel in `NAME-VERSION.dist-info/WHEEL`, as in
+//! `Tag: cp312-cp312-manylinux_2_28_aarch64`: interpreter, ABI and platform (PEP 425 and 427).
+
+use std::fs::{self, File};
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+
+use clap::ArgMatches;
+
+/// The processors that Gristmill runs on, as named by wheels and by Rust.
+pub const PROCESSORS: [&str; 2] = ["x86_64", "aarch64"];
+/// Maximum bytes that are read of a file `WHEEL`.
+const WHEEL_BYTES: u64 = 64 << 10;
+
+/// A package with extension modules.
+#[derive(Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Compiled {
+    /// Its name and version, as in `numpy-2.3.0`.
+    pub package: String,
+    /// One of [`PROCESSORS`].
+    pub processor: &'static str,
+}
+
+/// The first compiled package of the virtual environment that the flags of `python` or `mrjob` name.
+pub fn first(of: &ArgMatches) -> Option<Compiled> {
+    first_in(&super::pack::root(of)?)
+}
+
+fn first_in(root: &Path) -> Option<Compiled> {
+    let mut installed =
+        entries(&root.join("lib")).into_iter().flat_map(|python| entries(&python.join("site-packages")));
+    installed.find_map(|folder| {
+        let (package, mut wheel) = (folder.file_name()?.to_str()?.strip_suffix(".dist-info")?, String::new());
+        File::open(folder.join("WHEEL")).ok()?.take(WHEEL_BYTES).read_to_string(&mut wheel).ok()?;
+        Some(Compiled { package: package.into(), processor: wheel.lines().find_map(processor_of)? })
+    })
+}
+
+/// A wheel for one platform but without an ABI usually has only programs, as Gristmill's own. These are not shipped.
+fn processor_of(line: &str) -> Option<&'static str> {
+    let tag = line.strip_prefix("Tag:")?.trim();
+    PROCESSORS.into_iter().find(|processor| tag.ends_with(processor) && !tag.contains("-none-"))
+}
+
+fn entries(folder: &Path) -> Vec<PathBuf> {
+    let mut paths = Vec::from_iter(fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()));
+    paths.sort();
+    paths
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_extension_modules_tie_an_environment_to_a_processor() {
+        for (tag, processor) in [
+            ("py3-none-any", None),
+            ("py3-none-manylinux_2_28_x86_64", None),
+            ("cp312-cp312-manylinux_2_28_aarch64", Some("aarch64")),
+            ("cp39-abi3-linux_x86_64\r", Some("x86_64")),
+        ] {
+            let root = tempfile::tempdir().unwrap();
+            let folder = root.path().join("lib/python3.12/site-packages/fast-1.0.dist-info");
+            fs::create_dir_all(&folder).unwrap();
+            fs::write(folder.join("WHEEL"), format!("Wheel-Version: 1.0\nTag: {tag}\n")).unwrap();
+            let compiled = processor.map(|processor| Compiled { package: "fast-1.0".into(), processor });
+            assert_eq!(first_in(root.path()), compiled, "{tag}");
+        }
+    }
+}
