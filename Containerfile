@@ -1,7 +1,7 @@
 # The images of Gristmill. From this folder:
 #
-#   podman build -t gristmill:0.1.0 .
-#   podman build -t gristmill-python:0.1.0 --target python .
+#   podman build -t gristmill:TAG .
+#   podman build -t gristmill-python:TAG --target python .
 #
 # `--build-context program=FOLDER` takes the program from that folder and compiles nothing. BASE is a Debian with the C library of
 # RUST, or a newer one.

@@ -3,7 +3,7 @@
 Old text None: the file is created."""
 
 BROKEN = [
-    ("Chart.yaml", "version: 0.1.0\nappVersion", "version: one\nappVersion", ["lint"]),
+    ("Chart.yaml", "\nversion: ", "\nversion: one.", ["lint"]),
     ("Chart.yaml", ">=1.32.0-0", ">=1.36.0-0", ["supported", "renders"]),
     ("templates/masters.yaml", "{{- $port := 7070 -}}", "{{- $port := 7070 -}}{{ .Values.nothing.here }}", ["lint", "renders"]),
     ("templates/_helpers.tpl", "{{- if gt (len $name) 24 -}}", "{{- if gt (len $name) 99 -}}", ["renders"]),

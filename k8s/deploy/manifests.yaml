@@ -19,7 +19,7 @@ metadata:
     app.kubernetes.io/instance: gristmill
     app.kubernetes.io/component: master
     app.kubernetes.io/part-of: gristmill
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 spec:
   podSelector:
     matchLabels:
@@ -89,7 +89,7 @@ metadata:
     app.kubernetes.io/instance: gristmill
     app.kubernetes.io/component: worker
     app.kubernetes.io/part-of: gristmill
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 spec:
   podSelector:
     matchLabels:
@@ -150,7 +150,7 @@ metadata:
     app.kubernetes.io/instance: gristmill
     app.kubernetes.io/component: init
     app.kubernetes.io/part-of: gristmill
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 spec:
   podSelector:
     matchLabels:
@@ -182,7 +182,7 @@ metadata:
     app.kubernetes.io/instance: gristmill
     app.kubernetes.io/component: master
     app.kubernetes.io/part-of: gristmill
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 spec:
   maxUnavailable: 1
   selector:
@@ -202,7 +202,7 @@ metadata:
     app.kubernetes.io/instance: gristmill
     app.kubernetes.io/component: master
     app.kubernetes.io/part-of: gristmill
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 automountServiceAccountToken: false
 ---
 # Workers have no access to the API.
@@ -216,7 +216,7 @@ metadata:
     app.kubernetes.io/instance: gristmill
     app.kubernetes.io/component: worker
     app.kubernetes.io/part-of: gristmill
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 automountServiceAccountToken: false
 ---
 # Creates missing Secrets: gristmill-ca, gristmill-master-tls, gristmill-worker-tls and gristmill-admin. Existing ones are not
@@ -231,7 +231,7 @@ metadata:
     app.kubernetes.io/instance: gristmill
     app.kubernetes.io/component: init
     app.kubernetes.io/part-of: gristmill
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 automountServiceAccountToken: false
 ---
 # Only a master that starts without data needs this list. In the pods' template, a new number of masters would restart them all.
@@ -245,7 +245,7 @@ metadata:
     app.kubernetes.io/instance: gristmill
     app.kubernetes.io/component: master
     app.kubernetes.io/part-of: gristmill
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 data:
   peers: gristmill-0.gristmill-masters.gristmill.svc:7070,gristmill-1.gristmill-masters.gristmill.svc:7070,gristmill-2.gristmill-masters.gristmill.svc:7070
 ---
@@ -260,7 +260,7 @@ metadata:
     app.kubernetes.io/instance: gristmill
     app.kubernetes.io/component: master
     app.kubernetes.io/part-of: gristmill
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 data:
   default.yaml: |
     min: 1
@@ -290,7 +290,7 @@ data:
             type: RuntimeDefault
         containers:
           - name: worker
-            image: gristmill:0.1.0
+            image: gristmill:0.2.0
             imagePullPolicy: IfNotPresent
             args:
               - worker
@@ -363,7 +363,7 @@ metadata:
     app.kubernetes.io/instance: gristmill
     app.kubernetes.io/component: store
     app.kubernetes.io/part-of: gristmill
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 spec:
   accessModes: [ReadWriteMany]
   resources:
@@ -380,7 +380,7 @@ metadata:
     app.kubernetes.io/instance: gristmill
     app.kubernetes.io/component: init
     app.kubernetes.io/part-of: gristmill
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 rules:
   # RBAC cannot restrict `create` by resourceNames.
   - apiGroups: [""]
@@ -401,7 +401,7 @@ metadata:
     app.kubernetes.io/instance: gristmill
     app.kubernetes.io/component: master
     app.kubernetes.io/part-of: gristmill
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 rules:
   # Create, watch and delete worker pods.
   - apiGroups: [""]
@@ -433,7 +433,7 @@ metadata:
     app.kubernetes.io/instance: gristmill
     app.kubernetes.io/component: init
     app.kubernetes.io/part-of: gristmill
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -453,7 +453,7 @@ metadata:
     app.kubernetes.io/instance: gristmill
     app.kubernetes.io/component: master
     app.kubernetes.io/part-of: gristmill
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -474,7 +474,7 @@ metadata:
     app.kubernetes.io/instance: gristmill
     app.kubernetes.io/component: master
     app.kubernetes.io/part-of: gristmill
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -497,7 +497,7 @@ metadata:
     app.kubernetes.io/instance: gristmill
     app.kubernetes.io/component: worker
     app.kubernetes.io/part-of: gristmill
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -520,7 +520,7 @@ metadata:
     app.kubernetes.io/instance: gristmill
     app.kubernetes.io/component: client
     app.kubernetes.io/part-of: gristmill
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 spec:
   type: ClusterIP
   selector:
@@ -540,7 +540,7 @@ metadata:
     app.kubernetes.io/instance: gristmill
     app.kubernetes.io/component: master
     app.kubernetes.io/part-of: gristmill
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 spec:
   serviceName: gristmill-masters
   replicas: 3
@@ -601,7 +601,7 @@ spec:
               app.kubernetes.io/component: master
       containers:
         - name: master
-          image: gristmill:0.1.0
+          image: gristmill:0.2.0
           imagePullPolicy: IfNotPresent
           args:
             - master
@@ -735,7 +735,7 @@ metadata:
     app.kubernetes.io/instance: gristmill
     app.kubernetes.io/component: init
     app.kubernetes.io/part-of: gristmill
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 spec:
   backoffLimit: 4
   activeDeadlineSeconds: 300
@@ -762,7 +762,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: init
-          image: gristmill:0.1.0
+          image: gristmill:0.2.0
           imagePullPolicy: IfNotPresent
           args:
             - k8s

@@ -24,7 +24,9 @@ fn shipped() -> String {
         .iter()
         .find(|object| object["metadata"]["name"] == "gristmill-pools")
         .expect("the manifests contain the pools");
-    pools["data"]["default.yaml"].as_str().expect("the ConfigMap contains the pool").to_string()
+    let pool = pools["data"]["default.yaml"].as_str().expect("the ConfigMap contains the pool");
+    // Keeps the golden file the same from release to release.
+    pool.replace(concat!("gristmill:", env!("CARGO_PKG_VERSION")), "gristmill:0.1.0")
 }
 
 fn owner() -> OwnerReference {

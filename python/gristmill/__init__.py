@@ -14,7 +14,7 @@ from gristmill._job_file.steps import step, until
 from gristmill._program.context import counter, input_file, interpreter, params, status
 from gristmill._program.user_warnings import GristmillWarning
 
-__version__ = "0.1.0"
+__version__ = "0.2.0"
 __all__ = ["GristmillWarning", "counter", "input_file", "interpreter", "params", "status", "step", "until"]
 __all__ += [
     "Dataset",

@@ -57,8 +57,8 @@ fn rendering_is_deterministic_and_keeps_the_charts_order() {
     let place = |what: &str| text.find(what).unwrap();
     assert!(place("apiVersion: v1\nkind: Namespace") < place("kind: StatefulSet"));
     assert!(place("serviceName: gristmill-masters") < place("replicas: 5"));
-    // A version must not be printed as a number.
-    assert!(text.contains("app.kubernetes.io/version: \"0.1.0\"") || text.contains("app.kubernetes.io/version: 0.1.0"));
+    let label = concat!("app.kubernetes.io/version: ", env!("CARGO_PKG_VERSION"), "\n");
+    assert!(text.replace('"', "").contains(label), "run packaging/version --write");
 }
 
 #[test]

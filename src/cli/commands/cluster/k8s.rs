@@ -57,7 +57,7 @@ fn manifests_command(program: &str) -> Command {
              share",
         ))
         .after_help(format!(
-            "Examples:\n  {program} k8s manifests --namespace gristmill --image registry.example.com/gristmill:0.1.0 | kubectl apply -f -\n  \
+            "Examples:\n  {program} k8s manifests --namespace gristmill --image registry.example.com/gristmill:TAG | kubectl apply -f -\n  \
              {program} k8s manifests --store s3://my-bucket/gristmill --masters 1\n\n\
              For a bucket, add credentials to the printed manifests: a cloud identity for the ServiceAccounts gristmill-master\n\
              and gristmill-worker, or an envFrom with keys for their containers. The Helm chart has more options."
