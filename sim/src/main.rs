@@ -185,7 +185,7 @@ struct Progress {
 /// A campaign with at least this many runs fails if it never reached some mark.
 const RUNS_FOR_ALL_MARKS: u64 = 5_000;
 
-/// Most tasks of `scale`. A job with more than 20,000 would get larger ones.
+/// Maximum tasks of `scale`. A job with more than 20,000 would get larger ones.
 const MAX_TASKS: u32 = 400_000;
 
 fn summary(seed: u64, outcome: &Outcome) -> String {

@@ -69,7 +69,7 @@ struct Lines {
     places: BTreeMap<String, NodeId>,
     /// Highest feature level of each master.
     levels: BTreeMap<NodeId, u32>,
-    /// Most bytes in a chunk of a snapshot.
+    /// Maximum bytes in a chunk of a snapshot.
     chunk_bytes: usize,
     /// Called for each event that invariants observe.
     observer: Option<Observer>,

@@ -8,7 +8,7 @@ use crate::mem::hash::pack;
 use crate::mem::prefetch::prefetch;
 use crate::value::Stable;
 
-/// Most bytes of a value that is stored in place.
+/// Maximum bytes of a value that is stored in place.
 const INLINE: usize = 15;
 /// The last byte of a value that is not stored in place.
 const ELSEWHERE: u64 = 0xff;

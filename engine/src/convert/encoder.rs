@@ -11,7 +11,7 @@ use crate::row::columns::Columns;
 use crate::row::parquet::{Layout, Writer};
 use crate::row::{Batch, OutputFormat, Value};
 
-/// Most Parquet files of a task.
+/// Maximum Parquet files of a task.
 const MAX_FILES: usize = 4;
 
 /// Turns the rows and batches of one task into the records that the conversion reads.

@@ -8,7 +8,7 @@ use crate::row::{Batch, Value};
 
 const FILE: u8 = b'P';
 const ENDING: u8 = b'E';
-/// Most bytes of a file in one record.
+/// Maximum bytes of a file in one record.
 const PIECE: usize = 256 << 10;
 
 pub(super) enum Record<'r> {
@@ -18,7 +18,7 @@ pub(super) enum Record<'r> {
     Ending(Ending),
 }
 
-/// What the Parquet file before it has.
+/// Summary of the preceding Parquet file.
 pub(super) struct Ending {
     pub(super) columns: Columns,
     pub(super) rows: u64,

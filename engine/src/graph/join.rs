@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::knob;
 use crate::sizes::Size;
 
-/// Most bytes of memory for a source that is broadcast. The choice shapes the order of the result, so this must not depend
+/// Maximum memory of a source that is broadcast. The choice shapes the order of the result, so this must not depend
 /// on the machine or on the job's memory.
 const MAX_BROADCAST: u64 = 64 << 20;
 

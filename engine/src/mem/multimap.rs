@@ -63,7 +63,7 @@ impl Multimap {
     pub(crate) const EMPTY: Self =
         Self { bytes: Vec::new(), entries: Vec::new(), buckets: Vec::new(), seed: Seed::STABLE };
 
-    /// Most bytes of memory for this many pairs, of this many bytes together. There are up to two buckets for each.
+    /// Upper bound of the memory for pairs of this number and total size. Each pair has up to two buckets.
     pub(crate) fn size(pairs: u64, bytes: u64) -> u64 {
         pairs.saturating_mul((size_of::<Entry>() + 2 * size_of::<u32>()) as u64).saturating_add(bytes)
     }

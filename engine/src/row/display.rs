@@ -4,7 +4,7 @@ use unicode_width::UnicodeWidthStr as _;
 
 use super::Value;
 
-/// Most characters of a cell that shows a value.
+/// Maximum characters of a cell that shows a value.
 const WIDTH: usize = 40;
 
 /// Formats rows as a table. Each column is as wide as its widest cell.

@@ -29,7 +29,7 @@ const TASK: &str = ".task";
 const TASK_BYTES: &str = "task-bytes";
 /// The file with the argument of [`Checkpoint::compare`].
 const DEPENDENCIES: &str = "dependencies.json";
-/// Most dependencies that a note names.
+/// Maximum dependencies that a note names.
 const NAMED: usize = 5;
 /// The stored task size is reused until the size for the current input differs from it by more than this factor.
 const DRIFT: u64 = 4;

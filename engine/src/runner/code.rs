@@ -212,7 +212,7 @@ impl<'c> UserCodeRun<'c> {
         self.job.format(self.options)
     }
 
-    /// Most bytes of an attempt's output that one thread may hold in memory.
+    /// Maximum bytes of an attempt's output that one thread may hold in memory.
     pub(super) fn share(&self) -> u64 {
         self.options.memory / 8 / self.context.exec.threads() as u64
     }
@@ -417,7 +417,7 @@ pub(super) fn write_to(to: &mut dyn Write, bytes: &[u8]) -> Result<(), Error> {
 /// A store that passes the pairs of each part to user code when the part is complete.
 pub(super) struct PerPart<'p> {
     pub(super) code: &'p UserCodeRun<'p>,
-    /// Most bytes of a part's pairs to hold in memory.
+    /// Maximum bytes of a part's pairs to hold in memory.
     pub(super) most: u64,
     /// Run the code only once all parts are complete, on all threads.
     pub(super) late: bool,

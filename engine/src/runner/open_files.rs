@@ -12,7 +12,7 @@ pub(super) const CONTENT: u8 = 0;
 const LENGTH: u8 = 1;
 /// Files of up to this many bytes are sent whole.
 pub(super) const SMALL: u64 = 256 << 10;
-/// Most bytes that one [`Wanted`] gets.
+/// Maximum bytes in the answer to one [`Wanted`].
 const MAX_READ: u64 = 4 << 20;
 
 /// A mapper's request for bytes of an open file.

@@ -13,7 +13,7 @@ const BLOCK: usize = 256 << 10;
 /// A buffer that is written once and can be read many times.
 pub(crate) struct Spool {
     scratch: Arc<dyn Scratch>,
-    /// Most bytes to hold in memory.
+    /// Maximum bytes to hold in memory.
     most: usize,
     memory: Vec<u8>,
     file: Option<Box<dyn Temporary>>,

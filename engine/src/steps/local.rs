@@ -21,7 +21,7 @@ use crate::stats::counters;
 use crate::sync::lock;
 use crate::task::plan::even_share;
 
-/// Most bytes of all datasets in memory: a quarter of the job's memory, if that leaves enough for a pass.
+/// Maximum bytes of all datasets in memory: a quarter of the job's memory, if that leaves enough for a pass.
 fn most_held(memory: u64) -> u64 {
     (memory / 4).min(memory.saturating_sub(MIN_MEMORY))
 }

@@ -2727,7 +2727,7 @@ pub struct JobSpec {
     /// Empty: none are kept.
     #[prost(string, tag = "20")]
     pub checkpoint: ::prost::alloc::string::String,
-    /// Most attempts that run at a time. 0: no limit.
+    /// Maximum attempts that run at a time. 0: no limit.
     #[prost(uint32, tag = "21")]
     pub max_running_tasks: u32,
     /// Add the result to the output of earlier jobs, in one commit. The output is created if it is missing. The result must
@@ -2750,8 +2750,8 @@ pub struct JobSpec {
     /// get each as the environment variable of that name.
     #[prost(string, repeated, tag = "26")]
     pub secrets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Number of units, such as calls of a service, that the running map tasks divide among them. Each holds a share of at
-    /// least one, and its code is told how many. 0: no limit.
+    /// Maximum concurrent calls, such as requests to a service, of all running map tasks together. The leader assigns each task
+    /// a share of at least one call, and the task's code keeps within it. 0: no limit.
     #[prost(uint32, tag = "27")]
     pub concurrency: u32,
     /// For an app with steps: the steps that differ from the job, each at most once.

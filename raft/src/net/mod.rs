@@ -66,7 +66,7 @@ pub trait Net: Clone + Send + Sync + 'static {
         stall: Duration,
     ) -> impl Future<Output = Result<Bytes, Error>> + Send + 'static + use<Self>;
 
-    /// Most bytes in a chunk of a stream, at least 1. More than 1 MiB has no effect.
+    /// Maximum bytes in a chunk of a stream, at least 1. More than 1 MiB has no effect.
     fn chunk_bytes(&self) -> usize {
         crate::snapshot::CHUNK_BYTES
     }

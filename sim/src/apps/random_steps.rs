@@ -17,7 +17,7 @@ use crate::marks::sometimes;
 use crate::random::below;
 use crate::runtime::SimRuntime;
 
-/// Most rounds of a step.
+/// Maximum rounds of a step.
 const ROUNDS: u64 = 4;
 /// The counter that ends rounds. It sorts after the others.
 const SHRUNK: &str = "shrunk";

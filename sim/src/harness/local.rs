@@ -25,7 +25,7 @@ use crate::world::Inline;
 
 /// Number of whole runs with small knobs.
 const VARIED_RUNS: u64 = 8;
-/// Most lines of an input or a result in a message.
+/// Maximum lines of an input or a result in a message.
 const SHOWN_LINES: usize = 12;
 
 /// Two results of one input.

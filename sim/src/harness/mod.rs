@@ -22,7 +22,7 @@ use crate::workload::Workload;
 
 /// Seeds of a test that names none.
 const SEEDS: Range<u64> = 0..50;
-/// Most runs that shrink a failure.
+/// Maximum runs that shrink a failure.
 const SHRINKING_RUNS: usize = 200;
 /// Time after which faults no longer begin, in milliseconds. A run ends earlier if its job does.
 const TIME_MS: u32 = 300_000;

@@ -8,7 +8,7 @@ use gristmill_engine::input;
 
 use super::Test;
 
-/// Most bytes that a test reads from one path of this machine.
+/// Maximum bytes that a test reads from one path of this machine.
 const MAX_BYTES: u64 = 64 << 20;
 
 impl Test {

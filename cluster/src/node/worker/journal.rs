@@ -22,7 +22,7 @@ use crate::store;
 
 /// How long entries are collected before they are stored.
 const INTERVAL: Duration = Duration::from_secs(2);
-/// Most bytes of entries that wait for the store. They become one object, which must be read whole.
+/// Maximum bytes of entries that wait for the store. They become one object, which must be read whole.
 const MAX_WAITING: usize = 256 << 20;
 
 #[derive(Debug)]

@@ -7,7 +7,7 @@ use gristmill_engine::sync::lock;
 use super::pool::{Interpreter, Pool};
 use crate::python::plan::Instance;
 
-/// Most instances that stay, each with all of its actors.
+/// Maximum number of instances that outlive their action, each with all of its actors.
 const MAX_INSTANCES: usize = 8;
 
 /// The idle actors of each instance, indexed by actor number. The most recently used instance comes first.

@@ -17,7 +17,7 @@ use serde::Deserialize;
 pub(crate) use join::{ByName, LEFT, RIGHT};
 pub(crate) use route::{End, Read, Route, Takes};
 
-/// Most actors of a function on one machine, as in `_dataset/options.py`.
+/// Maximum actors of a function on one machine, as in `_dataset/options.py`.
 const MAX_ACTORS: usize = 256;
 
 /// The value of `--plan`.

@@ -11,7 +11,7 @@ use crate::exec::Exec;
 use crate::mem::multimap::{Builder, Multimap};
 use dense::Dense;
 
-/// Most bytes of a table, whose offsets have 32 bits.
+/// Maximum bytes of a table, whose offsets have 32 bits.
 pub(super) const MAX_BYTES: u64 = u32::MAX as u64;
 
 /// The pairs of a dataset by their keys, with values of type `V`.
@@ -83,7 +83,7 @@ pub(crate) enum Table {
 impl Table {
     pub(super) const EMPTY: Self = Self::Hashed(Multimap::EMPTY);
 
-    /// Most bytes of memory for a dataset.
+    /// Maximum memory of a dataset.
     pub(super) fn size(slices: &[Slice<'_>]) -> u64 {
         let (pairs, bytes) = totals(slices);
         Multimap::size(pairs as u64, bytes as u64)

@@ -26,7 +26,7 @@ use decoder::Decoder;
 use encoder::Encoder;
 pub(super) use samples::samples;
 
-/// Most bytes of a value with a [`fixed_size`].
+/// Maximum bytes of a value with a [`fixed_size`].
 pub(super) const MAX_FIXED: usize = 32;
 /// Follow a 0 in a string: for a 0 of the string, and for its end.
 const ESCAPED: u8 = u8::MAX;

@@ -7,8 +7,9 @@ use super::{Error, NEEDS_NAMES};
 
 /// Number of values that are varied. Each choice within one is changed in turn.
 const BASES: usize = 5;
-/// Most choices within one value, which ends recursive types, and how many of them are varied.
+/// Maximum number of choices within one value. It bounds recursive types.
 const MAX_CHOICES: usize = 300;
+/// Number of those choices that are varied.
 const VARIED: usize = 64;
 
 /// Strings that differ by their case, their spaces, their digits or their folders.

@@ -21,7 +21,7 @@ use crate::row::Value;
 use crate::row::columns::Columns;
 use crate::row::schema::{Fields, MAX_FIELDS, Type};
 
-/// Most rows of a batch from outside. Columns of missing values can claim any number.
+/// Maximum rows of an untrusted batch. A column of nulls takes no bytes, so its size does not bound them.
 pub(super) const MAX_ROWS: usize = 1 << 20;
 
 /// Consecutive rows in columns.

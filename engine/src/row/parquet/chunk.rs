@@ -25,7 +25,7 @@ use crate::row::Value;
 const PAGE_ROWS: usize = 20_000;
 /// Numbers in a run: 63 groups of 8, so that the header of a packed run is one byte.
 const RUN: usize = 504;
-/// Most bytes of a value in the statistics.
+/// Maximum bytes of a value in the statistics.
 const MAX_BOUND: usize = 64;
 
 /// The values of a column in one row group.

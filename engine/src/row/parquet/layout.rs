@@ -17,7 +17,7 @@ use crate::row::Value;
 use crate::row::columns::Columns;
 use crate::row::schema::{Fields, MAX_FIELDS};
 
-/// Most cells of a batch that is built from rows, missing ones included.
+/// Maximum cells of a batch that is built from rows, missing ones included.
 pub(super) const MAX_CELLS: usize = 256 << 10;
 
 /// The type that a batch declares for a column, and its categories if they are ordered.
@@ -166,7 +166,7 @@ pub(crate) struct Layout {
     pub(super) schema: Arc<Schema>,
     /// The types of the values in each column.
     fields: Fields,
-    /// Most rows of a batch that is built from rows.
+    /// Maximum rows of a batch that is built from rows.
     pub(super) most_rows: usize,
 }
 

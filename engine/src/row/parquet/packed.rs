@@ -24,7 +24,7 @@ use crate::row::columns::Columns;
 /// Rows and bytes from which an [`Unpacker`] is full.
 const FULL_ROWS: usize = 8192;
 const FULL_BYTES: usize = 1 << 20;
-/// Most bytes of a column's categories in a description. With more, the column is no longer ordered.
+/// Maximum bytes of a column's categories in a description. With more, the column is no longer ordered.
 const MAX_CATEGORIES: usize = 4 << 10;
 const DAMAGED: &str = "a stored row is damaged";
 

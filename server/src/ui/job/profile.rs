@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use crate::ui::duration;
 
-/// Most functions that are shown, and most functions and lines that are counted. A job's code can write such notes too.
+/// Limits on the functions that are shown, and on the functions and lines that are counted. A job's code can forge these notes.
 const ROWS: usize = 10;
 const MAX_PLACES: usize = 1_000;
 

@@ -17,7 +17,7 @@ use crate::marks::sometimes;
 use crate::runtime::{now, record};
 use crate::store::UNREACHABLE;
 
-/// Most retries of a job.
+/// Maximum retries of a job.
 const RETRIES: u8 = 3;
 /// Retries of a submission whose output name is taken.
 const MAX_WAITS: u64 = 100;

@@ -11,7 +11,7 @@ use crate::node::master::lifecycle::Operations;
 use crate::node::master::{MasterEnv, MasterNode};
 use crate::store::{self, Store as _};
 
-/// Most jobs that expire in one sweep, so that it ends before the next begins.
+/// Maximum jobs that expire in one sweep, so that it ends before the next begins.
 const MAX_JOBS: usize = 2000;
 
 impl<E: MasterEnv> MasterNode<E> {

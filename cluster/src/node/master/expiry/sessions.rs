@@ -14,7 +14,7 @@ use crate::store::{self, Store as _};
 
 /// A folder expires this long after its newest file, in milliseconds.
 const EXPIRY_MS: u64 = 7 * 24 * 60 * 60 * 1000;
-/// Most users whose folders are listed in one sweep. With more, they take turns.
+/// Maximum users whose folders one sweep lists. The next sweep continues with the others.
 const MAX_USERS: usize = 200;
 
 impl<E: MasterEnv> Operations<E> {

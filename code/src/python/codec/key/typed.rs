@@ -9,7 +9,7 @@ use super::{ANNOTATED, OF_TYPE};
 use crate::python::codec::marshal::{mark, number};
 use crate::python::codec::tags;
 
-/// Most digits of a Decimal after its point that 128 bits hold, and most digits of any, which Arrow does not exceed.
+/// Limits of a Decimal: the largest scale that fits 128 bits, and Arrow's largest precision.
 const MAX_PLACES: usize = 38;
 const MAX_DIGITS: usize = 256;
 

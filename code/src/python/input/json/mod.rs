@@ -20,7 +20,7 @@ use sinks::{Rows, Sink};
 
 /// Deepest nesting of a value: the default limit of Python's own recursion.
 const MAX_DEPTH: usize = 1000;
-/// Most digits of an integer: the default of `sys.get_int_max_str_digits`.
+/// Maximum digits of an integer: the default of `sys.get_int_max_str_digits`.
 const MAX_DIGITS: usize = 4300;
 
 /// Turns the blocks of a task's lines into frames.

@@ -30,7 +30,7 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// Pause before the next attempt to reach the cluster, and the time without it after which the user is told.
 pub(super) const PAUSE: Duration = Duration::from_millis(500);
 const OUTAGE: Duration = Duration::from_secs(3);
-/// Most notes and most printed lines of a job that are passed on.
+/// Maximum numbers of a job's notes and printed lines that are forwarded to the caller.
 const MAX_NOTES: usize = 10;
 const MAX_PRINTED: usize = 10_000;
 
