@@ -1,9 +1,9 @@
 //! The frames between this program and an interpreter. The other side is `_task/frames.py`, which a test compares with this file.
 //!
-//! A frame is the length of its payload (32 bits, little-endian), a byte for its kind, and the payload. Structured payloads are
-//! JSON where that is said, and otherwise in the format of Python's module `marshal`, version 2, with the additions of `tags`.
+//! A frame is the length of its payload (32 bits, little-endian), a byte for its kind, and the payload. Structured payloads use
+//! the format of Python's module `marshal`, version 2, with the additions of `tags`, unless their kind specifies JSON.
 
-/// Bytes of input that a frame of lines or records should have.
+/// Target bytes of input in a frame of lines or records.
 pub(crate) const BATCH: usize = 256 << 10;
 /// Bytes that an interpreter turns into objects at a time, so that these stay in the processor's cache.
 pub(crate) const CACHED: usize = 16 << 10;
@@ -32,20 +32,20 @@ macro_rules! numbered {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Down {
-    /// Begins a task, which JSON describes.
+    /// Begins a task. The payload describes it in JSON.
     Task,
-    /// The path of the next task's plan, if its description has that of another machine.
+    /// The local path of the next task's plan. Sent if the task's description has a path from another machine.
     Plan,
-    /// Makes the interpreter an actor, which JSON describes.
+    /// Turns the interpreter into an actor. The payload describes it in JSON.
     Actor,
     /// The name and the format of the task's next file, as JSON.
     NextFile,
     /// Lines of text.
     Lines,
-    /// Records, each after its length.
+    /// Length-prefixed records.
     Records,
-    /// Pickled lists of rows, each after its length. Before them are the bytes of input that they stand for, the number of
-    /// offsets, and the offset of each row. All these numbers have 32 bits.
+    /// Length-prefixed pickled lists of rows. A header precedes them: the number of input bytes that they cover, the
+    /// number of offsets, and the offset of each row. All these numbers have 32 bits.
     Rows,
     /// Like `Rows`, with pickled columns.
     Columns,
@@ -53,9 +53,10 @@ pub(crate) enum Down {
     Batch,
     /// Like `Rows`, for a batch that stays in the program: see `input/views.rs`.
     View,
-    /// A stream of Arrow, which the interpreter sends back after its own output.
+    /// An Arrow stream, which the interpreter sends back after its own output.
     Echo,
-    /// Pairs of an earlier step: a list in which keys and values alternate. A value of type bytes is a pickled list of the real one.
+    /// Pairs of an earlier step: a list in which keys and values alternate. A value of type `bytes` is a pickled list
+    /// that wraps the real value.
     Pairs,
     /// Like `Pairs`, with a list of matches after each pair.
     Matches,
@@ -65,11 +66,11 @@ pub(crate) enum Down {
     GroupsInRuns,
     /// The key of a group that needs several frames, with its first runs.
     LargeGroup,
-    /// Further runs of that group.
+    /// Further runs of the large group.
     MoreValues,
-    /// Ends that group.
+    /// Ends the large group.
     GroupEnd,
-    /// Records that a helper or an actor calls its function for, after a ticket of 64 bits.
+    /// A ticket (64 bits), then the records on which a helper or an actor calls its function.
     Piece,
     /// The answer to `Ask`, `Load`, `Fetch` or `Read`.
     Answer,
@@ -80,7 +81,7 @@ pub(crate) enum Down {
 numbered! {
     /// The kinds of frames that an interpreter sends.
     enum Up {
-        /// It has loaded the job. JSON describes the job's file.
+        /// The interpreter has loaded the job. The payload describes the job's file in JSON.
         Loaded,
         /// An actor has built its function.
         Built,
@@ -90,9 +91,10 @@ numbered! {
         PickledGroups,
         /// For the shuffle: pairs, as in [`Down::Pairs`].
         Shuffled,
-        /// Such pairs for a later step.
+        /// Pairs in the same format, for a later step.
         Pairs,
-        /// Such pairs with numbers to fold. Before them are `+`, `<` or `>`, and the kind `Shuffled` or `Pairs`.
+        /// Pairs whose values are numbers to fold. Two bytes precede them: the operation (`+`, `<` or `>`), and the
+        /// destination (`Shuffled` or `Pairs`).
         Numbers,
         /// Lines of the output.
         Lines,
@@ -102,11 +104,11 @@ numbered! {
         Batch,
         /// Rows of the output as a view of a batch: see `output/views.rs`.
         View,
-        /// Asks for the content of a view, after a byte that says whether as Arrow. For JSON, it has only the number of a block (64 bits).
-        /// The program then holds back all input until `Resume`.
+        /// Requests the content of a view: a byte that selects Arrow as the format, then the view. For JSON input, the
+        /// payload is only the number of a block (64 bits). The program then holds back all input until `Resume`.
         Fetch,
-        /// Asks for bytes of an open file: its number in the task, an offset and a length, of 64 bits each. The program then holds
-        /// back all input until `Resume`.
+        /// Asks for bytes of an open file: its number in the task, an offset and a length, of 64 bits each. The program then
+        /// holds back all input until `Resume`.
         Read,
         /// A bad record: its offset (64 bits), the length of the reason (32 bits), the reason, and the record.
         Bad,
@@ -116,29 +118,31 @@ numbered! {
         Warning,
         /// The text that a function has passed to `gristmill.status`.
         Status,
-        /// It has made progress. A Dataset's task adds its records and its share of the input, as JSON.
+        /// The interpreter has made progress. A Dataset's task adds its record count and the fraction of its input that
+        /// is done, as JSON.
         Heartbeat,
-        /// It has processed a frame of lines, records or rows. Two numbers of 64 bits follow: that of the first held batch which it
-        /// still needs, and that of the next one.
+        /// The interpreter has processed a frame of lines, records or rows. Two batch numbers of 64 bits follow: the
+        /// first held batch that it still needs, and the next batch to process.
         Processed,
         /// The number of records that a limited task still needs (64 bits).
         Room,
         /// Offers a piece to helpers or actors: an [`Address`], and the piece.
         Offer,
-        /// Asks for the outcomes of a piece: an [`Address`], and how many pieces must wait before it takes one back (32 bits).
-        /// With 0, the program waits briefly for an outcome. The program then holds back all input until `Resume`.
+        /// Asks for the outcomes of a piece: an [`Address`], and a threshold (32 bits). The task takes a piece back
+        /// only if at least that many are waiting. With 0, the program waits briefly for an outcome. It then holds back
+        /// all input until `Resume`.
         Ask,
         /// Asks for entries of the journal. The program then holds back all input until `Resume`.
         Load,
-        /// It is ready for further input.
+        /// The interpreter is ready for more input.
         Resume,
-        /// An entry for the journal, after the ticket of its piece.
+        /// The ticket of a piece, then an entry for the journal.
         Save,
-        /// Outcomes of a piece, after its ticket and a byte that says whether they are its last.
+        /// The ticket of a piece, a byte that marks its last outcomes, then the outcomes.
         Outcomes,
-        /// The task or the actor has ended. JSON has its counters.
+        /// The task or the actor has ended. The payload holds its counters as JSON.
         Done,
-        /// The job's code has failed. JSON describes how.
+        /// The job's code has failed. The payload describes the failure in JSON.
         Failed,
     }
 }
@@ -148,7 +152,7 @@ numbered! {
     enum Site {
         Helpers,
         Actors,
-        /// An actor that has no other piece meanwhile, so that this one is to blame for a crash.
+        /// An actor that runs only this piece, so that a crash can be blamed on it.
         LoneActor,
     }
 }
@@ -161,19 +165,19 @@ pub(crate) enum Answer {
     Nothing,
     /// No helper has taken the piece, so the task computes it.
     TakeBack,
-    /// Its next outcomes follow.
+    /// The piece's next outcomes follow.
     Outcomes,
-    /// The interpreter that had it has ended. The reason follows.
+    /// The interpreter that ran the piece has died. The reason follows.
     Crash,
     /// The job fails. JSON follows, as in [`Up::Failed`].
     Failure,
 }
 
-/// Names a piece of a task: a byte for the site, and two numbers of 32 bits.
+/// Identifies a piece of a task: a byte for the site, and two numbers of 32 bits.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Address {
     pub(crate) site: Site,
-    /// For helpers, the number of a stage in the task. For actors, that of their function in the plan.
+    /// For helpers, the number of a stage in the task. For actors, the number of their function in the plan.
     pub(crate) function: u32,
     pub(crate) piece: u32,
 }
@@ -201,12 +205,12 @@ pub(crate) fn append(kind: Down, payload: &[&[u8]], out: &mut Vec<u8>) {
 pub(crate) struct Frame<'f> {
     pub(crate) kind: Up,
     pub(crate) payload: &'f [u8],
-    /// The payload with its head.
+    /// The whole frame, including its header.
     pub(crate) whole: &'f [u8],
 }
 
 impl Frame<'_> {
-    /// The error for a frame that its reader has no use for.
+    /// The error message for a frame that the receiver does not expect.
     pub(crate) fn unexpected(&self) -> String {
         format!("it has sent an unexpected frame, {:?}", self.kind)
     }

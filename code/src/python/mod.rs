@@ -1,15 +1,15 @@
-//! `run python`: a Python file with functions `map` and `reduce`, or with `steps`, as a job. A Dataset of the Python package
-//! is such a job too, with a `plan` for its file.
+//! `run python`: runs a Python file as a job. The file defines the functions `map` and `reduce`, or `steps`. A Dataset
+//! of the Python package runs the same way, with a `plan` in place of the file.
 //!
 //! Each thread has an interpreter for the whole job, which runs `python/gristmill/_worker`. Each of these modules uses only
 //! those before it:
 //!
 //! - `frame` and `codec` are the formats in which this program and an interpreter exchange records.
 //! - `plan` describes a Dataset, and `steps` the passes of a file with steps.
-//! - `output` handles what an interpreter returns, and `input` makes what it gets.
+//! - `output` handles what an interpreter returns, and `input` builds the frames that it receives.
 //! - `install` puts the job's files in place, and `interpreter` starts and keeps the processes.
-//! - `calls` lets other interpreters call a task's functions, and saves these calls.
-//! - `task` runs one attempt, and `runner` is what the engine sees.
+//! - `calls` lets other interpreters call a task's functions, and records these calls in a journal.
+//! - `task` runs one attempt, and `runner` is the interface to the engine.
 
 mod calls;
 mod codec;
@@ -53,7 +53,7 @@ pub fn entry(policy: Option<Policy>) -> Entry {
     entry_with(policy, None)
 }
 
-/// The app's entry, whose job is that of a check if there is a `trial`.
+/// The app's entry. With a `trial`, it builds the job for a check.
 pub(crate) fn entry_with(policy: Option<Policy>, trial: Option<Arc<Trial>>) -> Entry {
     let build = move |mut flags: Flags, files: Files<'_>| {
         if trial.is_some() {

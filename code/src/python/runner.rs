@@ -39,14 +39,14 @@ pub(super) enum Table {
     ByName(Arc<join::Table>),
 }
 
-/// Such a table, and for a checkpoint the digests of its parts.
+/// A broadcast table, with the digests of its parts if the job has a checkpoint.
 pub(super) type Broadcast = (Table, Vec<Digest>);
 
 pub(super) struct Functions {
     file: Arc<File>,
     rows: Rows,
     pass: Option<Pass>,
-    /// Whether it writes the job's output as the pairs of a dataset.
+    /// Whether to write the job's output as the pairs of a dataset.
     pairs: bool,
     table: Option<Broadcast>,
     limit: Option<Limit>,
@@ -139,7 +139,7 @@ impl Functions {
         self.delivery.as_ref().filter(|delivery| delivery.stage == stage)
     }
 
-    /// Whether the tasks of a stage have a limit or a delivery. They then store less than their whole output.
+    /// Whether the tasks of a stage have a limit or a delivery, and so store only part of their output.
     fn is_partial(&self, stage: Stage) -> bool {
         self.limit.as_ref().is_some_and(|limit| limit.stage == stage) || self.delivery(stage).is_some()
     }
@@ -185,7 +185,7 @@ impl Functions {
         feeder
     }
 
-    /// The calls of an attempt that a Dataset's checkpoint keeps.
+    /// The attempt's journal, in which a Dataset's checkpoint saves its calls.
     fn entries(&self, attempt: &Attempt<'_>) -> Option<Entries> {
         let here = self.file.flags.checkpoint.as_ref().zip(self.plan()).map(|(checkpoint, (plan, pass))| {
             let task = format!("{}/{}", function_name(Some(pass), attempt.stage), attempt.task);
@@ -226,7 +226,7 @@ impl Runner for Functions {
 
     fn steps(&self, folder: &Path, context: &Context<'_>) -> Result<Option<Steps>, Error> {
         let file = self.file.clone();
-        // An error shows when the file is shipped.
+        // A read error is reported later, when the file is shipped.
         let text =
             || String::from_utf8_lossy(&std::fs::read(&file.flags.script.script).unwrap_or_default()).into_owned();
         let graph = match &file.flags.plan {
@@ -265,7 +265,7 @@ impl Runner for Functions {
     }
 
     fn divides_streams(&self) -> bool {
-        // Limits, deliveries and samples go by task number, which all slices of a compressed file share.
+        // Limits, deliveries and samples are keyed by task number, which all slices of a compressed file share.
         !self.is_partial(Stage::Map) && !self.samples() && !self.plan().is_some_and(|(plan, _)| plan.saves_by_number)
     }
 
@@ -325,7 +325,7 @@ impl Runner for Functions {
             None => file.interpreter(loaded)?,
         };
         if self.plan().is_some() && attempt.stage == Stage::Map && route.takes != Takes::Nothing {
-            // Progress then goes by records. The bytes that were read say little, as a range has only a few.
+            // Report progress in records. Bytes read are a poor measure, because the input of a range is only a few bytes.
             attempt.observer.records(&attempt.to_string(), 0, Some(0.0));
         }
         let guard = self.precautions.guard(attempt, route.may_need_actors && file.shares());
@@ -356,7 +356,7 @@ impl Runner for Functions {
         let folder = loaded.place.files.attempt().ok()?;
         let mut command = self.file.command(loaded, folder.path());
         command.environment.push(("GRISTMILL_AGAIN".into(), "1".into()));
-        // The input is kept as frames, as an interpreter reads it.
+        // Save the input as frames, the form in which an interpreter reads it.
         let mut frames = |to: &mut dyn std::io::Write| {
             let mut feeder = self.feeder(attempt, self.limited(attempt), None);
             input(&mut Framed { feeder: &mut feeder, to })?;

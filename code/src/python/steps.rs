@@ -1,5 +1,5 @@
-//! Jobs whose file has `steps`: recognises such a file, and sets up the job of each pass. `_job_file/steps.py` has
-//! the side of the interpreter, and the engine's `steps` runs the passes.
+//! Jobs whose file has `steps`: recognises such a file, and sets up the job of each pass. `_job_file/steps.py` is the
+//! interpreter's side, and the engine's `steps` runs the passes.
 
 use gristmill_engine::runner::{Division, Reduces, RunnerJob};
 use gristmill_engine::steps::{Pass, Writes};
@@ -7,7 +7,7 @@ use gristmill_engine::steps::{Pass, Writes};
 /// Bytes of a dataset for each map task. It is the same on one machine and on a cluster, so that `combine` gets the same
 /// batches, and sums of floats the same rounding.
 const TASK_BYTES: u64 = 4 << 20;
-/// How the arguments of a call of `step` may begin.
+/// The keywords with which the arguments of a `step(…)` call may begin.
 const ARGUMENTS: [&str; 10] =
     ["map", "map_batch", "combine", "reduce", "join", "how", "inputs", "name", "repeat", "**"];
 
@@ -35,7 +35,7 @@ pub(super) fn may_be_in(text: &str) -> bool {
     text.split(['\n', '\r']).any(assigns) && text.match_indices("step(").any(is_call)
 }
 
-/// Changes a job into one pass.
+/// Configures a job to run one pass.
 pub(super) fn set_up(job: &mut RunnerJob, pass: &Pass) {
     job.reduces = if pass.work.shuffles() { Reduces::Code } else { Reduces::None };
     job.reads_records = !pass.reads.is_empty();

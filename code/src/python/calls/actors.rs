@@ -1,9 +1,9 @@
-//! Actors: interpreters that call only one function of a Dataset, for all tasks of a pass on this machine. `_worker/actor.py` is
-//! such an interpreter, and `_calls/actors.py` the side of a task.
+//! Actors: interpreters that call only one function of a Dataset, for all tasks of a pass on this machine.
+//! `_worker/actor.py` is the actor's side, and `_calls/actors.py` the task's.
 //!
-//! A task offers its records in pieces, and asks for their results in order (`at_actors`). A thread for each actor takes pieces,
-//! starts its interpreter, and starts it again after a crash. It knows nothing of records or retries. On a cluster, helpers bring
-//! the pieces of other workers' tasks too.
+//! A task offers its records in pieces, and asks for their results in order (`at_actors`). Each actor has a thread that
+//! takes pieces, starts the interpreter, and restarts it after a crash. The thread knows nothing of records or retries.
+//! On a cluster, helpers also submit pieces from the tasks of other workers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -37,12 +37,12 @@ const ABORTING: Duration = Duration::from_secs(2);
 const IDLE: Duration = Duration::from_secs(30);
 /// On a worker, an actor with `keep` is released for other jobs after this idle time.
 const KEPT_IDLE: Duration = Duration::from_millis(5);
-/// Actors work for this long before helpers are called, and at least as long as their function took to build.
+/// Minimum time that local actors work before helpers are requested. If the function took longer to build, that time applies.
 const PATIENCE: Duration = Duration::from_millis(500);
 /// The name of an actor's task in messages.
 const NAME: &str = "an actor";
 
-/// The actors of a pass, by the numbers of their functions. Dropping it ends them in the background.
+/// The actors of a pass, indexed by function number. Dropping this ends them in the background.
 pub(crate) struct Actors(pub(super) Vec<Arc<Group>>);
 
 /// The actors of one function.
@@ -50,9 +50,10 @@ pub(super) struct Group {
     file: Arc<File>,
     function: usize,
     limits: Limits,
-    /// The threads of the job on this machine.
+    /// Number of threads that the job has on this machine.
     threads: AtomicUsize,
-    /// Whether its function may spread over workers, and whether it still does: helpers may fail, or results be too large.
+    /// Whether the function may spread over workers, and whether it still does. It stops if helpers fail or results are
+    /// too large.
     pub(super) may_have_helpers: bool,
     pub(super) spreads: AtomicBool,
     state: Mutex<State>,
@@ -64,12 +65,12 @@ struct State {
     /// A piece is withdrawn by dropping it.
     waiting: VecDeque<Weak<Piece>>,
     offered: usize,
-    /// The numbers of the actors that have a thread, each with whether it has pieces.
+    /// By actor number, for each actor that has a thread: whether it is running pieces.
     is_busy: BTreeMap<usize, bool>,
     is_ending: bool,
-    /// Whether a helper has failed to build the function. No other tries it on this worker.
+    /// Whether a helper has failed to build the function. No other helper on this worker then retries.
     is_broken: bool,
-    /// The time from which helpers are called. See [`PATIENCE`].
+    /// The earliest time at which helpers are requested. See [`PATIENCE`].
     spreads_from: Option<Instant>,
     reported: Reported,
     /// A failure that was not reported as the reply for a piece.
@@ -77,7 +78,7 @@ struct State {
 }
 
 impl Actors {
-    /// `maps` is the name that the plan has for the map tasks of the pass.
+    /// `maps` is the plan's name for the map tasks of the pass.
     pub(crate) fn new(file: &Arc<File>, maps: &str) -> Self {
         let group = |(function, limits): (usize, &Limits)| {
             let (threads, state, changed) = Default::default();
@@ -121,7 +122,7 @@ impl Actors {
     pub(crate) fn end(&self, context: &Context<'_>) -> Result<(), Error> {
         self.begin_to_end();
         for group in &self.0 {
-            // Even a stopped job waits for an actor that is kept, or the next job would build a second instance.
+            // Even a stopped job waits for a kept actor, or the next job would build a second instance.
             let waits = || group.limits.kept.is_some() || !context.stop.load(Ordering::Relaxed);
             let runs = |state: &mut State| !state.is_busy.is_empty() && waits();
             while runs(&mut group.wait_while(LOOK, runs)) {}
@@ -148,7 +149,7 @@ impl Group {
         self.changed.wait_timeout_while(lock(&self.state), most, waits).unwrap_or_else(PoisonError::into_inner).0
     }
 
-    /// Waits at most this long for a reply to a piece. Returns what the actors have reported.
+    /// Waits up to `most` for a reply to a piece. Returns what the actors have reported.
     pub(super) fn wait_for(&self, piece: &Piece, most: Duration) -> Reported {
         std::mem::take(&mut self.wait_while(most, |_| lock(&piece.replies).is_empty()).reported)
     }
@@ -163,7 +164,7 @@ impl Group {
         self.limits.interpreters.unwrap_or(self.threads.load(Ordering::Relaxed)).max(1)
     }
 
-    /// The actor with this number that an earlier job has left.
+    /// Takes the actor with this number if an earlier job has kept it alive.
     fn kept(&self, number: usize) -> Option<Interpreter> {
         let all = self.file.flags.plan.iter().flat_map(|plan| &plan.actors);
         let needed = Vec::from_iter(all.filter_map(|limits| limits.kept.as_ref()));
@@ -183,7 +184,7 @@ impl Group {
         self.wake(actor).map(|()| piece)
     }
 
-    /// Tells the actors of a waiting piece, and starts one if it needs that. `actor` is the only one that may take it.
+    /// Wakes the actors for a waiting piece, and starts another actor if needed. If `actor` is set, only it may take the piece.
     pub(super) fn wake(self: &Arc<Self>, actor: Option<usize>) -> io::Result<()> {
         let state = &mut *lock(&self.state);
         let is_short = state.waiting.len() > state.is_busy.values().filter(|is_busy| !**is_busy).count();
@@ -207,7 +208,7 @@ impl Group {
         Some([&serde_json::to_vec(&reported).ok()?[..], b"\n", &piece.frames()?].concat())
     }
 
-    /// The thread of an actor.
+    /// The main loop of an actor's thread.
     fn serve(&self, number: usize) {
         loop {
             let mut state = lock(&self.state);
@@ -231,7 +232,8 @@ impl Group {
 }
 
 impl State {
-    /// The position of an actor's next piece, unless the actor `has_others` that it cannot run beside.
+    /// Claims an actor's next piece, and returns it with its queue position. If the actor `has_others`, the piece must
+    /// be able to run concurrently with them.
     fn next(&mut self, actor: usize, has_others: bool, offers: &Offers) -> Option<(usize, Arc<Piece>)> {
         self.waiting.retain(|piece| piece.strong_count() > 0 && !self.is_ending);
         let pieces = self.waiting.iter().enumerate().filter_map(|(at, piece)| Some((at, piece.upgrade()?)));
@@ -241,7 +243,7 @@ impl State {
             .find(|(_, piece)| piece.claim(offers))
     }
 
-    /// Takes that piece.
+    /// Removes an actor's next piece from the queue, and records whether the actor is busy.
     fn take(&mut self, actor: usize, has_others: bool, offers: &Offers) -> Option<Arc<Piece>> {
         let next = self.next(actor, has_others, offers);
         self.is_busy.insert(actor, has_others || next.is_some());
@@ -255,22 +257,22 @@ impl State {
 struct Actor<'a> {
     group: &'a Group,
     number: usize,
-    /// The pieces that it has, by their addresses.
+    /// The running pieces by ticket. A piece's ticket is its memory address.
     running: BTreeMap<u64, Arc<Piece>>,
     unsent: Vec<u8>,
     started: Instant,
-    /// Whether it has built its function. No record is to blame for a crash before that.
+    /// Whether the actor has built its function. A crash before that is not blamed on a record.
     is_built: bool,
 }
 
-/// The reply for a piece whose job fails.
+/// The reply that fails the whole job.
 fn fatal(Failed { what, words }: Failed) -> Reply {
     let payload = json!({"what": what, "words": words, "done": 0}).to_string().into();
     Reply { kind: Answer::Failure, payload }
 }
 
 impl Actor<'_> {
-    /// Runs an interpreter until it is closed. An error is the last reply for the pieces that it still has.
+    /// Runs an interpreter until it is closed. An error becomes the last reply of every piece that is still running.
     fn run(&mut self, first: Arc<Piece>) -> Result<(), Reply> {
         let Group { file, function, threads, limits, .. } = self.group;
         let (count, plan) = (self.group.count(), file.plan_path());
@@ -318,7 +320,7 @@ impl Actor<'_> {
         self.running.insert(ticket, piece);
     }
 
-    /// Takes the pieces that it has room for, and waits for one if it has none. Returns `false` if it is to end.
+    /// Takes as many pieces as the actor can run, and waits for one if it has none. Returns `false` if the actor should end.
     fn take_pieces(&mut self) -> bool {
         let (group, number) = (self.group, self.number);
         let on_worker = if group.limits.kept.is_some() { KEPT_IDLE } else { IDLE };
@@ -335,7 +337,8 @@ impl Actor<'_> {
         !state.is_ending && !self.running.is_empty()
     }
 
-    /// Handles the frames that have arrived. Returns whether the function is closed. `scratch` bounds the waiting outcomes of a piece.
+    /// Handles the frames that have arrived. Returns whether the function is closed. `scratch` limits the bytes of
+    /// outcomes that a piece may spill to disk.
     fn receive(&mut self, interpreter: &mut Interpreter, scratch: u64) -> Result<bool, Reply> {
         if !interpreter.inbox.is_empty() {
             interpreter.process().into_iter().for_each(Process::read_lines);

@@ -1,5 +1,5 @@
-//! The pieces that a task has offered to actors. On a cluster, those that wait are offered to helpers too, so that a class spreads
-//! over the idle workers.
+//! The pieces that a task has offered to actors. On a cluster, waiting pieces are offered to helpers too, so that a
+//! class spreads over the idle workers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -17,20 +17,20 @@ use super::replies::Reply;
 use crate::python::frame::{Address, Answer, Site};
 use crate::python::interpreter::reports::Reported;
 
-/// Helpers are called for a piece that has waited for this long.
+/// How long a piece waits for a local actor before the task requests helpers.
 const BACKLOG: Duration = Duration::from_millis(10);
-/// Interval at which a waiting task looks for the results of its helpers.
+/// Interval at which a waiting task polls for the results of its helpers.
 const LOOK_AT_HELPERS: Duration = Duration::from_millis(4);
-/// A function stays with its task's worker after this many pieces have come back without a result.
+/// A function stops spreading to helpers after this many pieces have come back without a result.
 const MAX_FAILURES: u32 = 3;
 
 pub(super) struct AtActors<'a> {
     actors: &'a Actors,
     offers: &'a Offers,
     entries: Option<Arc<Entries>>,
-    /// By the numbers of the function and of the piece, each with the bytes of its replies so far.
+    /// The offered pieces, keyed by function and piece number, each with the bytes of its replies so far.
     pieces: BTreeMap<(u32, u32), (Arc<Piece>, usize)>,
-    /// The last known number of helpers, and that of the pieces at which they have failed.
+    /// The last known number of helpers, and the number of pieces on which helpers have failed.
     helpers: usize,
     failures: u32,
 }
@@ -70,7 +70,7 @@ impl<'a> AtActors<'a> {
         Ok(())
     }
 
-    /// Brings a piece's place up to date. Returns whether it has come back from a helper that gave no answer.
+    /// Updates a piece's place. Returns whether the piece was taken back from a helper that did not answer.
     fn follow(&mut self, piece: &Piece, function: u32, offers: bool, reported: &mut Reported) -> Result<bool, String> {
         let (place, mut tickets) = (&mut *lock(&piece.place), VecDeque::new());
         let ticket = match *place {
@@ -100,7 +100,7 @@ impl<'a> AtActors<'a> {
         Ok(false)
     }
 
-    /// The numbers and the reply for an [`Answer`].
+    /// Builds an [`Answer`]: the number of interpreters, 0 for the waiting pieces, the piece's number, and its reply.
     pub(super) fn answer(
         &mut self,
         address: Address,
@@ -112,13 +112,14 @@ impl<'a> AtActors<'a> {
         let look = if self.helpers > 0 { LOOK_AT_HELPERS } else { LOOK };
         reported.add(group.wait_for(piece, look * u32::from(waits)));
         let reply = lock(&piece.replies).pop().map_err(|e| format!("cannot read the results of a call: {e}"))?;
-        // For a journal, a helper returns each result twice.
+        // With a journal, a helper returns each result twice: as an outcome and as an entry.
         *bytes += reply.as_ref().map_or(0, |reply| reply.payload.len()) * if self.entries.is_some() { 2 } else { 1 };
         group.spreads.fetch_and(*bytes < MAX_RESULT * 7 / 8, Ordering::Relaxed);
         if lock(&piece.replies).is_exhausted() {
             self.pieces.remove(&key);
         }
-        // With one interpreter too many, the task keeps a piece waiting. That piece attracts the next helper.
+        // Report one interpreter more than there are, so that the task keeps a piece waiting. That piece attracts the
+        // next helper.
         let elsewhere = if group.wants_helpers() { self.helpers + 1 } else { 0 };
         Ok(([(group.count() + elsewhere) as u32, 0, address.piece], reply.unwrap_or(Reply::empty(Answer::Nothing))))
     }

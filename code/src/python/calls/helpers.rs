@@ -1,4 +1,4 @@
-//! The pieces that a task has offered to helpers. `task/helper.rs` is such a helper.
+//! The pieces that a task has offered to helpers. `task/helper.rs` is the helper's side.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -39,7 +39,7 @@ impl<'h> AtHelpers<'h> {
         stage.numbers.push_back(address.piece);
     }
 
-    /// With a journal, takes the results of all finished pieces at once, so that a stop cannot lose their calls.
+    /// With a journal, collects the result of every finished piece right away, so that stopping the job cannot lose its calls.
     pub(super) fn save_finished(&mut self, reported: &mut Reported) -> Result<(), String> {
         for stage in self.stages.values_mut().filter(|_| self.entries.is_some()) {
             for at in (0..stage.tickets.len()).rev() {
@@ -52,7 +52,7 @@ impl<'h> AtHelpers<'h> {
         Ok(())
     }
 
-    /// The numbers and the reply for an [`Answer`].
+    /// Builds an [`Answer`]: the number of helpers, the number of waiting pieces, the piece's number, and its reply.
     pub(super) fn answer(
         &mut self,
         stage: u32,
@@ -73,7 +73,7 @@ impl<'h> AtHelpers<'h> {
     }
 }
 
-/// Saves the calls in a helper's result, and returns its replies. The result of a helper that has crashed is empty.
+/// Saves the calls in a helper's result to the journal, and returns the replies. An empty result means that the helper crashed.
 pub(super) fn unpacked(
     result: &[u8],
     entries: Option<&Entries>,

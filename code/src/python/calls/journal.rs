@@ -1,4 +1,4 @@
-//! The format of a task's [`Journal`], and the answers to its interpreter's questions. `_calls/journal.py` says what it keeps.
+//! The format of a task's [`Journal`], and the interpreter's queries to it. `_calls/journal.py` describes the content.
 //!
 //! An entry is the length of its content (32 bits), the content's digest, and the content: a key and a value. Reading ends at
 //! the first damaged entry, so nothing needs to be synced.
@@ -13,7 +13,7 @@ use gristmill_engine::job::Journal;
 use gristmill_engine::mem::digest::Digest;
 use gristmill_engine::sync::lock;
 
-/// A key is this many bytes for the function, and then a digest of the call.
+/// Bytes at the start of a key that identify the function. A digest of the call follows.
 const FUNCTION: usize = 8;
 const KEY: usize = FUNCTION + 16;
 const HEAD: usize = 4 + 16;
@@ -23,7 +23,7 @@ const MAX_ENTRIES: usize = 4 << 20;
 /// An entry's key, and the offset and the length of its value.
 type Indexed = ([u8; KEY], u64, u32);
 
-/// The intact entries at the start of a journal, and their bytes.
+/// The intact entries at the start of a journal, and their total length in bytes.
 pub(crate) fn index(mut journal: impl Read) -> (Vec<Indexed>, u64) {
     let (mut entries, mut end, mut content) = (Vec::new(), 0, Vec::new());
     let mut next = |at: u64| {
@@ -46,7 +46,7 @@ fn entry(content: &[u8]) -> Vec<u8> {
     [&(content.len() as u32).to_le_bytes()[..], &Digest::of(content).0, content].concat()
 }
 
-/// The journal of a task on this machine: a file of the checkpoint, which is created by the first entry.
+/// A task's journal on this machine: a file in the checkpoint, created when the first entry is appended.
 pub(crate) struct LocalJournal {
     path: PathBuf,
     file: Mutex<Option<File>>,
@@ -57,7 +57,7 @@ impl LocalJournal {
         Self { path, file: Mutex::default() }
     }
 
-    /// Opens the file after its last intact entry.
+    /// Opens the file for appending, and truncates it after its last intact entry.
     fn open(&self) -> io::Result<File> {
         self.path.parent().map(fs::create_dir_all).transpose()?;
         let file = File::options().read(true).append(true).create(true).open(&self.path)?;
@@ -79,7 +79,7 @@ impl Journal for LocalJournal {
     }
 }
 
-/// The entries of one attempt's journal. Its actors add some too.
+/// The entries of one attempt's journal. The attempt's actors append to it too.
 pub(crate) struct Entries {
     journal: Arc<dyn Journal>,
     earlier: OnceLock<Option<(File, Vec<Indexed>)>>,
@@ -90,7 +90,8 @@ impl Entries {
         Self { journal, earlier: OnceLock::new() }
     }
 
-    /// Read before the first entry is added, so that no call is taken for an equal record of the same attempt.
+    /// The entries of earlier attempts. They are read before the first append, so that an equal record of this attempt
+    /// never reuses a call.
     fn earlier(&self) -> Option<&(File, Vec<Indexed>)> {
         let read = |file: File| {
             let entries = index(BufReader::new(&file)).0;
@@ -105,8 +106,8 @@ impl Entries {
         self.journal.append(&entry(content)).map_err(|e| format!("cannot write the checkpoint: {e}"))
     }
 
-    /// For a function: a byte that says whether there are entries at all, and the digests of its calls, each with a position.
-    /// For such a position, the value.
+    /// Answers a query. For a function, it returns a byte that says whether the journal has any entries, then the
+    /// digest and position of each of the function's calls. For such a position, it returns the value.
     pub(super) fn answer(&self, question: &[u8]) -> Result<Vec<u8>, String> {
         let Some((file, entries)) = self.earlier() else { return Ok(Vec::new()) };
         let position = |(_, offset, len): &Indexed| [&offset.to_le_bytes()[..], &len.to_le_bytes()].concat();

@@ -1,7 +1,7 @@
 //! Calls that other interpreters make for a task. The other side is `_calls/window.py`.
 //!
-//! A task offers pieces of its records, and asks for their outcomes. [`Calls`] passes them to idle `helpers`, or to `actors`,
-//! which hold one function. Whoever makes a call saves it in the task's `journal`.
+//! A task offers pieces of its records, and asks for their outcomes. [`Calls`] passes the pieces to idle `helpers`, or
+//! to `actors`, which each run a single function. Whoever makes a call saves it in the task's `journal`.
 
 pub(crate) mod actors;
 mod at_actors;
@@ -34,12 +34,12 @@ pub(crate) struct Calls<'c> {
     question: Option<(Address, u32)>,
     /// The unsent bytes of an answer.
     pub(crate) answer: VecDeque<u8>,
-    /// Whether further frames of input are held back. The interpreter would have to keep all that precede an answer.
+    /// Whether input frames are held back. Otherwise the interpreter would have to buffer every frame that precedes an answer.
     pub(crate) holds_input: bool,
 }
 
 impl<'c> Calls<'c> {
-    /// `head` is the frame that begins the task, and so each of its pieces for helpers.
+    /// `head` is the task's first frame. Each piece for helpers begins with it too.
     pub(crate) fn new(offers: &'c Offers, actors: &'c Actors, entries: Option<Entries>, head: Vec<u8>) -> Self {
         let entries = entries.map(Arc::new);
         let (helpers, actors) =
@@ -85,7 +85,7 @@ impl<'c> Calls<'c> {
         Ok(reported)
     }
 
-    /// Answers a question that is not about calls.
+    /// Answers a `Fetch` or a `Read`, and holds back input until `Resume`.
     pub(crate) fn reply(&mut self, payload: &[u8]) {
         self.send(&[payload]);
         self.holds_input = true;

@@ -1,4 +1,4 @@
-//! A piece for the actors of a function. While it waits for one of this machine, it may be offered to helpers too.
+//! A piece for the actors of a function. While it waits for a local actor, it may be offered to helpers too.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -11,14 +11,14 @@ use super::journal::{self, Entries};
 use super::replies::{Replies, Reply};
 use crate::python::frame::{Answer, Frame, Up};
 
-/// Maximum bytes of a helper's result. A message between workers has 4 MiB.
+/// Maximum bytes of a helper's result: the size limit of a message between workers.
 pub(super) const MAX_RESULT: usize = 4 << 20;
 
 pub(super) struct Piece {
     pub(super) content: Vec<u8>,
-    /// Whether its actor must have no other piece meanwhile, so that it is to blame for a crash.
+    /// Whether the piece must run alone in its actor, so that a crash can be blamed on it.
     pub(super) is_alone: bool,
-    /// The number of its actor, unless any idle one may take it.
+    /// The number of the actor that must run it; `None` if any idle actor may.
     pub(super) actor: Option<usize>,
     pub(super) replies: Mutex<Replies>,
     pub(super) place: Mutex<Place>,
@@ -27,18 +27,18 @@ pub(super) struct Piece {
 
 /// The task that has offered a piece.
 pub(super) enum Owner {
-    /// It has this journal.
+    /// A local task, with its journal.
     Here(Option<Arc<Entries>>),
-    /// A helper has brought the piece, and takes the actor's frames back.
+    /// A task on another worker. The local helper collects the actor's frames here and returns them.
     Elsewhere(Mutex<Vec<u8>>),
 }
 
 /// Where a piece is. Only one actor or helper has it at a time.
 #[derive(Clone, Copy)]
 pub(super) enum Place {
-    /// It has waited for an actor of this machine since this time.
+    /// Waiting for a local actor since this time.
     Waiting(Instant),
-    /// It still waits for one, and is also offered to helpers under this ticket.
+    /// Still waiting for a local actor, and also offered to helpers under this ticket.
     Offered(u64),
     /// A helper has taken it, under this ticket.
     Away(u64),
@@ -54,7 +54,7 @@ impl Piece {
         Self { content: content.into(), is_alone, actor, replies: Mutex::default(), place, owner }
     }
 
-    /// Reserves it for an actor of this machine, unless a helper has been quicker.
+    /// Reserves the piece for a local actor. Returns `false` if a helper took it first.
     pub(super) fn claim(&self, offers: &Offers) -> bool {
         let place = &mut *lock(&self.place);
         let is_free = match *place {
@@ -68,7 +68,8 @@ impl Piece {
         is_free
     }
 
-    /// Takes an actor's frame of the kind `Save` or `Outcomes`. Returns whether it is the last. For `overflow`, see [`Replies::push`].
+    /// Handles an actor's `Save` or `Outcomes` frame. Returns whether it is the piece's last. For `overflow`, see
+    /// [`Replies::push`].
     pub(super) fn receive(&self, frame: &Frame<'_>, overflow: (&Path, u64)) -> Result<bool, String> {
         let (flag, outcomes) =
             frame.payload.get(8..).and_then(<[u8]>::split_first).ok_or_else(|| frame.unexpected())?;

@@ -1,4 +1,4 @@
-//! What helpers and actors return for a piece, until its task asks for it.
+//! Buffers the replies of helpers and actors for a piece until the task asks for them.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -25,7 +25,7 @@ impl Reply {
     }
 }
 
-/// A queue of replies that overflows into a file. An actor never waits for a task, which may itself wait for that actor.
+/// A queue of replies that spills to a file. An actor must never block on a task, because the task may be waiting for that actor.
 #[derive(Default)]
 pub(super) struct Replies {
     /// Each reply, with the offset and the length of its payload if that is in the file.

@@ -7,10 +7,10 @@ use chrono::{Datelike as _, NaiveDateTime, NaiveTime};
 use gristmill_engine::row::Value;
 use serde::Deserialize;
 
-/// What stands in a format for two directives that chrono reads otherwise than `strptime`: `%f` without a point, and `%Z`.
+/// Placeholders in a format for the two directives on which chrono and `strptime` differ: `%f` without a point, and `%Z`.
 const FRACTION: char = '\u{1}';
 const ZONE_NAME: char = '\u{2}';
-/// Highest exponent of a Decimal, and the negative of the lowest.
+/// Maximum absolute value of a Decimal's exponent.
 const MAX_EXPONENT: i32 = 100;
 
 /// The type of a column, by its name in Python.
@@ -35,13 +35,13 @@ pub(crate) struct Spelling {
     kind: Kind,
     /// For dates and times, a format of `strptime`. By default they follow ISO 8601.
     format: Option<String>,
-    /// For numbers, the signs before the fraction and between groups of three digits.
+    /// For numbers, the decimal separator and the thousands separator.
     decimal: Option<char>,
     thousands: Option<char>,
 }
 
 impl Spelling {
-    /// The value of a cell. One that is empty is missing, unless the column has text.
+    /// Parses a cell. An empty cell is null, except in a text column.
     pub(crate) fn value<'c>(&self, cell: Cow<'c, [u8]>) -> Result<Value<'c>, String> {
         if self.kind == Kind::Str {
             return Ok(Value::Text(cell));
@@ -57,7 +57,8 @@ impl Spelling {
         })
     }
 
-    /// A value of the column's type, for a batch in which it has none. Whether a datetime has a zone shows only in its cells.
+    /// A sample value that gives an all-null column its type. Null for a datetime without a format: only its cells show
+    /// whether it has a zone.
     pub(crate) fn example(&self) -> Value<'static> {
         match self.kind {
             Kind::Str => Value::text(b""),
@@ -92,7 +93,7 @@ impl Spelling {
         })
     }
 
-    /// A number with a point before its fraction, and without groups.
+    /// Normalises a number: uses `.` as the decimal separator, and removes thousands separators.
     fn plain<'t>(&self, text: &'t str) -> Option<Cow<'t, str>> {
         let point = self.decimal.unwrap_or('.');
         if point == '.' && self.thousands.is_none() {
@@ -122,7 +123,7 @@ impl Spelling {
 
     fn moment(&self, text: &str, format: &str) -> Option<Value<'static>> {
         let parsed = with_defaults(fields(text, format)?)?;
-        // chrono reads `%Y` from fewer than four digits too, so that 26 would be the year 26.
+        // chrono's `%Y` also accepts fewer than four digits, and would read "26" as the year 26.
         let is_whole = |year: i32| (1..=9999).contains(&year) && (year >= 1000 || text.contains(&format!("{year:04}")));
         let date = || parsed.to_naive_date().ok().filter(|date| is_whole(date.year()));
         let time = || parsed.to_naive_time().ok().filter(|_| parsed.second() != Some(60));
@@ -142,7 +143,7 @@ impl Spelling {
     }
 }
 
-/// The fields of a date or a time.
+/// Parses a date or a time into its fields.
 fn fields(mut text: &str, format: &str) -> Option<Parsed> {
     let mut parsed = Parsed::new();
     for piece in format.split_inclusive([FRACTION, ZONE_NAME]) {
@@ -160,7 +161,7 @@ fn fields(mut text: &str, format: &str) -> Option<Parsed> {
     text.is_empty().then_some(parsed)
 }
 
-/// Fills in what `strptime` assumes for the fields that a format lacks: the start of 1900. Its years of two digits begin with 1969.
+/// Fills in missing fields as `strptime` does, from the start of 1900. Two-digit years range from 1969 to 2068.
 fn with_defaults(mut parsed: Parsed) -> Option<Parsed> {
     match (parsed.year().or(parsed.isoyear()), parsed.year_mod_100()) {
         (None, None) => parsed.set_year(1900).ok()?,
@@ -178,7 +179,7 @@ fn with_defaults(mut parsed: Parsed) -> Option<Parsed> {
     Some(parsed)
 }
 
-/// An integer, also with zeros after a point, as pandas writes those of a column with gaps.
+/// Parses an integer. Accepts zeros after a point, because pandas writes them in a column with missing values.
 fn whole(text: &str) -> Option<i128> {
     let (digits, fraction) = text.split_once('.').unwrap_or((text, "0"));
     digits.parse().ok().filter(|_| !fraction.is_empty() && fraction.bytes().all(|digit| digit == b'0'))
@@ -188,7 +189,7 @@ fn is_digits(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// A number in the form of [`Value::Decimal`].
+/// Normalises a number to the form of [`Value::Decimal`].
 fn digits(text: &str) -> Option<String> {
     let (text, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
     let exponent = exponent.parse().ok().filter(|n| (-MAX_EXPONENT..=MAX_EXPONENT).contains(n))?;

@@ -21,13 +21,13 @@ pub(crate) mod mark {
     pub(crate) const TUPLE: u8 = b'(';
     pub(crate) const LIST: u8 = b'[';
     pub(crate) const DICT: u8 = b'{';
-    /// Not of marshal: like bytes, with a packed row of a batch. No interpreter gets it.
+    /// Our extension of marshal: laid out like bytes, and holds a packed row of a batch. It is never sent to an interpreter.
     pub(crate) const PACKED: u8 = b'K';
-    /// The same with a batch in Arrow's IPC format, whose rows have one key.
+    /// Like `PACKED`, but holds a batch in Arrow's IPC format whose rows share one key.
     pub(crate) const BATCH: u8 = b'B';
 }
 
-/// The rest of a value that was not read yet.
+/// A cursor over marshalled data: the bytes that are still unread.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reader<'m>(pub(crate) &'m [u8]);
 
@@ -45,19 +45,19 @@ impl<'m> Reader<'m> {
         Some(self.take(1)?[0])
     }
 
-    /// A number of 32 bits.
+    /// Reads a signed 32-bit integer.
     pub(crate) fn number(&mut self) -> Option<i32> {
         let (bytes, rest) = self.0.split_first_chunk()?;
         self.0 = rest;
         Some(i32::from_le_bytes(*bytes))
     }
 
-    /// A length.
+    /// Reads a 32-bit length; `None` if it is negative.
     pub(crate) fn len(&mut self) -> Option<usize> {
         usize::try_from(self.number()?).ok()
     }
 
-    /// Bytes after their length.
+    /// Reads length-prefixed bytes.
     pub(crate) fn sized(&mut self) -> Option<&'m [u8]> {
         let len = self.len()?;
         self.take(len)
@@ -71,8 +71,8 @@ impl<'m> Reader<'m> {
     }
 
     fn skip(&mut self) -> Option<()> {
-        // Number of values still to read: within the innermost dictionary, and around each open one. A dictionary has
-        // no length, but a mark at its end.
+        // `left` counts the unread values within the innermost dictionary, and `around` those outside each open one. A
+        // dictionary has an end mark instead of a length.
         let (mut left, mut around) = (1usize, Vec::new());
         while left > 0 || !around.is_empty() {
             let kind = self.byte()?;
@@ -99,8 +99,7 @@ impl<'m> Reader<'m> {
         Some(())
     }
 
-    /// Calls `f` with each key of a dictionary, the number of its values, and the bytes of these. `f` returns `None` to
-    /// stop.
+    /// Calls `f` with each key of a dictionary, the number of its values, and their bytes. `f` returns `None` to stop.
     pub(crate) fn groups(&mut self, mut f: impl FnMut(&'m [u8], usize, &'m [u8]) -> Option<()>) -> Option<()> {
         if self.byte()? != mark::DICT {
             return None;

@@ -1,8 +1,8 @@
 //! Python's values as bytes.
 //!
-//! Plain values are in Python's own format (`marshal`), to which `tags` adds dates and Decimals. Only keys are decoded: `key`
-//! encodes them as bytes that sort in the same order. `pairs` are the records between steps, and `values` those of a shuffle.
-//! `pickle` writes rows for an interpreter, and `cells` gives types to the text of CSV.
+//! Plain values use Python's own format (`marshal`), to which `tags` adds dates and Decimals. Only keys are parsed:
+//! `key` encodes them as bytes that sort in the same order. `pairs` are the records between steps, and `values` the
+//! records of a shuffle. `pickle` writes rows for an interpreter, and `cells` parses CSV text into typed values.
 
 pub(crate) mod cells;
 pub(crate) mod key;

@@ -1,11 +1,11 @@
 //! The pairs between the steps of a job. Each is a record of a dataset: its key and its value in marshal's format. A
-//! value of type bytes stands for a pickled list of the real value.
+//! value of type `bytes` is a pickled list that wraps the real value.
 
 use gristmill_engine::format::records;
 
 use super::marshal::{Reader, mark};
 
-/// Error for pairs that are not accepted.
+/// Error for pairs that exceed a limit.
 pub(crate) const TOO_LARGE: &str =
     "its pairs exceed a limit: 16 KiB for integers in keys, 100 levels of tuples, 1 GiB for a key with its values";
 /// Error for invalid records. Only this program writes them, so they were damaged.
@@ -30,7 +30,7 @@ pub(crate) fn write(list: &[u8], out: &mut Vec<u8>) -> Option<()> {
     })
 }
 
-/// The key and the value of a record; `None` if it has anything else.
+/// The key and the value of a record; `None` unless it consists of exactly these two.
 pub(crate) fn split(record: &[u8]) -> Option<(&[u8], &[u8])> {
     let mut reader = Reader(record);
     let pair = (reader.value()?, reader.value()?);

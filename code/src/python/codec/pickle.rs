@@ -19,33 +19,33 @@ const UTC: &str = "datetime\ntimezone.utc";
 const DECIMAL: &str = "decimal\nDecimal";
 const UUID: &str = "uuid\nUUID";
 
-/// Fewest rows in a list but the last, so that wide rows share their names too.
+/// Minimum rows in each list except the last, so that even wide rows share their field names.
 const MIN_ROWS: usize = 32;
 
-/// Appends lists of rows, each after its length in 32 bits.
+/// Appends pickled lists of rows, each prefixed with its length (32 bits).
 pub(crate) struct Pickler<'o> {
     out: &'o mut Vec<u8>,
     /// Where the current list begins, and its number of rows.
     start: usize,
     rows: usize,
-    /// The names and the paths of objects in the unpickler's memo, in its order.
+    /// Mirrors the unpickler's memo. `names` and `objects` map field names and object paths to their memo indexes.
     memo: Vec<Memoized>,
     names: HashMap<Vec<u8>, usize>,
     objects: HashMap<&'static str, usize>,
     /// Memo index of the field name that was written last.
     last: usize,
-    /// Whether a time had digits beyond the microseconds of Python.
+    /// Whether a time lost digits, because Python keeps only microseconds.
     pub(crate) has_lost_nanos: bool,
 }
 
 struct Memoized {
     /// `None` for an object.
     name: Option<Vec<u8>>,
-    /// Memo index of the name that followed this one last time. Rows mostly repeat that order, which spares hashing.
+    /// Memo index of the name that followed this one last time. Rows mostly repeat that order, which saves a hash lookup.
     next: usize,
 }
 
-/// Text in UTF-8 whose other bytes have become surrogates, as with the error handler `surrogateescape`.
+/// Replaces bytes that are not valid UTF-8 with surrogates, as Python's error handler `surrogateescape` does.
 pub(crate) fn with_surrogates(text: &[u8]) -> Cow<'_, [u8]> {
     if text.is_ascii() || str::from_utf8(text).is_ok() {
         return text.into();
@@ -73,7 +73,7 @@ impl<'o> Pickler<'o> {
         self.out.extend_from_slice(b"\0\0\0\0\x80\x04(");
     }
 
-    /// Announces a row, which begins another list if this one is full.
+    /// Call before each row. Begins a new list if the current one is full.
     pub(crate) fn next_row(&mut self) {
         if self.rows >= MIN_ROWS && self.out.len() - self.start >= CACHED {
             self.finish();
@@ -89,12 +89,12 @@ impl<'o> Pickler<'o> {
         self.out[self.start..][..4].copy_from_slice(&(len as u32).to_le_bytes());
     }
 
-    /// The place between two items of the list.
+    /// The current position, for `return_to`. Take it between two items of the list.
     pub(crate) fn mark(&self) -> (usize, usize) {
         (self.out.len(), self.memo.len())
     }
 
-    /// Removes all that was appended after a mark.
+    /// Rolls back everything that was appended after a mark.
     pub(crate) fn return_to(&mut self, (len, memoized): (usize, usize)) {
         self.out.truncate(len);
         self.objects.retain(|_, number| *number < memoized);
@@ -156,7 +156,7 @@ impl<'o> Pickler<'o> {
         self.sized(b'B', bytes);
     }
 
-    /// Appends a string of any bytes.
+    /// Appends a string. Bytes that are not valid UTF-8 become surrogates.
     pub(crate) fn text(&mut self, text: &[u8]) {
         self.unicode(&with_surrogates(text));
     }
@@ -166,12 +166,12 @@ impl<'o> Pickler<'o> {
         self.sized(b'X', text);
     }
 
-    /// Like `text`, for a string that many rows have.
+    /// Like `text`, but memoizes the string, because many rows repeat it.
     pub(crate) fn name(&mut self, name: &[u8]) {
         self.unicode_name(&with_surrogates(name));
     }
 
-    /// Like `unicode`, for a string that many rows have.
+    /// Like `unicode`, but memoizes the string, because many rows repeat it.
     pub(crate) fn unicode_name(&mut self, name: &[u8]) {
         let is_name = |number: &usize| self.memo.get(*number).is_some_and(|one| one.name.as_deref() == Some(name));
         let expected = self.memo.get(self.last).map(|last| last.next).filter(is_name);
@@ -250,7 +250,7 @@ impl<'o> Pickler<'o> {
         Ok(())
     }
 
-    /// Appends a value, or says why Python has no such one.
+    /// Appends a value. Fails with the reason if Python cannot represent it.
     pub(crate) fn value(&mut self, value: &Value<'_>) -> Result<(), String> {
         match value {
             Value::Null => self.none(),

@@ -5,10 +5,10 @@ use gristmill_engine::row::{MAX_DEPTH, Value};
 
 use super::marshal::{Reader, begin, long, mark, number};
 
-/// How such a tuple begins, up to its letter.
+/// The prefix of a tagged tuple, up to its letter.
 pub(crate) const TAGGED: &[u8] = b"(\x03\0\0\0.s\x01\0\0\0";
 
-/// Reads a value. `None` also for one that no row can have; `why` may then get a reason.
+/// Reads a value. Returns `None` if it is invalid or no row can hold it; `why` may then hold the reason.
 pub(crate) fn read<'m>(from: &mut Reader<'m>, depth: usize, why: &mut &'static str) -> Option<Value<'m>> {
     if depth > MAX_DEPTH {
         *why = "--output-format cannot write a record of more than 64 levels";
@@ -45,7 +45,7 @@ pub(crate) fn read<'m>(from: &mut Reader<'m>, depth: usize, why: &mut &'static s
     })
 }
 
-/// The value for a letter and a content.
+/// Builds the typed value from its tag letter and its content.
 pub(crate) fn tagged(tag: u8, content: Value<'_>) -> Option<Value<'_>> {
     Some(match (tag, content) {
         (b'm', Value::Text(digits)) => Value::Decimal(String::from_utf8(digits.into()).ok()?.into()),
@@ -59,7 +59,8 @@ pub(crate) fn tagged(tag: u8, content: Value<'_>) -> Option<Value<'_>> {
     })
 }
 
-/// Appends a value. `lists` is the mark of its lists: in a key they are tuples, and so is a struct, of its sorted items.
+/// Appends a value. `lists` is the type mark to use for lists. Keys pass `mark::TUPLE`, which also turns a struct into
+/// a tuple of its sorted items.
 pub(crate) fn write(value: &Value<'_>, lists: u8, out: &mut Vec<u8>) {
     let sized = |kind, bytes: &[u8], out: &mut Vec<u8>| {
         begin(kind, bytes.len(), out);

@@ -1,18 +1,18 @@
-//! The value of a shuffle's record: how to read it, the original key if the record's key does not restore it, the number of
+//! The value of a shuffle record: a flags byte, the original key if the record's key does not restore it, the number of
 //! values, and the values.
 
 use super::marshal::Reader;
 
 const KEY: u8 = 1;
 const PICKLED: u8 = 2;
-/// Position of the side in the same byte, in bits.
+/// Bit offset of the side in the flags byte.
 const SIDE: u8 = 2;
 
 /// Values of one key that were mapped together.
 pub(crate) struct Values<'v> {
     /// The original key, if the record's key does not restore it.
     pub(crate) key: Option<&'v [u8]>,
-    /// Which source of a join they come from, below 64.
+    /// The number of the join source that the values come from; below 64.
     pub(crate) side: usize,
     /// Whether the values are one pickled list.
     pub(crate) pickled: bool,

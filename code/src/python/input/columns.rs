@@ -1,7 +1,7 @@
-//! The frame with the rows of a batch as columns, from which an interpreter makes dictionaries faster than from a pickle of rows.
+//! The frame that holds a batch column by column. An interpreter builds dictionaries from it faster than from pickled rows.
 //!
-//! It is a pickled list with a tuple for each column: its name, its form, its cells, and the rows in which it has none.
-//! `_codec/columns.py` lists the forms.
+//! It is a pickled list with an entry for each column: its name, its form, its cells, and the numbers of the rows where
+//! it is null. `_codec/columns.py` lists the forms.
 
 use gristmill_engine::row::{Batch, Value, calendar};
 
@@ -40,8 +40,8 @@ pub(super) fn write(batch: &Batch, out: &mut Vec<u8>) -> Result<bool, String> {
     Ok(to.has_lost_nanos)
 }
 
-/// Appends cells of one common type as numbers of 64 bits, or as texts that each end with a NUL. A missing cell repeats the first
-/// that has a value. Returns the letter of this form.
+/// Appends cells of one common type as 64-bit numbers, or as NUL-terminated texts. The first non-null cell stands in
+/// for each null. Returns the letter of this form.
 fn compact(cells: &[Value<'_>], out: &mut Vec<u8>) -> Option<u8> {
     let first = cells.iter().find(|cell| !matches!(cell, Value::Null))?;
     let mut all = cells.iter().map(|cell| if matches!(cell, Value::Null) { first } else { cell });

@@ -30,10 +30,10 @@ pub(crate) struct CsvRows {
     pub(crate) note: Option<&'static str>,
 }
 
-/// What the header of a file says.
+/// The parsed header of a file.
 struct Header {
     table: Table,
-    /// The columns of its rows: the name, the number in the file, and the spelling. Empty if the file has no names.
+    /// For each column to read: its name, its index in the file, and its spelling. Empty if the file has no column names.
     columns: Vec<(Vec<u8>, usize, Spelling)>,
     /// The pairs of columns that have the same name.
     twins: Vec<(usize, usize)>,
@@ -65,7 +65,7 @@ impl Header {
         Ok(Self { twins: twins.map(|pair| (pair[0].1, pair[1].1)).collect(), table, columns })
     }
 
-    /// A row as `csv.DictReader` gives it: missing cells are None. Without names, a list.
+    /// Builds a row as `csv.DictReader` does: missing cells are `None`. Without column names, the row is a list.
     fn row<'b>(&'b self, cells: &mut [Cow<'b, [u8]>], nulls: &[String]) -> Result<Value<'b>, String> {
         if self.table.names().is_none() {
             return Ok(Value::List(cells.iter_mut().map(|cell| Value::Text(std::mem::take(cell))).collect()));
@@ -106,20 +106,20 @@ impl CsvRows {
         self.header = None;
     }
 
-    /// Passes on a task's next record. Its length was sent before it, in four bytes.
+    /// Parses the task's next record and routes its rows. `record` excludes the length prefix of 4 bytes.
     pub(crate) fn push(&mut self, record: &[u8], to: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
         let (len, before) = (4 + record.len(), self.before);
         self.before += len;
         let Some(header) = &self.header else {
             let header = self.header.insert(Header::new(Table::new(self.csv, record), &self.read)?);
-            // Its columns are those of the output, if no row follows.
+            // Pass on the header's columns, so that the output has them even if no row follows.
             let columns = (to.is_direct() && to.merges()).then(|| header.with_empty_columns(&[])).flatten();
             if !columns.map_or(Ok(false), |batch| to.parsed(&batch, len, out))? {
                 to.skip(len);
             }
             return Ok(());
         };
-        // Rows are held, each with its cells beyond the header, only if they may not need the interpreter.
+        // Buffer rows, with their surplus cells, only if the router may take typed rows. Otherwise pickle them at once.
         let (mut rows, mut held_further, mut cells) = (Vec::new(), Vec::new(), Vec::new());
         let (mut offsets, mut content) = (Vec::new(), Vec::new());
         let mut pickled = Pickler::new(&mut content);
@@ -143,7 +143,7 @@ impl CsvRows {
                 continue;
             }
             let further = cells.split_off(width.min(cells.len()));
-            // A separator without quotes around it moves all later cells to the wrong columns.
+            // Reject surplus cells: an unquoted separator shifts all later cells into the wrong columns.
             let row = match is_strict && further.iter().any(|cell| !cell.is_empty()) {
                 true => Err(format!("it has {} cells, but the header has {width}", width + further.len())),
                 false => header.row(&mut cells, &self.read.null_values),
@@ -185,7 +185,7 @@ impl CsvRows {
     }
 }
 
-/// Appends the usual row, which has a text for each name, without making a value of it.
+/// Fast path for a row with exactly one text cell per name: pickles it without building a `Value`.
 fn pickle_texts(names: &[Vec<u8>], cells: &[Cow<'_, [u8]>], to: &mut Pickler<'_>) {
     to.next_row();
     to.begin_dict();
@@ -196,7 +196,7 @@ fn pickle_texts(names: &[Vec<u8>], cells: &[Cow<'_, [u8]>], to: &mut Pickler<'_>
     to.end_dict();
 }
 
-/// Appends a row. As with `csv.DictReader`, further cells are a list under the key None.
+/// Appends a row. As with `csv.DictReader`, surplus cells form a list under the key `None`.
 fn pickle(row: &Value<'_>, further: &[Cow<'_, [u8]>], to: &mut Pickler<'_>) -> Result<(), String> {
     to.next_row();
     to.value(row)?;

@@ -19,7 +19,7 @@ pub(crate) struct DatasetRows {
     pairs: Vec<u8>,
     n: usize,
     packed: Unpacker,
-    /// The small batches of a sort into groups. They come before the packed rows.
+    /// The small batches that a grouping sort has stored. They are passed on before the packed rows.
     gathered: Gathered,
 }
 
@@ -28,7 +28,7 @@ impl DatasetRows {
         Self { probe, ..Self::default() }
     }
 
-    /// Returns how many bytes were taken: a join stops after a batch, because a pair may have many matches.
+    /// Returns how many bytes were consumed. A join stops after `BATCH` bytes of frames, because a pair may have many matches.
     pub(crate) fn push(&mut self, bytes: &[u8], to: &mut Router, out: &mut Vec<u8>) -> Result<usize, String> {
         let (mut taken, mut prepared, before) = (0, 0, to.frames.len());
         let (mut reader, mut failed) = (std::mem::take(&mut self.reader), None);

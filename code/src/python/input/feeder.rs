@@ -31,20 +31,20 @@ pub(crate) struct Settings<'s> {
     pub(crate) pass: Option<&'s Pass>,
     /// Whether the task reads the pairs of a dataset, and not records of the user's files.
     pub(crate) reads_pairs: bool,
-    /// Whether the job's output is rows, or the pairs of a dataset.
+    /// `rows`: whether the job's output is rows. `pairs`: whether it is the pairs of a dataset.
     pub(crate) rows: bool,
     pub(crate) pairs: bool,
     /// Path of the Dataset's plan; set for resident interpreters, which may still hold an earlier plan.
     pub(crate) plan: Option<&'s str>,
     /// Maximum records that the task needs, with `--limit` or `take`.
     pub(crate) room: Option<u64>,
-    /// Whether all of these are needed, whatever other tasks give.
+    /// Whether all `room` records are needed, regardless of what other tasks produce.
     pub(crate) is_exact: bool,
-    /// Whether it may offer pieces to helpers.
+    /// Whether the task may offer pieces to helpers.
     pub(crate) shares: bool,
     /// Whether all functions with options run in actors.
     pub(crate) isolates: bool,
-    /// Whether the calling program waits for its output.
+    /// Whether the task streams its output to the calling program.
     pub(crate) delivers: bool,
     /// How a Dataset reads the task's input, and what its first function takes.
     pub(crate) read: Option<&'s Read>,
@@ -65,7 +65,7 @@ pub(crate) struct Feeder {
     kind: Kind,
     /// Input that does not fill a frame yet.
     batch: Vec<u8>,
-    /// Has the finished frames.
+    /// Holds the finished frames.
     pub(crate) router: Router,
     /// Bytes of input in each frame that the interpreter has not finished.
     pub(crate) given: VecDeque<usize>,
@@ -127,14 +127,14 @@ impl Feeder {
         feeder
     }
 
-    /// The input of a task that consists of these frames.
+    /// A feeder whose whole input is these ready-made frames.
     pub(crate) fn of_frames(frames: &[u8]) -> Self {
         let mut router = Router::new(Takes::Rows, Outlet::default());
         router.frames = frames.into();
         Self { kind: Kind::Frames, batch: Vec::new(), router, given: VecDeque::new(), is_strict: false }
     }
 
-    /// Ends a file, and names the next. The interpreter refuses one whose format is another than that of the first.
+    /// Ends a file, and names the next. The interpreter rejects a file whose format differs from that of the first.
     pub(crate) fn next_input(&mut self, name: &str, format: Format, out: &mut Vec<u8>) -> Result<(), String> {
         match &mut self.kind {
             Kind::Csv(rows) => rows.next_input(),
@@ -151,7 +151,7 @@ impl Feeder {
         Ok(())
     }
 
-    /// Adds input, and returns how many bytes were taken. What needs no interpreter is appended to `out`.
+    /// Adds input, and returns how many bytes were consumed. Records that need no interpreter are appended to `out`.
     ///
     /// # Errors
     /// Fails if a record is too long or invalid.
@@ -178,8 +178,8 @@ impl Feeder {
         if self.batch.len() > LONGEST { Err(TOO_LONG.into()) } else { Ok(bytes.len()) }
     }
 
-    /// Length of the next batch after `from`, if it is complete. A batch ends with the first record that ends at or
-    /// after the batch's size, however the input arrives. So each attempt maps the same batches.
+    /// Length of the next batch after `from`, if it is complete. A batch ends with the first record that reaches
+    /// `BATCH` bytes, regardless of how the input arrives. So each attempt maps the same batches.
     fn complete_batch(&mut self, from: usize) -> Option<usize> {
         let rest = &self.batch[from..];
         match &mut self.kind {
@@ -271,7 +271,7 @@ impl Feeder {
     }
 }
 
-/// How an interpreter names the format of records that this program has parsed.
+/// The interpreter's name for a format that this program parses; empty for other formats.
 fn parsed(format: Format) -> &'static str {
     match format {
         Format::Csv(_) => "csv",

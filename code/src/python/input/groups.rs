@@ -1,7 +1,7 @@
-//! Packs the input of a reducer into frames for the interpreter: joins the sorted records of a key to a group, and
-//! divides a large group among several frames.
+//! Packs the input of a reducer into frames for the interpreter: collects the sorted records of a key into a group, and
+//! splits a large group across several frames.
 //!
-//! A group of a join has a side for each source. Where others have a list of values, it has a tuple of such lists.
+//! A group of a join has a side for each source: in place of one list of values, it has a tuple of such lists.
 
 use gristmill_engine::runner::packed::Records;
 
@@ -14,7 +14,7 @@ use crate::python::frame::{self, CACHED, Down};
 /// Bytes of values beyond which a group is divided into several frames.
 const LARGE: usize = 4 << 20;
 
-/// Joins records into groups.
+/// Collects records into groups.
 #[derive(Default)]
 pub(super) struct Groups {
     records: Records,
@@ -85,7 +85,7 @@ fn take(sides: &mut [Side], in_runs: bool, out: &mut Vec<u8>) {
 }
 
 impl Groups {
-    /// Groups with this many sides.
+    /// `sides` is the number of sources: 1, or more for a join.
     pub(super) fn new(sides: usize) -> Self {
         Self { sides: vec![Side::default(); sides], ..Self::default() }
     }

@@ -1,8 +1,9 @@
 //! Turns the input of a task into frames for its interpreter.
 //!
-//! The `feeder` chooses the reader: `csv` and `json` parse rows, `dataset` reads what an earlier step has stored, `probe` joins
-//! that without sorting, `groups` is for a reducer, and `join` joins rows by name. The `router` sends `rows` to the interpreter, batches
-//! perhaps as `columns`, or past it if the task has no function. For `views`, a batch stays here.
+//! The `feeder` chooses the reader: `csv` and `json` parse rows, `dataset` reads what an earlier step has stored,
+//! `probe` joins a dataset without sorting, `groups` feeds a reducer, and `join` joins rows by column names. The
+//! `router` sends `rows` to the interpreter, and may send batches as `columns`. It bypasses the interpreter if the task
+//! has no function. With `views`, a batch stays in this program.
 
 mod columns;
 mod csv;

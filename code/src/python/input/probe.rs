@@ -10,7 +10,7 @@ use gristmill_engine::mem::multimap::{Builder, Multimap};
 use crate::python::codec::marshal::{Reader, begin, mark};
 use crate::python::codec::{key, pairs};
 
-/// Number of keys whose lookups are prepared together.
+/// Number of keys whose table entries are prefetched together.
 pub(super) const AHEAD: usize = 128;
 
 /// The small side of a join.
@@ -19,7 +19,7 @@ pub(crate) struct Table {
     types: KeyTypes,
 }
 
-/// Notices a join that finds nothing because its sources have keys of different types.
+/// Detects a join that finds no match because its sources have keys of different types.
 #[derive(Clone, Default)]
 pub(crate) struct KeyTypes {
     /// The type of the first key of each source, by the source's number.
@@ -95,8 +95,8 @@ impl Probe {
         Self { types: table.types.clone(), table, keeps_unmatched, encoded: Vec::new() }
     }
 
-    /// Prepares the lookups of the first records of a dataset's bytes, and returns their length. A key that is cut or has
-    /// an escape is only looked up more slowly.
+    /// Prefetches the table entries for the first `AHEAD` records in `bytes`, and returns the length of these records.
+    /// A truncated or escaped key misses the prefetch, which only slows its lookup.
     pub(crate) fn look_ahead(&mut self, bytes: &[u8]) -> usize {
         let (mut len, mut ends) = (0, [0; AHEAD + 1]);
         self.encoded.clear();

@@ -1,8 +1,8 @@
-//! Decides where the rows and batches of a task's input go: to its interpreter, in the form that its first function takes, or
-//! without a function straight to the [`Outlet`].
+//! Routes the rows and batches of a task's input: to its interpreter, in the form that its first function takes, or
+//! straight to the [`Outlet`] if the task has no function.
 //!
-//! What the outlet does not take passes the interpreter, which converts it or words its error. To keep the order, all that follows
-//! in the task does so too.
+//! Records that the outlet rejects go through the interpreter, which converts them or reports the error. All later
+//! records of the task then do so too, which preserves the order.
 
 use gristmill_engine::row::{Batch, Value};
 
@@ -21,7 +21,7 @@ pub(crate) struct Router {
     pub(crate) reads: Option<Vec<String>>,
     pub(crate) held: Held,
     pub(crate) outlet: Outlet,
-    /// The frames for the interpreter, and whether one has had records.
+    /// The frames for the interpreter, and whether any frame so far has carried records.
     pub(crate) frames: Vec<u8>,
     has_fed: bool,
     /// A note for the user.
@@ -34,7 +34,7 @@ impl Router {
         Self { takes, keeps_tables, reads, held, outlet, frames, has_fed, note }
     }
 
-    /// The frames, for appending one with records.
+    /// The frame buffer, for appending a frame with records. Later records no longer bypass the interpreter.
     pub(crate) fn for_code(&mut self) -> &mut Vec<u8> {
         self.has_fed = true;
         &mut self.frames
@@ -45,22 +45,22 @@ impl Router {
         self.takes == Takes::Nothing && !self.has_fed
     }
 
-    /// Whether [`Router::rows`] is worth a try.
+    /// Whether [`Router::rows`] may accept typed rows, so that building them is worthwhile.
     pub(crate) fn takes_values(&self) -> bool {
         self.is_direct() || self.takes == Takes::Tables
     }
 
-    /// Whether rows with different columns may get common ones.
+    /// Whether rows with different columns may be merged into one schema.
     pub(crate) fn merges(&self) -> bool {
         self.takes == Takes::Tables || (self.takes == Takes::Nothing && self.outlet.merges())
     }
 
-    /// Tells the interpreter of `len` bytes of input that it does not get.
+    /// Sends an empty frame that accounts for `len` bytes of input that bypass the interpreter.
     pub(crate) fn skip(&mut self, len: usize) {
         frame(Down::Rows, Some(len), &[], &mut self.frames, |_| ());
     }
 
-    /// Passes on the rows that stand for `len` bytes of text, unless they must be pickled.
+    /// Routes rows that were parsed from `len` bytes of text. Returns `false` if the caller must pickle them instead.
     pub(crate) fn rows(&mut self, rows: &[Value<'_>], len: usize, out: &mut Vec<u8>) -> Result<bool, String> {
         if rows.is_empty() || (self.is_direct() && self.outlet.take_rows(rows, out)?) {
             self.skip(len);
@@ -83,7 +83,7 @@ impl Router {
         Ok(is_taken)
     }
 
-    /// Passes a batch to the outlet, if it may go there straight. Holds it if the task takes views.
+    /// Passes a batch straight to the outlet if possible, and returns whether it did. Holds the batch if the task takes views.
     pub(crate) fn take_batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<bool, String> {
         if self.takes == Takes::Views {
             self.held.push(batch);
@@ -93,7 +93,7 @@ impl Router {
         if is_taken { self.outlet.batch(batch, out).map(|()| true) } else { Ok(false) }
     }
 
-    /// Passes on a batch of a dataset.
+    /// Routes a batch of a dataset.
     pub(crate) fn batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
         if batch.is_only_metadata() {
             return if self.keeps_tables { self.outlet.metadata(batch, out) } else { Ok(()) };

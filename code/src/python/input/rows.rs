@@ -9,7 +9,7 @@ use crate::python::frame::Down;
 const LOST_NANOS: &str = "a Parquet input has times with nanoseconds, which Python's own types cut to microseconds; \
                           to keep them, use map_batch with batch_format = \"pyarrow\"";
 
-/// Appends a frame of rows. It stands for `len` bytes of input, or else for its own. `content` appends the rows.
+/// Appends a frame of rows that accounts for `len` bytes of input, by default for its own size. `content` appends the rows.
 pub(crate) fn frame<T>(
     kind: Down,
     len: Option<usize>,

@@ -1,8 +1,8 @@
-//! The batches that stay in this program while an interpreter chooses among their rows, adds columns, or maps them. For a map, blocks
-//! of JSON stay too.
+//! The batches that stay in this program while an interpreter filters their rows, adds columns, or maps them. For a
+//! map, blocks of JSON stay too.
 //!
-//! The interpreter gets only the columns that its functions read, and refers to a batch by its number in the task. `output/views.rs`
-//! reads what it returns. The other side is `_task/views.py`.
+//! The interpreter gets only the columns that its functions read, and refers to a batch by its number in the task.
+//! `output/views.rs` reads what it returns. The other side is `_task/views.py`.
 
 use std::collections::VecDeque;
 
@@ -13,7 +13,7 @@ use crate::python::codec::marshal::mark;
 use crate::python::codec::tags;
 use crate::python::frame::Down;
 
-/// Bytes of batches that may wait for the interpreter to begin with them.
+/// Maximum bytes of held batches that the interpreter has not processed yet.
 const WAITING: usize = 8 << 20;
 
 enum Source {
@@ -24,9 +24,9 @@ enum Source {
 /// The batches of a task that its interpreter may still refer to.
 #[derive(Default)]
 pub(crate) struct Held {
-    /// Each with its bytes.
+    /// Each batch with its size in bytes.
     batches: VecDeque<(Source, usize)>,
-    /// The number of the first of them, and the number of batches whose frames the interpreter has processed.
+    /// The number of the first held batch, and the count of batches whose frames the interpreter has processed.
     first: u64,
     processed: u64,
 }
@@ -52,7 +52,7 @@ impl Held {
         if let Source::Lines(block) = self.source(number)? { Some(block) } else { None }
     }
 
-    /// Takes the payload of an [`Up::Processed`](crate::python::frame::Up::Processed).
+    /// Frees the batches that an [`Up::Processed`](crate::python::frame::Up::Processed) reports as no longer needed.
     pub(crate) fn release(&mut self, payload: &[u8]) {
         let ([needed, processed], _) = payload.as_chunks() else { return };
         self.processed = u64::from_le_bytes(*processed);
@@ -61,7 +61,7 @@ impl Held {
         }
     }
 
-    /// Whether further input must wait. The last batch does not count, because its frame may be that input.
+    /// Whether further input must wait. The newest batch is excluded, because the waiting input may be its own frame.
     pub(crate) fn is_full(&self) -> bool {
         let waiting = self.batches.iter().skip(self.processed.saturating_sub(self.first) as usize);
         waiting.rev().skip(1).map(|(_, bytes)| bytes).sum::<usize>() > WAITING
@@ -90,7 +90,7 @@ pub(crate) fn describe(
     rows::content(sent, is_arrow, out)
 }
 
-/// Appends such a header for pickled rows, which have no columns.
+/// Appends the header of `describe` for pickled rows, which have no column names.
 pub(super) fn begin_rows(len: usize, size: usize, out: &mut Vec<u8>) {
     begin(Value::Null, [len, size], false, out);
 }

@@ -1,8 +1,8 @@
 //! Bytecode of our Python package, so that interpreters need not compile it at each start.
 //!
-//! Each job has its own copy of the package. The user's cache keeps the bytecode for each build and interpreter, as one
-//! file: a digest of the rest, the key, and an archive with the folders `__pycache__`. All jobs share these files, so nothing
-//! of a job but the interpreter's name may affect them. Without the cache, interpreters only start more slowly.
+//! Each job has its own copy of the package. The user's cache keeps the bytecode for each build and interpreter in one file: a
+//! digest of the rest, the key, and an archive of the `__pycache__` folders. All jobs share these files, so a job must not
+//! influence them except through the interpreter's name. Without the cache, interpreters just start more slowly.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -28,7 +28,7 @@ with tarfile.open(fileobj=sys.stdout.buffer, mode='w|') as archive:
 ";
 /// Maximum size of the archive.
 pub(super) const MAX_BYTES: usize = 8 << 20;
-/// Maximum number of files in the cache. The oldest go first.
+/// Maximum number of files in the cache. The oldest are evicted first.
 const MAX_FILES: usize = 16;
 
 /// Adds bytecode to the copy of `sources` in the folder `to`. If the cache has none for the command `python`, `compile`
@@ -43,7 +43,7 @@ pub(super) fn install(
     let archive = match fs::read(&path).ok().and_then(|stored| archive_in(&stored, &key).map(Vec::from)) {
         Some(archive) => archive,
         None => {
-            // Compiling pays only if the result can be kept.
+            // Create the cache file first: compiling is worthwhile only if the result can be cached.
             let file = fs::create_dir_all(&folder).and_then(|()| tempfile::NamedTempFile::new_in(&folder)).ok()?;
             let archive = compile()?;
             let content = [key.as_bytes(), &archive].concat();
@@ -56,7 +56,7 @@ pub(super) fn install(
     unpack(&archive, to).ok()
 }
 
-/// The cache key: a digest of the sources, and the interpreter's path, inode and time of change.
+/// The cache key: a digest of the sources, and the interpreter's path, inode and ctime.
 fn key(sources: &[(&str, &str)], python: &str) -> Option<String> {
     let program = find_program(python)?;
     let about = fs::metadata(&program).ok()?;

@@ -11,7 +11,7 @@ use clap::ArgMatches;
 
 /// The processors that Gristmill runs on, as named by wheels and by Rust.
 pub const PROCESSORS: [&str; 2] = ["x86_64", "aarch64"];
-/// Maximum bytes that are read of a file `WHEEL`.
+/// Maximum bytes that are read from a `WHEEL` file.
 const WHEEL_BYTES: u64 = 64 << 10;
 
 /// A package with extension modules.
@@ -39,7 +39,8 @@ fn first_in(root: &Path) -> Option<Compiled> {
     })
 }
 
-/// A wheel for one platform but without an ABI usually has only programs, as Gristmill's own. These are not shipped.
+/// The processor in a `Tag:` line. Ignores a platform wheel without an ABI: like Gristmill's own, it usually holds only
+/// programs, which are not shipped.
 fn processor_of(line: &str) -> Option<&'static str> {
     let tag = line.strip_prefix("Tag:")?.trim();
     PROCESSORS.into_iter().find(|processor| tag.ends_with(processor) && !tag.contains("-none-"))

@@ -21,11 +21,11 @@ use crate::process::folder::{Files, Shipped};
 
 /// Name of the shipped file that holds the packed virtual environment of `--python`.
 pub const PACKED: &str = ".python-environment.tar.zst";
-/// The environments that a worker keeps. They stay longer than the interpreters that use them.
+/// A worker's cache of unpacked environments. They expire later than the interpreters that use them.
 static WARM: Cache<Unpacked> = Cache::new(Duration::from_secs(30 * 60), |_, _| true);
 /// The file that makes a folder a virtual environment.
 pub(super) const CONFIGURATION: &str = "pyvenv.cfg";
-/// Maximum bytes that are read of it.
+/// Maximum bytes that are read from `pyvenv.cfg`.
 const CONFIGURATION_BYTES: u64 = 64 << 10;
 /// The folders of a virtual environment that hold packages and their data.
 pub(super) const FOLDERS: [&str; 3] = ["lib", "lib64", "share"];
@@ -37,7 +37,7 @@ const LINKED: &str = ".harness/linked-environment";
 pub(super) const PROBE: &str = "import os, sys; print('%d.%d' % sys.version_info[:2], sys.prefix != sys.base_prefix, \
     os.path.realpath(getattr(sys, '_base_executable', sys.executable)))";
 
-/// Runs [`PROBE`] with an interpreter. Returns its output, or nothing if it fails.
+/// Runs [`PROBE`] with an interpreter. Returns its output, or an empty string if it fails.
 pub(super) type Probe<'p> = dyn Fn(&str) -> Result<String, Error> + 'p;
 
 /// Where the interpreter of `--python` is.
@@ -47,16 +47,16 @@ pub(super) enum Source {
     Machine,
     /// In an archive, at this path within the job's files.
     Archive(PathBuf),
-    /// In a virtual environment that `pack` made an archive of: its first piece, and the further ones.
+    /// In a virtual environment that `pack` has archived: the first piece of the archive, and the remaining pieces.
     Packed(PathBuf, Vec<PathBuf>),
 }
 
 /// The interpreter that runs a job.
 pub(super) struct Python {
     pub(super) program: String,
-    /// The command whose files the sandbox must open: `program`, or the interpreter that it links to.
+    /// The command whose files the sandbox must allow: `program`, or the interpreter that it links to.
     pub(super) base: String,
-    /// The folder with its packages, if that is not among the job's files, and what keeps it.
+    /// The folder with the packages, if it is outside the job's files, and the handle that keeps it from being removed.
     pub(super) packages: Option<(PathBuf, Arc<Unpacked>)>,
 }
 
@@ -77,13 +77,13 @@ impl Unpacked {
     }
 }
 
-/// The file of a command: an absolute path, or a name in this process's `PATH`.
+/// Resolves a command to its file. The command is an absolute path, or a name in this process's `PATH`.
 pub(super) fn find_program(command: &str) -> Option<PathBuf> {
     let folders = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&folders).map(|folder| folder.join(command)).find(|path| path.is_file())
 }
 
-/// The shipped file or folder in which the path `python` begins, and the path within the job's files.
+/// The shipped file or folder that the path `python` starts with, and that path relative to the job's files.
 pub(super) fn shipped_with<'s>(python: &str, shipped: &'s [Shipped]) -> Option<(&'s Shipped, PathBuf)> {
     let path: PathBuf = Path::new(python).components().filter(|part| *part != Component::CurDir).collect();
     let is_plain = python.contains('/') && path.components().all(|part| matches!(part, Component::Normal(_)));
@@ -91,7 +91,7 @@ pub(super) fn shipped_with<'s>(python: &str, shipped: &'s [Shipped]) -> Option<(
 }
 
 impl Source {
-    /// Prepares the interpreter `python` among the job's `files`. A worker keeps the environment of a `user` below `parent`.
+    /// Prepares the interpreter `python` among the job's `files`. A worker caches the environment of a `user` below `parent`.
     pub(super) fn prepare(
         &self,
         (python, user): (&str, &str),
@@ -130,7 +130,7 @@ impl Source {
         }
         let configuration = Configuration::read(&files.join(folder)).map_err(wrong)?;
         let (base, real) = match configuration.interpreter(probe)? {
-            // The user has only activated the environment. The job may not need it.
+            // The environment was merely active, not named with `--python`, so the job may not need it.
             Err(e) if !python.contains('/') => {
                 observer.note(&format!("a worker runs its own {python} instead of your virtual environment: {e}"));
                 return plain(python.into());

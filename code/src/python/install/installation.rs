@@ -30,8 +30,8 @@ const PROBE_BYTES: usize = 8 << 10;
 const VARIABLES: [(&str, &str); 3] = [("PYTHONHASHSEED", "0"), ("PYTHONDONTWRITEBYTECODE", "1"), ("PYTHONUTF8", "1")];
 /// The variable for the threads of numerical libraries. Its default is 1 here, since each core has an interpreter.
 pub(crate) const THREADS: &str = "OMP_NUM_THREADS";
-/// Variables of every interpreter, unless this process has its own value. From version 2.35 on, glibc then asks for huge pages for
-/// `malloc`, which spares decoders and models most of their page faults.
+/// Variables of every interpreter, unless this process sets them itself. The tunable makes glibc 2.35 and later use
+/// huge pages for `malloc`, which saves decoders and models most of their page faults.
 const DEFAULTS: [(&str, &str); 2] = [(THREADS, "1"), ("GLIBC_TUNABLES", "glibc.malloc.hugetlb=1")];
 
 // A documentation comment here would replace the help of the app.
@@ -79,12 +79,12 @@ impl ScriptFlags {
     /// The user's own values of `--cmdenv`. Secrets are left out, so that a changed secret does not invalidate a checkpoint.
     pub(crate) fn variables_without_secrets(&self) -> &[String] {
         const SECRETS: &str = "GRISTMILL_SECRETS=";
-        // The worker puts them first, and this variable after them.
+        // The worker puts the secrets first, followed by this variable.
         let own = self.cmdenv.iter().position(|variable| variable.starts_with(SECRETS)).map_or(0, |last| last + 1);
         &self.cmdenv[own..]
     }
 
-    /// Notes about variables of this process that the job's file reads, but does not get.
+    /// Notes about environment variables that this process has and the job's file reads, but that are not passed to the job.
     fn notes(&self, variables: &[(String, String)]) -> Vec<String> {
         let text = std::fs::read_to_string(&self.script).unwrap_or_default();
         let lines: Vec<&str> =
@@ -110,17 +110,17 @@ impl ScriptFlags {
 /// Our own Python files, by their names. The first is the program that interpreters run.
 pub(crate) type Programs = &'static [(&'static str, &'static str)];
 
-/// Where the parts of a job's Python code are, before it runs.
+/// The locations of a job's Python file, packages and interpreter, before they are installed.
 pub(crate) struct Installation {
     /// Name of the job's file.
     pub(crate) name: String,
     programs: Programs,
     shipped: Vec<Shipped>,
-    /// The files that belong only to this job, if its interpreters serve others too.
+    /// The files that belong only to this job, if other jobs share its interpreters.
     pub(crate) own: Vec<Shipped>,
     /// The job's user on a worker, if that is known.
     pub(crate) user: String,
-    /// Wheels with packages that it imports.
+    /// Wheels with packages that the job imports.
     wheels: Vec<PathBuf>,
     /// The value of `--python`, and where that interpreter is.
     python: String,
@@ -172,7 +172,8 @@ impl Installation {
         Ok(Self { name: flags.name(), programs, shipped, own, user, wheels, python, source, variables, notes })
     }
 
-    /// Leaves only the user's modules among the files with which interpreters start. Returns all that they then depend on.
+    /// Moves all shipped files except the user's modules to `own`. Returns a cache key of everything that the
+    /// interpreters then depend on.
     pub(crate) fn set_own_apart(&mut self) -> String {
         self.own = self.shipped.extract_if(.., |file| file.name != python_path::MODULES).collect();
         format!("{:?}", (&self.shipped, &self.wheels, &self.python, &self.source, &self.variables))
@@ -238,7 +239,8 @@ pub(crate) struct Launcher {
 }
 
 impl Launcher {
-    /// The command that `build` makes of the words that run our program. Its first argument is the job's file.
+    /// Passes the command line of our program to `build`, and returns the command. The program's first argument is the
+    /// job's file.
     pub(crate) fn command(&self, arguments: &[String], build: impl FnOnce(Vec<String>) -> Command) -> Command {
         let [program, script] = [&self.program, &self.script].map(|path| path.display().to_string());
         let mut command = build([&[self.python.base.clone(), program, script], arguments].concat());
@@ -258,7 +260,7 @@ fn environment(folder: &Path, variables: &[(String, String)]) -> Vec<(OsString, 
     process::with_path(folder, all)
 }
 
-/// Runs a command without input to its end, and returns its output of at most `most` bytes.
+/// Runs a command to completion without input, and returns its output. Fails if that exceeds `most` bytes.
 pub(crate) fn output(command: &Command, most: usize, stop: &AtomicBool) -> Result<Vec<u8>, AttemptError> {
     let (mut process, mut out) = (Process::begin(command)?, Vec::new());
     while !stop.load(Ordering::Relaxed) {

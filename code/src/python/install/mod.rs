@@ -1,4 +1,4 @@
-//! Puts a job's Python file and its interpreter in place (`installation`).
+//! Installs a job's Python file and its interpreter (`installation`).
 //!
 //! `wheels` finds the packages that the file imports, `pack` packs a virtual environment for a cluster, and `compiled` finds the
 //! processor that it needs. `environment` chooses the interpreter, and `bytecode` speeds up its start. A worker keeps

@@ -25,9 +25,9 @@ use crate::process::python_path;
 
 /// Maximum depth of folders. Links can form a cycle.
 const DEPTH: usize = 32;
-/// The depth of a package below `lib`.
+/// Depth of a package's folder below `lib`.
 const PACKAGES_DEPTH: usize = 3;
-/// Endings of modules, and of the folders that `pip install --target` puts beside packages.
+/// Suffixes of modules, and of the folders that `pip install --target` puts beside packages.
 const IMPORTED: [&str; 5] = [".py", ".so", ".dist-info", ".egg-info", ".libs"];
 
 /// The virtual environment of a job, ready to be uploaded.
@@ -35,14 +35,14 @@ const IMPORTED: [&str; 5] = [".py", ".so", ".dist-info", ".egg-info", ".libs"];
 pub struct Packed {
     /// The archive, to be shipped as [`PACKED`](crate::python::PACKED); `None` if the workers' own interpreter runs the job.
     pub archive: Option<NamedTempFile>,
-    /// Notes for the user about packages that are left behind.
+    /// Notes for the user about what is shipped and what is left behind.
     pub notes: Vec<String>,
 }
 
 /// Packs the virtual environment that the flags of `python` or `mrjob` name, into at most `most_bytes`.
 ///
 /// # Errors
-/// Fails if the interpreter has a relative path, which no worker can have, and cannot be shipped.
+/// Fails if the interpreter cannot be shipped and its path is relative, so that no worker can have it.
 pub fn pack(of: &ArgMatches, most_bytes: u64) -> Result<Packed, String> {
     let flags = ScriptFlags::from_arg_matches(of).map_err(|e| e.to_string())?;
     let (python, path) = (&flags.python, Path::new(&flags.python));
@@ -81,7 +81,7 @@ pub fn modules(most_bytes: u64) -> Packed {
 
 /// Like [`modules`], for these entries of a `PYTHONPATH`.
 pub fn modules_in(entries: Vec<PathBuf>, most_bytes: u64) -> Packed {
-    // Only those that `run` lets code read.
+    // Ship only the entries that the sandbox of `run` lets code read.
     let readable = crate::sandbox::needed(&[], |name| match name {
         python_path::NAME => python_path::joined(&entries).into_string().ok(),
         "HOME" => std::env::var(name).ok(),
@@ -137,7 +137,7 @@ pub(super) fn root(of: &ArgMatches) -> Option<PathBuf> {
 fn look_at(path: &Path, depth: usize, digester: &mut Digester) {
     let Some(meta) = fs::metadata(path).ok().filter(|_| !path.ends_with("__pycache__")) else { return };
     digester.update(path.as_os_str().as_encoded_bytes());
-    // An import changes the time of its package's folder, but not that of the folder which describes the package.
+    // An import changes the ctime of a package's folder, but not that of its `dist-info` folder.
     if meta.is_file() || path.extension().is_some_and(|end| end == "dist-info") {
         digester.update(&[meta.size().cast_signed(), meta.ctime(), meta.ctime_nsec()].map(i64::to_le_bytes).concat());
     }
@@ -146,7 +146,7 @@ fn look_at(path: &Path, depth: usize, digester: &mut Digester) {
     }
 }
 
-/// The virtual environment of the program that this name finds in `PATH`.
+/// The virtual environment that contains `program`, as found in `PATH`.
 fn active(program: &str) -> Option<PathBuf> {
     find_program(program)?.ancestors().nth(2).filter(|root| root.join(CONFIGURATION).is_file()).map(Path::to_path_buf)
 }
@@ -228,7 +228,7 @@ impl Packer {
         self.tar.append_data(&mut header, name, io::empty())
     }
 
-    /// Adds what Python can import from a folder, and not the data of a project beside it.
+    /// Adds only what Python can import from a folder, and skips any project data beside it.
     fn add_modules(&mut self, folder: &Path, name: &Path) -> io::Result<()> {
         // Python skips a folder that it cannot read.
         for below in names_in(folder).unwrap_or_default() {

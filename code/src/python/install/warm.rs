@@ -1,5 +1,5 @@
-//! What a worker keeps for a user's next job: unpacked environments, and interpreters that have imported their packages.
-//! The key of each begins with that user's name, so nothing serves another user.
+//! A worker's caches for a user's next job: unpacked environments, and interpreters that have imported their packages.
+//! Each key begins with the user's name, so users never share a value.
 
 use std::sync::{Arc, Mutex, Once};
 use std::time::{Duration, Instant};
@@ -11,11 +11,11 @@ const MAX_UNUSED: usize = 4;
 const INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Cache<T> {
-    /// Values with their keys and their last use, from the most recent on.
+    /// Key, value and time of last use, most recently used first.
     values: Mutex<Vec<(String, Arc<T>, Instant)>>,
-    /// How long a value stays unused.
+    /// How long an unused value is kept.
     stay: Duration,
-    /// Adds the memory of an unused value to that of the more recent ones, and says whether it may stay.
+    /// Adds an unused value's memory to the total of the more recently used ones, and returns whether the value may stay.
     fits: fn(&T, &mut u64) -> bool,
     tidies: Once,
 }
@@ -25,7 +25,7 @@ impl<T: Send + Sync> Cache<T> {
         Self { values: Mutex::new(Vec::new()), stay, fits, tidies: Once::new() }
     }
 
-    /// The value for a user and all else that it depends on.
+    /// The cached value for a user and `depends_on`. Calls `new` on a miss.
     pub(crate) fn get(&'static self, user: &str, depends_on: &dyn std::fmt::Debug, new: impl FnOnce() -> T) -> Arc<T> {
         let tidy = || {
             loop {
@@ -33,7 +33,7 @@ impl<T: Send + Sync> Cache<T> {
                 self.evict();
             }
         };
-        // Without the thread, values stay until the worker ends.
+        // If the thread cannot be started, values stay until the worker exits.
         self.tidies.call_once(|| drop(std::thread::Builder::new().name("warm".into()).spawn(tidy)));
         let (key, mut all) = (format!("{user:?} {depends_on:?}"), lock(&self.values));
         let found = all.iter().position(|(other, ..)| *other == key).map(|at| all.remove(at).1);
@@ -42,7 +42,7 @@ impl<T: Send + Sync> Cache<T> {
         value
     }
 
-    /// Drops unused values that are old, too many, or do not fit beside the more recent ones.
+    /// Evicts unused values that have expired, exceed `MAX_UNUSED`, or do not fit in memory beside the more recent ones.
     fn evict(&self) {
         let (mut unused, mut memory) = (0, 0);
         let is_evicted = |(_, value, used): &mut (String, Arc<T>, Instant)| {
@@ -54,7 +54,7 @@ impl<T: Send + Sync> Cache<T> {
             used.elapsed() > self.stay || unused > MAX_UNUSED || !(self.fits)(value, &mut memory)
         };
         let evicted = Vec::from_iter(lock(&self.values).extract_if(.., is_evicted));
-        // Outside of the lock, because it ends processes and removes files.
+        // Drop them outside the lock, because that ends processes and removes files.
         drop(evicted);
     }
 }

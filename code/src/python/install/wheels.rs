@@ -1,6 +1,6 @@
 //! Finds wheels: archives of Python packages that the functions import. Source of the format: PEP 427.
 //!
-//! Packages of pure Python work, and other packages if they can be loaded from any folder. Nothing in a wheel is executed.
+//! Pure Python packages work. Other packages work if they can be loaded from any folder. Nothing in a wheel is executed.
 
 use std::path::{Path, PathBuf};
 

@@ -1,5 +1,5 @@
-//! An interpreter without a supervisor, which exchanges its frames over a socket: that of `--debug`, which has the terminal,
-//! or the one that has started the job through the Python package.
+//! An interpreter without a supervisor, which exchanges its frames over a socket. It is either the interpreter of
+//! `--debug`, which owns the terminal, or the one that started the job through the Python package.
 
 use std::io::{self, Read as _, Write as _};
 use std::os::fd::AsRawFd as _;
@@ -16,7 +16,7 @@ use crate::process::Command;
 /// Longest wait before checking whether the job was stopped.
 const LOOK: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 
-/// The connection to such an interpreter. Dropping it ends one that was started here.
+/// The connection to an attached interpreter. Dropping it kills the interpreter if this process started it.
 pub(crate) struct Attached {
     socket: UnixStream,
     child: Option<Child>,
@@ -24,7 +24,7 @@ pub(crate) struct Attached {
 }
 
 impl Attached {
-    /// Connects to an interpreter that listens at `path`, and sends it the folder to work in, ended by a NUL.
+    /// Connects to an interpreter that listens at `path`, and sends it the NUL-terminated path of its working folder.
     pub(crate) fn connect(path: &Path, folder: &Path) -> io::Result<Self> {
         let mut socket = UnixStream::connect(path)?;
         socket.write_all(&[folder.as_os_str().as_bytes(), b"\0"].concat())?;
@@ -51,7 +51,7 @@ impl Attached {
     pub(crate) fn exchange(&mut self, input: &[u8], out: &mut Vec<u8>) -> usize {
         let wanted = if input.is_empty() { PollFlags::IN } else { PollFlags::IN | PollFlags::OUT };
         let polled = rustix::event::poll(&mut [PollFd::new(&self.socket, wanted)], Some(&LOOK));
-        // A closed socket fails the read too.
+        // Ignore a write error: on a closed socket, the read below fails too.
         let sent = self.socket.write(input).unwrap_or(0);
         let is_open = self.socket.read_to_end(out).is_err_and(|e| e.kind() == io::ErrorKind::WouldBlock);
         self.has_ended = !is_open || polled.is_err_and(|e| e != Errno::INTR);
@@ -62,7 +62,7 @@ impl Attached {
 impl Drop for Attached {
     fn drop(&mut self) {
         if let Some(child) = &mut self.child {
-            // It may have ended already.
+            // The child may have exited already.
             let _ = child.kill();
             let _ = child.wait();
         }

@@ -27,13 +27,13 @@ use crate::trial::{Kind, Trial};
 /// The interpreters of `--resident`.
 static RESIDENT: Mutex<Option<Arc<Interpreters>>> = Mutex::new(None);
 
-/// The interpreters that a worker keeps. Together, the unused ones may have the memory of one task.
+/// A worker's warm interpreters. The idle ones together may use as much memory as one task.
 static WARM: Cache<Interpreters> = Cache::new(Duration::from_secs(10 * 60), |set, memory| {
     let most = set.loaded.get().map(|loaded| loaded.place.limits.memory);
     most.is_some_and(|most| set.kept.shrink(memory, most) | set.pool.shrink(memory, most))
 });
 
-/// Ends the interpreters that have stayed between the jobs of a Python program, and removes their files.
+/// Ends the resident interpreters, which stay alive between the jobs of a Python program, and removes their files.
 pub fn end_resident() {
     lock(&RESIDENT).take();
 }
@@ -41,7 +41,7 @@ pub fn end_resident() {
 pub(crate) struct File {
     pub(crate) installation: Installation,
     pub(crate) flags: Flags,
-    /// Whether the job has started on this machine, and not on a cluster.
+    /// Whether the job runs locally, not on a cluster.
     pub(crate) is_here: bool,
     pub(crate) notes: Notes,
     pub(crate) offers: Offers,
@@ -51,7 +51,7 @@ pub(crate) struct File {
     pub(crate) trial: Option<Arc<Trial>>,
     /// A Dataset's steps and fingerprints, from `--plan`. For a job file, the first interpreter reports them.
     planned: Option<Defined>,
-    /// With warm interpreters, the folder among their files that has the plan of this job, and the plan's path.
+    /// With warm interpreters: the folder within their files that holds this job's plan, and the plan's path.
     own: OnceLock<(Folder, String)>,
 }
 
@@ -61,7 +61,7 @@ pub(crate) struct Interpreters {
     pub(crate) pool: Pool,
     pub(crate) kept: Kept,
     pub(crate) loaded: OnceLock<Loaded>,
-    /// Held while the file is loaded. Helpers ask for that at the same time, and only the files of one load stay.
+    /// Held while the file is loaded. Helpers request a load concurrently, and only the files of one load are kept.
     loading: Mutex<()>,
 }
 
@@ -101,7 +101,7 @@ impl File {
         })
     }
 
-    /// The path of the plan, if its interpreters may have begun with another one.
+    /// The path of the plan, if the interpreters may have been started with another plan.
     pub(crate) fn plan_path(&self) -> Option<&str> {
         let here = self.flags.script.script.to_str().filter(|_| self.flags.resident);
         here.or(self.own.get().map(|(_, path)| path.as_str()))
@@ -112,7 +112,7 @@ impl File {
         self.planned.as_ref().or(self.interpreters.loaded.get().map(|loaded| &loaded.defined))
     }
 
-    /// Whether its interpreters may help each other. A check and a debugger follow one task at a time.
+    /// Whether the job's interpreters may help each other. A check and a debugger follow one task at a time.
     pub(crate) fn shares(&self) -> bool {
         self.trial.is_none() && !self.flags.debug && self.flags.attach.is_none()
     }
@@ -131,11 +131,11 @@ impl File {
         let command =
             loaded.launcher.command(&[], |words| place.command(&self.flags.sandbox, words, environment, folder));
         let patience = (self.flags.timeout > 0).then(|| Duration::from_secs(self.flags.timeout));
-        // A job file may report counters as scripts do. What a Dataset's function prints is only text.
+        // A job file may print counter updates, as scripts do. What a Dataset's function prints is plain text.
         Command { patience, prefix: command.prefix.filter(|_| self.flags.plan.is_none()), ..command }
     }
 
-    /// Starts an interpreter.
+    /// Starts an interpreter, or connects to the one that `--attach` names.
     pub(crate) fn interpreter(&self, loaded: &Loaded) -> Result<Interpreter, AttemptError> {
         let folder = loaded.place.files.attempt()?;
         let command = self.command(loaded, folder.path());
@@ -185,7 +185,7 @@ fn checkpoint_in(folder: &Path, flags: &Flags) -> Checkpoint {
     let name = if flags.plan.is_some() { "dataset".into() } else { flags.script.name() };
     // Jobs skip a folder whose name begins with '_' and has no '=', so a checkpoint may lie among their inputs.
     let hidden = folder.join(format!("_{}", name.replace('=', "-")));
-    // Checkpoints of format 3 lack the '_'. The job says which of their tasks are out of date, and replaces them.
+    // Checkpoints of format 3 lack the '_'. The job reports which of their tasks are out of date, and replaces them.
     let is_earlier = flags.plan.is_none() && !hidden.exists() && folder.join(&name).is_dir();
     let checkpoint = Checkpoint::new(if is_earlier { folder.join(name) } else { hidden });
     if flags.plan.as_ref().is_some_and(|plan| plan.shows_tasks) { checkpoint.with_usual_tasks() } else { checkpoint }

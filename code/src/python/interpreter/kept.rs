@@ -1,4 +1,4 @@
-//! The actors that stay between jobs, because their class has the option `keep`.
+//! Actors that stay alive between jobs, because their class has the option `keep`.
 
 use std::sync::Mutex;
 
@@ -15,7 +15,8 @@ const MAX_INSTANCES: usize = 8;
 pub(crate) struct Kept(Mutex<Vec<(Instance, Vec<Pool>)>>);
 
 impl Kept {
-    /// Takes an actor. Ends those of other instances of the class that are not `needed`: two models may not fit on a GPU.
+    /// Takes an idle actor. Ends the actors of the class's other instances unless they are `needed`: two models may not
+    /// fit on a GPU.
     pub(crate) fn take(&self, instance: &Instance, number: usize, needed: &[&Instance]) -> Option<Interpreter> {
         let mut all = lock(&self.0);
         all.retain(|(other, _)| other.class != instance.class || needed.contains(&other));

@@ -1,8 +1,8 @@
 //! The interpreters of a job.
 //!
-//! A job's `file` starts them, as its `flags` say, with a copy of our `package`. They wait for tasks in a `pool`. The sandbox
-//! restricts them and `process` runs them, unless they are `attached`. `reports` has what they tell beside their output.
-//! Actors may be `kept` for later jobs.
+//! `file` starts them according to the job's `flags`, with a copy of our `package`. They wait for tasks in a `pool`.
+//! The sandbox restricts them and `process` runs them, unless they are `attached`. `reports` holds what they send
+//! besides their output. Actors may be `kept` for later jobs.
 
 mod attached;
 pub(crate) mod file;

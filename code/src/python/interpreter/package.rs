@@ -1,4 +1,4 @@
-//! The Python package, which this program carries for its interpreters.
+//! The Python package, embedded in this program for its interpreters.
 
 use crate::process::python_path;
 use crate::python::install::installation::Programs;

@@ -1,4 +1,4 @@
-//! The processes that run a job's functions, and those of them that wait for a task.
+//! The processes that run a job's functions, and the pool of idle ones.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{LazyLock, Mutex};
@@ -13,7 +13,7 @@ use crate::process::folder::Folder;
 use crate::process::session::Process;
 use crate::python::frame::{Up, first};
 
-/// A process with the functions of a job, which runs one task after the other. Dropping it also removes its folder.
+/// A process that has loaded a job's functions and runs one task at a time. Dropping it also removes its folder.
 pub(crate) struct Interpreter {
     pub(crate) channel: Channel,
     pub(crate) folder: Folder,
@@ -38,17 +38,17 @@ impl Interpreter {
         if let Channel::Supervised(process) = &mut self.channel { Some(process) } else { None }
     }
 
-    /// Whether it has ended, as an idle interpreter does if the system kills it for its memory.
+    /// Whether the process has exited. The system may kill an idle interpreter to free memory.
     fn has_ended(&mut self) -> bool {
         self.process().is_some_and(|process| process.has_ended() != Ok(false))
     }
 
-    /// Passes the lines that it has printed to an observer.
+    /// Logs the lines that the interpreter has printed.
     pub(crate) fn log(&mut self, observer: &dyn Observer, task: &str) {
         self.process().into_iter().flat_map(Process::take_lines).for_each(|line| observer.log(task, &line));
     }
 
-    /// A failure that the code has reported, with the lines that it has printed.
+    /// Builds the failure that the code has reported, and adds the lines that the code has printed.
     pub(crate) fn failed(&mut self, what: String, words: Vec<String>) -> Failed {
         match self.process() {
             Some(process) => process.failed(what, words),
@@ -113,13 +113,13 @@ impl Interpreter {
 #[derive(Default)]
 pub(crate) struct Pool {
     waiting: Mutex<Vec<Interpreter>>,
-    /// Whether the interpreters stay between jobs. They are left out of `IDLE`, or other jobs could keep none.
+    /// Whether the interpreters stay between jobs. `IDLE` excludes them, or they would use up the allowance of other jobs.
     is_resident: bool,
 }
 
-/// Number of waiting interpreters in all pools.
+/// Number of idle interpreters in all pools that are not resident.
 static IDLE: AtomicUsize = AtomicUsize::new(0);
-/// Number of cores. It is read once, because that takes longer than a small task.
+/// Number of cores. Cached, because the query takes longer than a small task.
 static CORES: LazyLock<usize> =
     LazyLock::new(|| std::thread::available_parallelism().map_or(1, std::num::NonZero::get));
 
@@ -138,14 +138,14 @@ impl Pool {
         }
     }
 
-    /// Like [`Pool::put`] beyond the limit, for the interpreter of a helper, which gets its next piece at once.
+    /// Like [`Pool::put`], but ignores the limit. For a helper's interpreter, which gets its next piece at once.
     pub(crate) fn keep(&self, interpreter: Interpreter) {
         IDLE.fetch_add((!self.is_resident).into(), Ordering::Relaxed);
         lock(&self.waiting).push(interpreter);
     }
 
-    /// Adds the memory of the waiting interpreters to `used`, and ends those with which it would exceed `most`. Returns whether
-    /// any is left.
+    /// Adds the memory of each idle interpreter to `used`, and ends any that would raise it above `most`. Returns
+    /// whether an interpreter is left.
     pub(crate) fn shrink(&self, used: &mut u64, most: u64) -> bool {
         let mut waiting = lock(&self.waiting);
         waiting.retain_mut(|interpreter| {

@@ -1,4 +1,4 @@
-//! What interpreters report beside their output: the functions of a file, notes, warnings and failures.
+//! What interpreters report besides their output: the functions of a file, notes, warnings and failures.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -13,21 +13,21 @@ use serde::{Deserialize, Serialize};
 use crate::python::plan::Plan;
 use crate::trial::Function;
 
-/// The message that the functions are loaded.
+/// What a job's file defines. An interpreter reports it after loading the file.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Defined {
     /// Likely mistakes in the file.
     pub(crate) notes: Vec<String>,
-    /// Its steps, which are not checked yet.
+    /// The file's steps, not validated yet.
     pub(crate) graph: Option<Graph>,
-    /// Whether it takes batches of Arrow.
+    /// Whether the file takes Arrow batches.
     pub(crate) arrow: bool,
     /// For a checkpoint, the digests of its functions: `STEP/SOURCE` for the map of a source, and `STEP/reduce`.
     pub(crate) fingerprints: BTreeMap<String, String>,
-    /// For a checkpoint, a digest of each thing that the functions depend on, by its name for the user.
+    /// For a checkpoint, a digest of each dependency of the functions, keyed by the name that the user sees.
     pub(crate) dependencies: BTreeMap<String, String>,
-    /// For a check, its functions.
+    /// For a check, the file's functions.
     pub(crate) functions: Vec<Function>,
 }
 
@@ -37,19 +37,19 @@ impl Defined {
     }
 }
 
-/// The notes that a job's tasks have given on this machine.
+/// The notes that a job's tasks have issued on this machine, kept to suppress duplicates.
 #[derive(Default)]
 pub(crate) struct Notes(Mutex<BTreeSet<String>>);
 
 impl Notes {
-    /// Passes a note on, unless it was given before.
+    /// Forwards a note to the observer, unless it is a duplicate.
     pub(crate) fn add(&self, note: &str, observer: &dyn Observer) {
         if lock(&self.0).insert(note.into()) {
             observer.note(note);
         }
     }
 
-    /// Issues a `GristmillWarning` of this program's own. `issue` in `_program/user_warnings.py` reads the data.
+    /// Issues a `GristmillWarning` that originates in this program. `issue` in `_program/user_warnings.py` reads the data.
     pub(crate) fn warn(&self, text: &str, observer: &dyn Observer) {
         let data = serde_json::json!([text, ["gristmill:GristmillWarning"], "gristmill", 0, "gristmill"]);
         self.add_warning(&format!("GristmillWarning: {}\n{data}", text.replace('\n', " ")), observer);
@@ -65,13 +65,13 @@ impl Notes {
     }
 }
 
-/// A way to run a task that costs time, and that few jobs need.
+/// A slower but safer way to run a task, which few jobs need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Precaution {
-    /// A function gives other results in a helper.
+    /// Use no helpers, because a function returns different results in a helper.
     NoHelpers,
-    /// A function with options needs actors, which survive a crash and hold back the results of a call until it has succeeded.
+    /// Run functions with options in actors, which survive a crash and hold back the results of a call until it has succeeded.
     Actors,
 }
 
@@ -81,11 +81,11 @@ pub(crate) struct ReportedFailure {
     pub(crate) what: String,
     /// The lines of the traceback.
     pub(crate) words: Vec<String>,
-    /// Bytes of input that were processed before.
+    /// Bytes of input processed before the failure.
     pub(crate) done: u64,
     /// The exception for the Python program that has started the job.
     pub(crate) exception: Option<String>,
-    /// What would have avoided the failure.
+    /// The precaution that would have avoided the failure.
     pub(crate) precaution: Option<Precaution>,
 }
 
@@ -119,7 +119,7 @@ impl Reported {
         self.lines.extend(other.lines);
     }
 
-    /// Passes on all but the counters: notes to the job's observer, and lines to that of a task with this name.
+    /// Forwards everything but the counters: notes and warnings to the job's observer, and lines to the observer of task `name`.
     pub(crate) fn tell(&self, (notes, of_job): (&Notes, &dyn Observer), (of_task, name): (&dyn Observer, &str)) {
         self.notes.iter().for_each(|note| notes.add(note, of_job));
         self.warnings.iter().for_each(|warning| notes.add_warning(warning, of_job));

@@ -12,7 +12,7 @@ use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
 use crate::python::codec::marshal::{self, Reader, begin, mark};
 use crate::python::codec::{pairs, tags};
 
-/// Bytes of keys and entries at which the table is emptied.
+/// Bytes of keys and entries at which the table is flushed.
 const MAX_BYTES: usize = 16 << 20;
 
 /// Receives a pair in marshal's format, and the length of its key.
@@ -38,7 +38,7 @@ pub(crate) struct Fold {
 }
 
 impl Fold {
-    /// Adds a list of pairs by the operation `+`, `<` or `>`. `None` if it is invalid, or `emit` fails.
+    /// Folds a list of pairs with the operation `+`, `<` or `>`. `None` if the list is invalid, or `emit` fails.
     pub(crate) fn push(&mut self, operation: u8, list: &[u8], emit: &mut Emit<'_>) -> Option<()> {
         pairs::each(list, |pair, len| {
             let Some(number) = Number::read(&pair[len..]) else { return self.tuples.add(pair.split_at(len), emit) };
@@ -73,7 +73,7 @@ impl Fold {
         None
     }
 
-    /// Emits all pairs, and forgets them.
+    /// Emits all pairs, and clears the table.
     pub(crate) fn flush(&mut self, emit: &mut Emit<'_>) -> Option<()> {
         for (range, number) in self.entries.drain(..) {
             emit_pair(&self.keys[range], number, &mut self.pair, emit)?;
@@ -135,7 +135,7 @@ impl Tuples {
     }
 }
 
-/// Emits what could not be added, if there is anything.
+/// Emits the remainders that could not be added, unless all are zero.
 fn emit_rests(key: &[u8], rests: &[Number], emit: &mut Emit<'_>) -> Option<()> {
     if rests.iter().all(|rest| *rest == Number::Int(0)) { Some(()) } else { emit_tuple(key, rests, emit) }
 }
@@ -170,7 +170,7 @@ impl Number {
         }
     }
 
-    /// Appends it without its rounding error.
+    /// Appends the number without its rounding error.
     fn write(self, out: &mut Vec<u8>) {
         let value = match self {
             Self::Int(n) => Value::Int(n.into()),

@@ -1,4 +1,5 @@
-//! Gathers the batches of a task, so that the rows with one key can be sorted as one record. After the sort, it joins such records again.
+//! Gathers the batches of a task, so that the rows with one key can be sorted as one record. After the sort, it
+//! concatenates such records again.
 
 use gristmill_engine::row::Batch;
 
@@ -6,7 +7,7 @@ use gristmill_engine::row::Batch;
 pub(super) const GATHERED: usize = 16 << 20;
 /// Target bytes of a record with rows of one key.
 pub(crate) const RECORD: usize = 1 << 20;
-/// The fewest rows that a key must have on average. With fewer, a record for each row is smaller.
+/// Minimum average number of rows per key for grouping. Below it, one record per row is smaller.
 const MIN_ROWS: usize = 16;
 
 #[derive(Default)]
@@ -17,13 +18,13 @@ pub(crate) struct Gathered {
 
 /// Some of the gathered rows.
 pub(super) enum Piece {
-    /// They have one key.
+    /// Rows that share one key.
     Group(Batch),
     Mixed(Batch),
 }
 
 impl Gathered {
-    /// Whether the batches so far must be taken before this one is added.
+    /// Whether to flush before adding `batch`: the batches have reached `bytes`, or have other columns or dictionaries.
     pub(crate) fn refuses(&self, batch: &Batch, bytes: usize) -> bool {
         self.bytes >= bytes || self.batches.first().is_some_and(|first| !first.is_like(batch))
     }
@@ -43,7 +44,7 @@ impl Gathered {
         self.batches.push(batch);
     }
 
-    /// Takes all rows. Those with the same values in these columns stay in their order.
+    /// Takes all rows, grouped by the columns `keys` if that pays off. Rows with equal keys keep their order.
     pub(super) fn take(&mut self, keys: &[String]) -> Vec<Piece> {
         let Self { batches, bytes } = std::mem::take(self);
         let rows: usize = batches.iter().map(Batch::len).sum();

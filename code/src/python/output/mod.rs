@@ -1,7 +1,7 @@
 //! Turns what an interpreter returns into the output of its task.
 //!
-//! `packer` makes the records of a shuffle, and `fold` adds up numbers before that. All else goes to the `outlet`, the `rows` of
-//! an output format and the `views` of batches too. For a sort into groups, batches are `gathered` first.
+//! `packer` builds the records of a shuffle, and `fold` aggregates numbers before that. Everything else goes to the `outlet`,
+//! including the `rows` of an output format and the `views` of batches. For a grouping sort, batches are `gathered` first.
 
 pub(crate) mod fold;
 pub(crate) mod gathered;

@@ -23,12 +23,12 @@ pub(crate) struct Outlet {
     end: End,
     /// Set if the task writes a table.
     encoder: Option<Encoder>,
-    /// The number of records for [`End::Count`], the state of the generator for [`End::Shuffle`], and the
-    /// [further bytes](Join::MORE_BYTES) for [`End::Side`].
+    /// The number of records for [`End::Count`], the state of the random generator for [`End::Shuffle`], or the [extra
+    /// bytes](Join::MORE_BYTES) for [`End::Side`].
     number: u64,
     /// For [`End::Groups`].
     gathered: Gathered,
-    /// The last batch that had only metadata, as it is stored.
+    /// The last metadata-only batch in its stored form, kept to skip duplicates.
     metadata: Vec<u8>,
     /// A warning for the user.
     pub(crate) warning: Option<String>,
@@ -36,7 +36,7 @@ pub(crate) struct Outlet {
 }
 
 impl Outlet {
-    /// `task` is the number of the task.
+    /// `task` is the task's number, which is mixed into the seed of a shuffle.
     pub(crate) fn new(end: End, encoder: Option<Encoder>, task: u32) -> Self {
         let number = if let End::Shuffle(seed) = end { mixed(mixed(seed) ^ u64::from(task)) } else { 0 };
         Self { end, encoder, number, ..Self::default() }
@@ -54,7 +54,7 @@ impl Outlet {
         matches!(self.end, End::Rows | End::Shuffle(_)) || self.end.keys().is_some()
     }
 
-    /// Whether rows with different columns end up with the same.
+    /// Whether the output merges rows with different columns into one schema.
     pub(crate) fn merges(&self) -> bool {
         matches!(self.end, End::Stream | End::Count)
             || self.encoder.as_ref().is_some_and(|own| !own.shows_missing_fields())
@@ -94,7 +94,7 @@ impl Outlet {
         }
     }
 
-    /// Takes a batch that has only metadata.
+    /// Writes a metadata-only batch, unless it repeats the previous one.
     pub(crate) fn metadata(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
         let mut stored = Vec::new();
         batch.store(&mut self.record, &mut stored)?;
@@ -110,7 +110,7 @@ impl Outlet {
         Ok(())
     }
 
-    /// Passes on the metadata of a batch whose rows leave it out.
+    /// Writes a batch's metadata separately, because its rows are stored without it.
     fn keep_metadata(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
         batch.only_metadata().map_or(Ok(()), |only| self.metadata(&only, out))
     }
@@ -152,7 +152,7 @@ impl Outlet {
         self.pack(batch, |outlet, row| outlet.begin_pair(columns.iter().map(|column| &column[row])), out)
     }
 
-    /// Takes the rows of a view: as a batch, unless a column has no one type.
+    /// Writes the rows of a view: as a batch, unless a column has mixed types.
     pub(crate) fn view(&mut self, view: &View<'_>, out: &mut Vec<u8>) -> Result<(), String> {
         match (view.batch().filter(|batch| self.accepts(batch)), &view.keys) {
             (Some(batch), None) => return self.batch(&batch, out),
@@ -173,12 +173,12 @@ impl Outlet {
         self.pairs(&list, out)
     }
 
-    /// Appends a pair for each row of a batch. `key` begins `record` with the key of a row.
+    /// Appends a pair for each row of a batch. `key` must reset `record` to the key of the given row.
     fn pack(&mut self, batch: &Batch, key: impl Fn(&mut Self, usize), out: &mut Vec<u8>) -> Result<(), String> {
         self.keep_metadata(batch, out)?;
         let mut row = 0;
         batch.pack(&mut |[head, cells]| {
-            // The pair that stands for a batch without rows has no key.
+            // An empty batch is written as one pair without a key.
             if batch.is_empty() {
                 self.record = vec![mark::NONE];
             } else {
@@ -192,7 +192,7 @@ impl Outlet {
         })
     }
 
-    /// Begins `record` with the next key, which may consist of these cells.
+    /// Resets `record` to the next key: `cells` if the output has key columns, random bytes for a shuffle, or else `None`.
     fn begin_pair<'c>(&mut self, cells: impl ExactSizeIterator<Item = &'c Value<'c>>) {
         self.record.clear();
         match self.end {
@@ -209,7 +209,7 @@ impl Outlet {
         }
     }
 
-    /// Takes rows that have passed no interpreter, unless one of them has to.
+    /// Writes rows that bypass the interpreter. Returns `false`, and writes nothing, if any row needs the interpreter.
     pub(crate) fn take_rows(&mut self, rows: &[Value<'_>], out: &mut Vec<u8>) -> Result<bool, String> {
         let needed = self.needed().to_vec();
         if !rows.iter().all(|row| needed.iter().all(|name| row.field(name).is_some())) {
@@ -244,7 +244,7 @@ impl Outlet {
         Ok(true)
     }
 
-    /// Takes the keys and values of pairs that have passed no interpreter, unless one of them has to.
+    /// Writes pairs that bypass the interpreter. Returns `false`, and writes nothing, if any pair needs the interpreter.
     pub(crate) fn take_pairs(&mut self, pairs: &[u8], out: &mut Vec<u8>) -> Result<bool, String> {
         let (mut reader, mut values) = (Reader(pairs), Vec::new());
         if self.encoder.is_some() {
@@ -325,7 +325,7 @@ fn streamed<T>(kind: u8, out: &mut Vec<u8>, content: impl FnOnce(&mut Vec<u8>) -
     done
 }
 
-/// The output function of SplitMix64 (Steele, Lea and Flood, OOPSLA 2014). It must never change: seeds repeat an order.
+/// The output function of SplitMix64 (Steele, Lea and Flood, OOPSLA 2014). Never change it: a seed must reproduce its order.
 fn mixed(state: u64) -> u64 {
     let z = (state ^ state >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let z = (z ^ z >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);

@@ -21,7 +21,7 @@ pub(crate) struct Packer {
 const LONGEST: usize = 1 << 30;
 
 impl Packer {
-    /// Appends a record for one of `parts` parts: `part`, or else the one that the key's hash chooses. `None` if the key
+    /// Appends a record for one of `parts` parts: for `part` if it is set, or else by the key's hash. `None` if the key
     /// or the record is too large.
     pub(crate) fn pack(
         &mut self,
@@ -38,7 +38,7 @@ impl Packer {
         (self.key.len() + self.value.len() <= LONGEST).then(|| pack(&self.key, &self.value, out))
     }
 
-    /// Appends the record of one pair, which comes from this source of a join.
+    /// Appends the record of one pair. `side` is the number of its source in a join.
     pub(crate) fn pack_pair(
         &mut self,
         (key, bytes): (&[u8], &[u8]),
@@ -58,7 +58,7 @@ impl Packer {
 
 /// The map task of a pass without a map function.
 pub(crate) struct Unmapped {
-    /// Which of the pass's datasets it reads.
+    /// The index of the dataset that the task reads, among those of the pass.
     side: usize,
     parts: u32,
     reader: records::Reader,

@@ -7,8 +7,8 @@ use crate::python::codec::tags;
 
 pub(super) const INVALID: &str = "its rows are invalid";
 
-/// The rows of an interpreter's frame. It has runs of rows with the same names: each is a tuple of these names, the number of its
-/// rows, and a list of all their cells.
+/// Parses an interpreter's frame of rows. The frame holds runs of rows with the same field names. Each run is a tuple
+/// of these names, the number of rows, and a list of all cells.
 pub(crate) fn rows_of_frame(frame: &[u8]) -> Result<Vec<Value<'_>>, &'static str> {
     let (mut from, mut rows, mut why) = (Reader(frame), Vec::new(), INVALID);
     while !from.0.is_empty() {
@@ -18,7 +18,7 @@ pub(crate) fn rows_of_frame(frame: &[u8]) -> Result<Vec<Value<'_>>, &'static str
 }
 
 fn read_run<'m>(from: &mut Reader<'m>, rows: &mut Vec<Value<'m>>, why: &mut &'static str) -> Option<()> {
-    /// Maximum rows of a run. A limit in bytes would miss rows without cells.
+    /// Maximum rows of a run. A limit in bytes would not bound rows without cells.
     const MAX_ROWS: usize = 1 << 16;
     let len = |from: &mut Reader<'_>, kind| from.byte().filter(|own| *own == kind).and_then(|_| from.len());
     len(from, mark::TUPLE)?;

@@ -6,7 +6,7 @@
 //! column:  its number in the source, a list of cells, or (kind, bytes, levels, missing rows) for `Batch::of_numbers`
 //! ```
 //!
-//! Each part is in marshal's format. Numbers of rows and lengths of lists are bytes, with 32 bits for each.
+//! Each part is in marshal's format. Row numbers and list lengths are packed into `bytes`, with 32 bits for each.
 
 use gristmill_engine::row::{Batch, Level, Value};
 
@@ -17,7 +17,7 @@ const INVALID: &str = "its view of a batch is invalid";
 const UNREADABLE: &str = "its function has failed at a row of Parquet, whose other columns cannot be read";
 
 pub(crate) struct View<'v> {
-    /// Its rows, with the columns that come from the source.
+    /// The view's rows, with only the columns that come from the source.
     kept: Batch,
     columns: Vec<(&'v str, Column<'v>)>,
     /// The key of each row in marshal's format, if the interpreter has chosen them.
@@ -25,11 +25,11 @@ pub(crate) struct View<'v> {
 }
 
 enum Column<'v> {
-    /// Has this number in `kept`.
+    /// The index of a column in `kept`.
     Kept(usize),
     /// A batch of one column.
     New(Batch),
-    /// Cells that no one type holds, each in a struct of its own.
+    /// Cells without a common type, each wrapped in a struct.
     Mixed(Vec<Value<'v>>),
 }
 
@@ -69,7 +69,7 @@ impl<'v> View<'v> {
             number => Some(held(count(number)? as u64)?.clone()),
         };
         let (source, chosen) = match source {
-            // Only an error asks for such a batch, and for one row of it.
+            // The interpreter requests such a batch only to report an error, and only one row of it.
             Some(batch) if batch.has_unread_columns() => {
                 let row = numbers(chosen).map_or(Some(0), |chosen| chosen.first().copied())?;
                 *why = UNREADABLE;
@@ -84,7 +84,7 @@ impl<'v> View<'v> {
             given.push((str::from_utf8(from.sized()?).ok()?, tags::read(&mut from, 0, why)?));
         }
         *why = INVALID;
-        // Rows are chosen only in the columns that stay.
+        // Select the columns first, so that only these are filtered by row.
         let kept = given.iter().filter_map(|(name, column)| Some((*name, source.as_ref()?, count(column)?)));
         let kept = Batch::of_columns(source.as_ref().map_or(rows, Batch::len), &Vec::from_iter(kept)).ok()?;
         let kept = chosen.map_or(Ok(kept.clone()), |chosen| kept.only(&chosen)).ok()?;
@@ -106,7 +106,7 @@ impl<'v> View<'v> {
         (kept.len() == rows).then_some(Self { kept, columns, keys })
     }
 
-    /// `None` if a column has no one type.
+    /// The view as a batch; `None` if a column has mixed types.
     pub(crate) fn batch(&self) -> Option<Batch> {
         let columns = self.columns.iter().map(|(name, column)| match column {
             Column::Kept(n) => Some((*name, &self.kept, *n)),

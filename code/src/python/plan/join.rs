@@ -11,17 +11,17 @@ pub(crate) struct ByName {
     /// For each side: its key columns, and whether its rows without a match are kept.
     pub(crate) keys: [Vec<String>; 2],
     pub(crate) keeps: [bool; 2],
-    /// Follows the name of a right column that the left row has too.
+    /// Appended to the name of a right column if the left row has a column of that name.
     suffix: String,
 }
 
 impl ByName {
-    /// Whether both sides have a key of this name. The result has it once.
+    /// Whether both sides have a key column of this name. The result has that column only once.
     fn is_shared(&self, name: &str) -> bool {
         self.keys[LEFT].iter().zip(&self.keys[RIGHT]).any(|(left, right)| left == name && right == name)
     }
 
-    /// The rows of both batches, side by side. `has_left`: whether the left ones are rows of their side, and not blank.
+    /// Joins the rows of both batches side by side. `has_left` is false if the left rows are blanks for missing matches.
     pub(crate) fn zipped(&self, [left, right]: &[Batch; 2], has_left: bool) -> Result<Batch, String> {
         let (left, right) = (
             if self.keeps[RIGHT] { left.nullable()? } else { left.clone() },

@@ -1,5 +1,5 @@
-//! What this program knows of a Dataset of the Python package: its steps, and how their passes differ from those of a job's
-//! file. The functions are in the job's script, which only interpreters unpickle. `_plan/planner.py` writes both.
+//! The plan of a Dataset of the Python package: its steps, and how their passes differ from those of a job file. The functions
+//! are in the job's script, which only interpreters unpickle. `_plan/planner.py` writes both the plan and the script.
 
 mod join;
 mod route;
@@ -29,18 +29,18 @@ pub(crate) struct Plan {
     /// The routes of tasks, by the names of their functions.
     #[serde(default)]
     routes: BTreeMap<String, Route>,
-    /// The order of each step that sorts, by its number.
+    /// The direction of each sorting step, by step number.
     sorts: BTreeMap<usize, sort::Descends>,
-    /// Those of them that keep only the first record of each key.
+    /// The sorting steps that keep only the first record of each key.
     #[serde(default)]
     firsts: Vec<usize>,
-    /// Those of them that mark where each key begins. The tasks that read them get whole parts.
+    /// The sorting steps that mark where each key begins. The tasks that read their output get whole parts.
     #[serde(default)]
     groups: Vec<usize>,
     /// The steps that join by the names of columns.
     #[serde(default)]
     joins: BTreeMap<usize, ByName>,
-    /// The number of parts of those steps that concatenate into a chosen number.
+    /// The number of parts, for each concatenating step that specifies one.
     #[serde(default)]
     parts: BTreeMap<usize, u32>,
     /// Whether small files share tasks.
@@ -49,36 +49,36 @@ pub(crate) struct Plan {
     /// The functions that run in actors.
     #[serde(default)]
     pub(crate) actors: Vec<Limits>,
-    /// Whether the job may skip only records that these functions fail at, and none that cannot be read.
+    /// Whether the job may skip only records on which its functions fail, and no unreadable ones.
     #[serde(default)]
     pub(crate) is_strict: bool,
-    /// With a checkpoint on this machine, the folder of its saved calls, unless they are saved by number.
+    /// With a local checkpoint, the folder of the saved calls; `None` if `saves_by_number` is set.
     pub(crate) calls: Option<PathBuf>,
-    /// Whether its calls are saved as in format 4, by the number of their task alone.
+    /// Whether calls are saved under their task number alone, as in checkpoint format 4.
     #[serde(default, rename = "has_journal")]
     pub(crate) saves_by_number: bool,
-    /// Whether its result depends on the borders of its tasks.
+    /// Whether the result depends on how the input is split into tasks.
     #[serde(default)]
     pub(crate) shows_tasks: bool,
     /// The argument of `take`: tasks may stop after this many records.
     take: Option<u64>,
-    /// Whether the Dataset has generators of random numbers that are seeded with the task's number, as that of `sample` is.
+    /// Whether the Dataset seeds random number generators with the task's number, as `sample` does.
     pub(crate) samples: bool,
     /// See [`Defined::fingerprints`](super::interpreter::reports::Defined::fingerprints).
     pub(crate) fingerprints: BTreeMap<String, String>,
     pub(crate) dependencies: BTreeMap<String, String>,
 }
 
-/// The actors of a function.
+/// Settings for the actors of one function.
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Limits {
-    /// Their number on each machine; by default that of its threads.
+    /// Number of actors on each machine; by default one per thread.
     pub(crate) interpreters: Option<usize>,
-    /// Whether each makes several calls at once.
+    /// Whether each actor makes several calls at once.
     pub(crate) is_concurrent: bool,
-    /// Set if they stay for later jobs.
+    /// Set if the actors stay alive for later jobs.
     pub(crate) kept: Option<Instance>,
-    /// The names of the tasks whose helpers may hold the function too.
+    /// The names of the tasks whose helpers may run the function too.
     #[serde(default)]
     pub(crate) spreads_in: Vec<String>,
 }
@@ -135,7 +135,7 @@ impl Plan {
         })))
     }
 
-    /// The join by name that a pass does.
+    /// The join by column names that a pass performs, if any.
     pub(crate) fn join(&self, pass: &Pass) -> Option<&ByName> {
         self.joins.get(&pass.step).filter(|_| matches!(pass.work, Work::Probe | Work::Reduce))
     }
@@ -147,7 +147,7 @@ impl Plan {
         pass.work.maps() && step.is_some_and(|step| self.parts.contains_key(&step) || self.groups.contains(&step))
     }
 
-    /// The number of records after which the last tasks of a pass may stop, and the stage of these.
+    /// The number of records after which the last tasks of a pass may stop, and the stage of these tasks.
     pub(crate) fn limit(&self, pass: &Pass) -> Option<(u64, Stage)> {
         self.take.zip(last_stage(pass))
     }
@@ -157,7 +157,7 @@ impl Plan {
         (job.division, job.has_even_tasks, job.parts_by_size) = (Division::default(), true, true);
         job.division.least = self.maps_whole_parts(pass).then_some(u64::MAX);
         if let Some(read) = self.read(pass) {
-            // Only Parquet is read without a format. The columns of others are chosen as they are parsed.
+            // Only Parquet is read without a format. For other formats, the parser selects the columns.
             let is_parquet = self.input(pass).is_some_and(|n| self.graph.inputs[n].format.is_none());
             (job.reads_records, job.columns) =
                 (read.is_stored, if is_parquet { read.columns.clone() } else { Vec::new() });

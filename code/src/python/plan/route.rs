@@ -1,4 +1,4 @@
-//! How the records of a Dataset's task enter and leave it, and what is read of its inputs.
+//! How records enter and leave a Dataset's task, and how its inputs are read.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::python::codec::tags;
 #[serde(default)]
 pub(crate) struct Route {
     pub(crate) takes: Takes,
-    /// For [`Takes::Views`], the columns that its functions read, unless they may read any.
+    /// For [`Takes::Views`], the columns that the task's functions read; `None` if they may read any.
     pub(crate) reads: Option<Vec<String>>,
     pub(crate) end: End,
     /// See [`Scan`](gristmill_engine::row::Scan).
@@ -35,37 +35,37 @@ pub(crate) enum Takes {
     Nothing,
 }
 
-/// What becomes of a task's records.
+/// The form in which a task writes its records.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum End {
-    /// Pairs or lines, among which there is no table.
+    /// Pairs or lines, with no table among them.
     #[default]
     Pairs,
     /// A dataset, in which a batch is one record.
     Batches,
-    /// The same for a join by these columns. They are the keys of other rows.
+    /// Like `Batches`, for one side of a join on these columns. Rows outside of a batch get these columns as their keys.
     Side(Vec<String>),
     /// A dataset with a record for each row, so that it can be cut anywhere.
     Rows,
-    /// The same, with these columns as the keys.
+    /// Like `Rows`, with these columns as the keys.
     Keys(Vec<String>),
-    /// The same for a sort whose order the user sees.
+    /// Like `Keys`, for a sort whose order the user sees.
     Order(Vec<String>),
     /// Like `Keys`, but many rows with one key may share a record.
     Groups(Vec<String>),
     /// Like `Rows`, with random keys from this seed.
     Shuffle(u64),
-    /// The rows of an output, with these columns or all, and the name of its codec.
+    /// Rows in an output format: these columns (all if empty), compressed with the named codec.
     Table { columns: Vec<String>, compress: Option<String> },
     /// Frames of batches and of pairs, which the caller maps into memory.
     Stream,
-    /// Their number.
+    /// Only the number of records.
     Count,
 }
 
 impl End {
-    /// The columns that are the keys of its rows, if any are.
+    /// The key columns of the rows, if there are any.
     pub(crate) fn keys(&self) -> Option<&[String]> {
         match self {
             Self::Side(names) | Self::Keys(names) | Self::Order(names) | Self::Groups(names) => Some(names),
@@ -84,19 +84,19 @@ pub(crate) struct Read {
     pub(crate) is_output: bool,
     /// Whether each file is a record with exactly its bytes.
     pub(crate) is_raw: bool,
-    /// Whether functions get these files opened.
+    /// Whether functions receive each such file as an open file.
     pub(crate) opens_files: bool,
-    /// Whether only the columns of Parquet files are read, and none of their rows.
+    /// Whether to read only the schema of Parquet files, and no rows.
     pub(super) has_no_rows: bool,
     pub(crate) columns: Vec<String>,
     pub(crate) types: BTreeMap<String, Spelling>,
-    /// The cells of CSV that stand for a missing value.
+    /// CSV cell texts that mean a missing value.
     pub(crate) null_values: Vec<String>,
     pub(super) encoding: Option<String>,
     filters: Vec<Vec<(String, Operator, Vec<Literal>)>>,
 }
 
-/// A value of a filter. Its tag is that of [`tags`], `i` for an integer, `f` for a float, or `b` for bytes in hexadecimal.
+/// A value in a filter. Its tag is one from [`tags`], or `i` for an integer, `f` for a float, or `b` for hexadecimal bytes.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(untagged)]
 enum Literal {

@@ -1,5 +1,5 @@
-//! The pass of `sort_by`, `shuffle`, `group_by`, and `distinct` by columns: sorts the pairs of a dataset into sampled ranges of keys, without an
-//! interpreter.
+//! The pass of `sort_by`, `shuffle`, `group_by`, and `distinct` by columns: sorts the pairs of a dataset into sampled
+//! key ranges, without an interpreter.
 
 use gristmill_engine::app::{App, Bytes, Chunk, Emit, Format, Output, Shuffle, Values};
 use gristmill_engine::format::records;
@@ -20,7 +20,7 @@ pub(super) enum Descends {
 }
 
 impl Descends {
-    /// Appends the bytes by which a key sorts. `tuple` is a buffer.
+    /// Appends the sort bytes of a key. `tuple` is a scratch buffer.
     fn encode(&self, plain: &[u8], tuple: &mut Vec<u8>, out: &mut Vec<u8>) -> Option<()> {
         // The encoding of a tuple has an end mark, so its complement sorts in reverse.
         let mut alone = |item: &[u8], descends: bool| {
@@ -43,16 +43,17 @@ impl Descends {
     }
 }
 
-/// A sorted pair keeps its key only if that has a class, whose own order `Sorted` in `_operators/each.py` checks.
+/// The sort job. A pair keeps its key only if the key has a class: `Sorted` in `_operators/each.py` checks that class's
+/// own order.
 pub(super) struct Sort {
     pub(super) descends: Descends,
     /// Whether only the first pair of each key is written.
     pub(super) keeps_first: bool,
-    /// Whether the pair `(True, None)` comes before those of each key.
+    /// Whether to write the marker pair `(True, None)` before the pairs of each key.
     pub(super) marks_keys: bool,
 }
 
-/// Begins the key of a batch that has only metadata. It comes first, so that a limit keeps it.
+/// Key prefix of a metadata-only batch. It sorts first, so that a limit does not drop the batch.
 const METADATA: u8 = 0;
 
 impl App for Sort {

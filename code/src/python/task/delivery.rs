@@ -1,7 +1,7 @@
 //! Delivers the output of a job's last tasks to the calling program while they run. The other side is `_client/stream.py`.
 //!
-//! A task writes chunks as the files `TASK-NUMBER` of a folder, and ends with an empty one. The caller reads them in that order,
-//! and removes them. Tasks pause while too many wait.
+//! A task writes its chunks to a folder as files named `TASK-NUMBER`, and ends with an empty one. The caller reads them
+//! in that order, and removes them. Tasks pause while too many chunks are unread.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -15,7 +15,7 @@ use gristmill_engine::sync::lock;
 /// A chunk ends at this many bytes, or after this time.
 const CHUNK: usize = 1 << 20;
 const PERIOD: Duration = Duration::from_millis(10);
-/// Bytes of chunks that may wait. Beyond that, a task goes on only while fewer than `NEXT` bytes precede its next chunk.
+/// Maximum bytes of unread chunks. Above it, a task continues only while fewer than `NEXT` bytes precede its next chunk.
 const WAITING: usize = 256 << 20;
 const NEXT: usize = 8 << 20;
 /// A smaller chunk counts as this many bytes, which bounds the number of files.
@@ -30,7 +30,7 @@ pub(crate) struct Delivery {
 
 #[derive(Default)]
 struct State {
-    /// The bytes of each chunk that the caller may not have read, by its task and number, and their sum.
+    /// The size of each possibly unread chunk, keyed by task and chunk number, and the sum of these sizes.
     waiting: BTreeMap<(u32, u64), usize>,
     bytes: usize,
     /// The tasks that have begun, and those that have written a chunk.
@@ -48,7 +48,7 @@ impl Delivery {
         Chunks { delivery: self, next: (attempt.task, 0), bytes: Vec::new(), due: Instant::now() }
     }
 
-    /// Whether the caller may have some of a task's output, so that the task cannot start again.
+    /// Whether the caller may have read some of a task's output. The task then cannot restart.
     pub(crate) fn has_written(&self, attempt: &Attempt<'_>) -> bool {
         lock(&self.state).written.contains(&attempt.task)
     }
@@ -68,7 +68,7 @@ pub(crate) struct Chunks<'c> {
 }
 
 impl Chunks<'_> {
-    /// Whether the task must wait for the caller. If so, it has waited briefly.
+    /// Whether the task must wait for the caller. Sleeps for `PERIOD` before it returns `true`.
     pub(super) fn pauses(&self) -> bool {
         let (mut state, task) = (lock(&self.delivery.state), self.next.0);
         while state.bytes > WAITING

@@ -1,7 +1,7 @@
-//! A helper: an idle interpreter that computes a piece of another task. `calls/helpers.rs` is the side of that task.
+//! A helper: an idle interpreter that computes a piece of another task. `calls/helpers.rs` is that task's side.
 //!
-//! A piece begins with its [`Site`](frame::Site). Then come the frames of a small task, or the number of a function and a piece for its actors.
-//! Its result is a line of JSON with all that was reported, and then the frames of the kinds `Save` and `Outcomes`.
+//! A piece begins with its [`Site`](frame::Site). The frames of a small task follow, or else the number of a function and a piece
+//! for its actors. The result is a line of JSON with everything that was reported, then the `Save` and `Outcomes` frames.
 
 use std::path::Path;
 use std::sync::Mutex;

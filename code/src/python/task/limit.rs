@@ -10,7 +10,7 @@ pub(crate) struct Limit {
     most: u64,
     /// The stage whose tasks count their records.
     pub(crate) stage: Stage,
-    /// For each task, by its number: its records so far, and whether it has ended.
+    /// By task number: the records taken so far, and whether the task has ended.
     taken: Mutex<BTreeMap<u32, (u64, bool)>>,
 }
 
@@ -19,10 +19,10 @@ pub(crate) struct Limit {
 pub(crate) struct Limited<'l> {
     limit: &'l Limit,
     task: u32,
-    /// Number of records that it needed at its start, and that it still needs.
+    /// Records that the task needed when it started, and records that it still needs.
     pub(crate) room: u64,
     pub(super) left: u64,
-    /// Whether all earlier tasks had ended at its start. Otherwise fewer of its records may be needed.
+    /// Whether all earlier tasks had ended when this one started. Otherwise `room` is only an upper bound.
     pub(crate) is_exact: bool,
 }
 

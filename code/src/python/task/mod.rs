@@ -1,7 +1,7 @@
 //! Runs a task in an interpreter: sends frames of input, and handles the frames that it returns.
 //!
-//! A task may have a `limit` of records, and start again with `precautions`. The piece of a `helper` is a small task too.
-//! For `Dataset.stream`, `delivery` sends a task's output to the calling program while the task runs.
+//! A task may have a record `limit`, and may restart with `precautions`. A `helper` runs each piece as a small task
+//! too. For `Dataset.stream`, `delivery` sends a task's output to the calling program while the task runs.
 
 pub(crate) mod delivery;
 mod helper;
@@ -32,9 +32,9 @@ use precautions::Guard;
 
 /// Maximum bytes of frames that wait for the interpreter to read them.
 const WAITING: usize = 2 << 20;
-/// Bytes of frames after which no further one is begun in the same write.
+/// Once a write has this many bytes, no further frame is added to it.
 const SENT_AT_ONCE: usize = 1 << 20;
-/// Part number which means that the key's hash chooses the part.
+/// The part number that means: partition by the key's hash.
 const BY_HASH: u32 = u32::MAX;
 
 /// A running task.
@@ -45,15 +45,15 @@ pub(crate) struct Task<'t> {
     /// Returned to the pool if the task succeeds, else ended.
     interpreter: Option<Interpreter>,
     feeder: Feeder,
-    /// Number of bytes of the feeder's frames that were sent, and of the bytes that then remain of a frame.
+    /// Bytes of the feeder's frames that were sent, and bytes that remain of the partly sent frame.
     sent: usize,
     unsent: usize,
-    /// The files that have begun since the last input.
+    /// Name and format of each file that has begun since the last call with input.
     next_inputs: Vec<(String, Format)>,
     /// `None` for the task of a helper.
     calls: Option<Calls<'t>>,
     guard: Option<Guard<'t>>,
-    /// The counters of its helpers.
+    /// The counters that the task's helpers have reported.
     helped: Counters,
     name: String,
     /// Number of earlier attempts on this machine.
@@ -79,7 +79,7 @@ pub(crate) struct Task<'t> {
 }
 
 impl<'t> Task<'t> {
-    /// A task that belongs to no attempt, as that of a helper.
+    /// A task that belongs to no attempt, such as a helper's.
     pub(crate) fn new(
         (pool, notes): (&'t Pool, &'t Notes),
         mut interpreter: Interpreter,
@@ -141,7 +141,7 @@ impl<'t> Task<'t> {
         }
     }
 
-    /// Answers the interpreter's question about its pieces, and passes on what helpers and actors have reported.
+    /// Answers the interpreter's question about its pieces, and forwards what helpers and actors have reported.
     fn answer(&mut self) -> Result<(), Failed> {
         let Some(reported) = self.calls.as_mut().map(Calls::advance).transpose().map_err(failed)? else {
             return Ok(());
@@ -151,7 +151,7 @@ impl<'t> Task<'t> {
         Ok(())
     }
 
-    /// Sends frames of input, or between two of them an answer.
+    /// Sends frames of input. A pending answer goes out at the next frame boundary.
     fn send(&mut self) -> Result<(), Failed> {
         let (Some(interpreter), frames) = (&mut self.interpreter, &mut self.feeder.router.frames) else {
             return Ok(());
@@ -165,7 +165,7 @@ impl<'t> Task<'t> {
             }
             input = &input[..input.len().min(self.unsent)];
         }
-        // No frame is begun before its length is known.
+        // Do not start sending a frame before its length is known.
         let (mut end, mut known) = (self.unsent, input.len());
         while end < known {
             match input[end..].first_chunk() {
@@ -181,14 +181,15 @@ impl<'t> Task<'t> {
             self.unsent += HEAD + input[self.unsent..].first_chunk().map_or(0, |len| u32::from_le_bytes(*len) as usize);
         }
         (self.sent, self.unsent) = (self.sent + given, self.unsent - given);
-        // With a slow interpreter some frames always wait. Moving them costs no more than sending the others did.
+        // A slow interpreter never empties the buffer. Compact it once half is sent, so the move costs no more than the
+        // sending did.
         if 2 * self.sent >= frames.len() {
             frames.drain(..std::mem::take(&mut self.sent));
         }
         Ok(())
     }
 
-    /// The bytes of input that may be taken before the interpreter has to catch up.
+    /// Bytes of input that the task can accept before the interpreter has to catch up.
     fn room(&self) -> usize {
         let router = &self.feeder.router;
         if router.held.is_full() { 0 } else { WAITING.saturating_sub(router.frames.len() - self.sent) }
@@ -201,7 +202,7 @@ impl<'t> Task<'t> {
             .map_err(failed)
     }
 
-    /// Fails at a record that cannot be parsed, if the job may skip only those that its functions fail at.
+    /// Fails on a record that cannot be parsed, if the job may skip only records on which its functions fail.
     fn refuse_unreadable(&mut self) -> Result<(), Failed> {
         let bad = if self.feeder.is_strict { self.feeder.bad_records() } else { Vec::new() };
         let Some(Bad { at, reason, .. }) = bad.first() else { return Ok(()) };
@@ -209,7 +210,7 @@ impl<'t> Task<'t> {
         Err(failed(format!("a record cannot be read: {reason}; --skip-bad-records N allows skipping it")))
     }
 
-    /// With a delivery, it empties `out`. Call it before returning to the engine, which would store that.
+    /// With a delivery, moves `out` into it. Call this before returning to the engine, which would otherwise store `out`.
     fn deliver(&mut self, out: &mut Vec<u8>) -> Result<(), Failed> {
         self.chunks.as_mut().map_or(Ok(()), |chunks| chunks.take(out, self.counters.is_some()).map_err(failed))
     }

@@ -1,4 +1,4 @@
-//! Precautions that the tasks of a pass take only once one of them has needed them, because they cost time.
+//! Precautions cost time, so the tasks of a pass take one only after a task has failed without it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -8,7 +8,7 @@ use gristmill_engine::sync::lock;
 
 use crate::python::interpreter::reports::Precaution;
 
-/// The stage and the number of a task, and the start of its input.
+/// A task's stage, its number, and the start offset of its input.
 type TaskKey = (Stage, u32, u64);
 
 fn key_of(attempt: &Attempt<'_>) -> TaskKey {
@@ -50,7 +50,7 @@ impl Guard<'_> {
         self.taken.contains(&precaution)
     }
 
-    /// Lets the task start again with a precaution, unless it has had that one. Returns whether it does.
+    /// Enables a precaution so that the task restarts with it. Returns `false` if this attempt had it already.
     pub(super) fn take(&self, precaution: Precaution) -> bool {
         if !self.has(precaution) {
             lock(&self.all.taken).insert(precaution);

@@ -21,13 +21,13 @@ const NAN: u8 = 0x22;
 const BYTES: u8 = 0x30;
 const STR: u8 = 0x40;
 const TUPLE: u8 = 0x50;
-/// Begins the tuple of a key of another type, which so sorts after all others.
+/// Begins the tuple of a typed key, so that such keys sort after all others.
 const TYPED: u8 = 0x60;
-/// Follows a number, before the fraction of a Decimal that lies between it and the next number.
+/// Marks a Decimal that lies between the preceding number and the next one. The Decimal's fraction follows.
 const ABOVE: u8 = 0xf0;
-/// How a tuple begins whose second item is the key, and whose third is its pickled original or the fraction of a Decimal.
+/// Prefix of an annotated tuple. Its second item is the key, and its third the pickled original or the fraction of a Decimal.
 const ANNOTATED: &[u8] = b"(\x03\0\0\0S";
-/// How a tuple begins whose second item names a type, and whose third orders its keys.
+/// Prefix of a typed key's tuple. Its second item names the type, and its third orders the keys of that type.
 const OF_TYPE: &[u8] = b"(\x03\0\0\0.";
 /// The end of a tuple. It sorts before anything that may follow in a longer tuple.
 const END: u8 = 0;
@@ -49,7 +49,7 @@ pub(crate) fn encode(key: &[u8], out: &mut Vec<u8>) -> Option<bool> {
     reader.0.is_empty().then_some(same && plain.len() == key.len())
 }
 
-/// The part of a key that sorts.
+/// Strips the pickled original from a key, which leaves the part that is compared.
 pub(crate) fn without_original(key: &[u8]) -> &[u8] {
     let Some(mut items) = key.strip_prefix(ANNOTATED).map(Reader) else { return key };
     items.value().filter(|_| items.0.starts_with(&[mark::BYTES])).unwrap_or(key)

@@ -1,5 +1,5 @@
-//! The plain keys that sort like dates, times, Decimals and UUIDs. They equal those that `_codec/keys.py` makes for such values
-//! without a tag, as for an instance of a subclass.
+//! Converts dates, times, Decimals and UUIDs to plain keys with the same order. `_codec/keys.py` builds equal keys for
+//! such values when they have no tag, as with an instance of a subclass.
 
 use std::cmp::Ordering;
 
@@ -53,7 +53,8 @@ fn tuple<const N: usize>(start: &[u8], items: [Value<'_>; N]) -> Vec<u8> {
     out
 }
 
-/// An equal integer or float if there is one. Otherwise the greatest of these below the number, with its fraction.
+/// The key of a Decimal: an equal integer or float if one exists. Otherwise the greatest integer or float below it,
+/// annotated with the Decimal's fraction.
 fn of_decimal(digits: &str) -> Option<Vec<u8>> {
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
     let (truncated, fraction) = (whole.parse::<i128>().ok()?, fraction.trim_end_matches('0'));
@@ -77,14 +78,14 @@ fn of_decimal(digits: &str) -> Option<Vec<u8>> {
     Some(tuple(ANNOTATED, [below, Value::text(format!("{rest:0places$}").as_bytes())]))
 }
 
-/// Like [`of_decimal`] for numbers beyond 128 bits, which it computes with digits.
+/// Like [`of_decimal`] for numbers beyond 128 bits. It computes digit by digit.
 fn of_wide_decimal(digits: &str) -> Option<Vec<u8>> {
     let (is_negative, magnitude) = digits.strip_prefix('-').map_or((false, digits), |rest| (true, rest));
     let (whole, fraction) = magnitude.split_once('.').unwrap_or((magnitude, ""));
     let fraction = fraction.trim_end_matches('0');
     (digits.len() <= MAX_DIGITS && whole.bytes().chain(fraction.bytes()).all(|digit| digit.is_ascii_digit()))
         .then_some(())?;
-    // The floor of a negative number lies beyond its whole part, and its distance from there is the complement of its fraction.
+    // The floor of a negative number with a fraction is its whole part minus 1. The remainder is the complement of the fraction.
     let is_beyond = is_negative && !fraction.is_empty();
     let complement = |(at, digit): (usize, u8)| b'9' + u8::from(at + 1 == fraction.len()) - (digit - b'0');
     let rest: Vec<u8> =
@@ -100,7 +101,7 @@ fn of_wide_decimal(digits: &str) -> Option<Vec<u8>> {
     let (mut below, nearest) = (Vec::new(), digits.parse::<f64>().ok()?);
     number(is_negative, super::trimmed(&floor), &mut below);
     if !fraction.is_empty() && whole.parse::<u64>().is_ok_and(|n| n + u64::from(is_beyond) < 1 << 53) {
-        // A float has at most 1074 places.
+        // A float has at most 1074 decimal places.
         let exact = format!("{:.1074}", nearest.abs());
         let (own_whole, own_fraction) = exact.split_once('.')?;
         let order =

@@ -1,4 +1,4 @@
-//! A join whose small side is in memory. The batches of the other side are never taken apart.
+//! A join whose small side is in memory. The batches of the other side are never split into rows.
 
 use std::sync::Arc;
 
@@ -52,11 +52,11 @@ pub(super) struct Probe {
     names: Vec<String>,
     keeps_unmatched: bool,
     reader: records::Reader,
-    /// The rows of the last record, the number of the next, and the number of its matches that the window has got.
+    /// The rows of the last record, the index of the next row, and how many of its matches are in the window already.
     rows: Rows,
     next: usize,
     given: usize,
-    /// The bytes of each of these rows, once one has several matches.
+    /// The size of each row in bytes. Computed only once a row has several matches.
     sizes: Vec<usize>,
 }
 
@@ -129,7 +129,7 @@ impl Strategy for Probe {
             }
             (self.next, self.given) = (self.next + 1, 0);
         }
-        // The next record replaces the current batch.
+        // The next record replaces the current batch, so the window must be emptied first.
         Ok(if self.rows.batch.is_some() { window.is_empty() } else { !window.is_full() })
     }
 }

@@ -1,8 +1,8 @@
-//! Joins rows by the names of their columns. Rows of tables pass no interpreter, and keep their types.
+//! Joins rows by the names of their columns. Rows of tables bypass the interpreter, and keep their types.
 //!
-//! Each side is a dataset of batches, and of pairs for other rows. `side` reads its rows with their keys. If one side is small, `broadcast`
-//! looks up the keys of the other in it. Otherwise both are shuffled, and `sorted` merges them. Both pass the rows that belong together
-//! to a `window`, which makes batches of them.
+//! Each side is a dataset of batches, with pairs for all other rows. `side` reads its rows with their keys. If one side
+//! is small, `broadcast` looks up the other side's keys in it. Otherwise both sides are shuffled, and `sorted` merges
+//! them. Both strategies pass matching rows to a `window`, which builds batches from them.
 
 mod broadcast;
 mod side;
@@ -21,9 +21,9 @@ use super::router::Router;
 use crate::python::plan::ByName;
 use window::Window;
 
-/// Finds the rows that belong together.
+/// A way to find matching rows.
 trait Strategy {
-    /// Takes bytes of input, up to the end of a record. Returns their number. Called only after `resume` has returned true.
+    /// Consumes input up to the end of a record, and returns the number of bytes. Called only after `resume` has returned `true`.
     fn take(&mut self, bytes: &[u8], window: &mut Window) -> Result<usize, String>;
 
     /// Ends the input.
@@ -56,7 +56,7 @@ impl Joiner {
         &self.window.types
     }
 
-    /// Returns how many bytes were taken. It stops after a window, because a row may have many matches.
+    /// Returns how many bytes were consumed. Stops after one full window, because a row may have many matches.
     pub(crate) fn push(&mut self, bytes: &[u8], to: &mut Router, out: &mut Vec<u8>) -> Result<usize, String> {
         let mut taken = 0;
         while taken < bytes.len() {
@@ -68,7 +68,7 @@ impl Joiner {
         Ok(taken)
     }
 
-    /// Passes on a further window after the end of the input. Returns whether it was the last.
+    /// Emits the next window after the input has ended. Returns whether it was the last.
     pub(crate) fn finish(&mut self, to: &mut Router, out: &mut Vec<u8>) -> Result<bool, String> {
         while self.strategy.resume(&mut self.window)? {
             if std::mem::replace(&mut self.has_ended, true) {

@@ -12,14 +12,14 @@ use crate::python::codec::marshal::{Reader, begin, mark};
 use crate::python::codec::pairs::{self, DAMAGED, TOO_LARGE};
 use crate::python::codec::{key, tags};
 
-/// The batches without rows that have the columns of a side, each with its id.
+/// The schemas of a side. Each template is an empty batch, identified by the hash of its bytes.
 #[derive(Clone, Default)]
 pub(super) struct Templates {
     pub(super) all: Vec<Batch>,
-    /// The bytes of a row without values. Lists of a fixed size take room even then.
+    /// Size in bytes of an all-null row. Fixed-size lists take space even when they are null.
     pub(super) blank_size: usize,
     numbers: BTreeMap<u64, usize>,
-    /// The fields of the rows that come from no batch.
+    /// The field names of the rows that are not in a batch.
     fields: BTreeSet<Vec<u8>>,
 }
 
@@ -44,12 +44,12 @@ impl Templates {
 /// The rows of one record.
 #[derive(Default)]
 pub(super) struct Rows {
-    /// The encoded keys, and the end of each. A row that cannot match has an empty one.
+    /// The encoded keys, and the end offset of each. A row that cannot match has an empty key.
     keys: Vec<u8>,
     ends: Vec<usize>,
     /// The first of the keys in marshal's format, for a message.
     pub(super) example: Vec<u8>,
-    /// A batch with the id of its template, or else the only row.
+    /// The record's batch with the id of its template. Without a batch, `value` holds the record's only row.
     pub(super) batch: Option<(Batch, u64)>,
     pub(super) value: Vec<u8>,
     /// A template that this record has added, in Arrow's IPC format.
@@ -100,7 +100,8 @@ impl Rows {
         self.batch.insert((batch, 0)).0.template()
     }
 
-    /// Returns a template with those fields of the row that are new. A pair without a key has only the fields of rows that are pickled.
+    /// Reads a pair, and returns a template with the row's new fields, if any. A pair without a key is not a row: it
+    /// only lists the fields of pickled rows.
     fn read_pair(&mut self, record: &[u8], known: &mut BTreeSet<Vec<u8>>) -> Result<Option<Batch>, String> {
         let (key, row) = pairs::split(record).ok_or(DAMAGED)?;
         if let Some(mut items) = key::without_original(key).strip_prefix(&[mark::TUPLE]).map(Reader) {
@@ -149,7 +150,7 @@ impl Rows {
     }
 }
 
-/// The only item of a key of one column, or else the key.
+/// Unwraps a single-column key from its tuple. Returns other keys unchanged.
 pub(super) fn alone(key: &[u8]) -> &[u8] {
     key.strip_prefix(b"(\x01\0\0\0").unwrap_or(key)
 }

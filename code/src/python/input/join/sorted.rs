@@ -1,7 +1,7 @@
-//! A join whose sides are both shuffled. The right rows of a key come first and wait in a [`Spool`]; the left ones stream by.
+//! A join whose sides are both shuffled. The right rows of a key come first and wait in a [`Spool`]; the left rows are streamed.
 //!
-//! The key of a record is that of its row, and a byte for its side. Each map task also sends its templates to every part, with a key
-//! that sorts before all others. So a row names its template only by an id, and every reducer knows all columns of both sides.
+//! A record's key is its row's key, then a byte for its side. Each map task also sends its templates to every part, under a key
+//! that sorts first. So a row names its template only by an id, and every reducer knows all columns of both sides.
 
 use std::path::PathBuf;
 
@@ -17,17 +17,18 @@ use crate::python::codec::key;
 use crate::python::codec::pairs::DAMAGED;
 use crate::python::plan::{ByName, LEFT, RIGHT};
 
-/// How those keys begin that no row has. Rows that cannot match get `UNMATCHED`, their side and a number, so that all parts share them.
+/// Key prefixes that no row's key has. A row that cannot match gets `UNMATCHED`, its side and a counter, which spreads
+/// such rows over all parts.
 const TEMPLATE: u8 = 0;
 const UNMATCHED: u8 = 1;
 const END: u8 = 2;
 
-/// The last byte of a key for a side, or the side for such a byte.
+/// Converts a side to the last byte of a key, or back. The right side sorts first.
 fn flipped(side: usize) -> usize {
     side ^ 1
 }
 
-/// A key of the shuffle for a report.
+/// Formats a shuffle key for a report, without its side byte.
 pub(crate) fn written_key(bytes: &[u8]) -> Vec<u8> {
     key::written(&bytes[..bytes.len().saturating_sub(1)])
 }
@@ -103,13 +104,13 @@ impl Session for Shuffling {
 /// The reducer.
 pub(super) struct Merge {
     keeps: [bool; 2],
-    /// The next record, as far as it has arrived.
+    /// The bytes of the next record that have arrived so far.
     record: Vec<u8>,
     /// The current key, its right rows, and whether these have been joined.
     key: Vec<u8>,
     rights: Spool,
     are_joined: bool,
-    /// The left row that is being joined with them. It is empty if it is blank.
+    /// The left row that is being joined with `rights`. An empty one stands for a blank row.
     left: Option<Vec<u8>>,
 }
 
@@ -117,7 +118,7 @@ fn spool_failed(e: std::io::Error) -> String {
     format!("the rows of a frequent key cannot be kept on disk: {e}")
 }
 
-/// The bytes that a record lacks.
+/// Number of bytes still missing from a record, or from its header while that is incomplete.
 fn lacking(record: &[u8]) -> usize {
     let lengths =
         record.first_chunk::<HEAD>().map(|head| head.as_chunks().0.iter().map(|len| u32::from_le_bytes(*len) as usize));
@@ -130,7 +131,7 @@ impl Merge {
         Self { keeps: join.keeps, record, key, rights: Spool::new(scratch), are_joined, left }
     }
 
-    /// Handles the complete record. Returns whether it is done with it.
+    /// Handles the complete record. Returns `false` if it must be handled again, after the unmatched right rows are emitted.
     fn handle(&mut self, window: &mut Window) -> Result<bool, String> {
         let mut parts = None;
         packed::each(&self.record, |key, row| {

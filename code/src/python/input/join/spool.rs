@@ -1,11 +1,11 @@
-//! The rows of one key, which a join reads several times. Those of a frequent key lie in a file.
+//! Buffers the rows of one key, which a join reads several times. The rows of a frequent key spill to a file.
 
 use std::fs::File;
 use std::io::Write as _;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 
-/// Bytes from which rows are written as a block.
+/// Size in bytes at which a block of rows is written to the file.
 const BLOCK: usize = 4 << 20;
 
 #[derive(Default)]
@@ -14,9 +14,9 @@ pub(super) struct Spool {
     /// Full blocks are written to this file. `ends` has the offset at which each ends.
     file: Option<File>,
     ends: Vec<u64>,
-    /// The last block. Each row follows its length.
+    /// The last block, which stays in memory. Rows are length-prefixed.
     last: Vec<u8>,
-    /// The number of the block that is being read, its bytes unless it is the last, and the offset of its next row.
+    /// The read cursor: the block's number, its bytes if it comes from the file, and the offset of its next row.
     number: usize,
     loaded: Vec<u8>,
     offset: usize,

@@ -1,4 +1,5 @@
-//! Gathers the pairs of rows that a join has found, and passes them on: as batches if one side is a table, and else to the interpreter.
+//! Collects the pairs of rows that a join has matched. Emits them as batches if one side is a table, or else sends them
+//! to the interpreter.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use crate::python::input::probe::KeyTypes;
 use crate::python::input::router::Router;
 use crate::python::plan::{ByName, LEFT, RIGHT};
 
-/// Pairs and bytes from which it is full.
+/// A window is full at this many pairs or bytes.
 const FULL_PAIRS: usize = 8192;
 const FULL_BYTES: usize = 4 << 20;
 const LOST_TYPES: &str = "a join turns a table's rows into Python's values, and so loses their types, because Arrow would change the \
@@ -21,28 +22,28 @@ const LOST_TYPES: &str = "a join turns a table's rows into Python's values, and 
 
 #[derive(Clone, Copy)]
 pub(super) enum Row<'r> {
-    /// Stands for the match that a row does not have.
+    /// Placeholder for the missing match of a row.
     Blank,
-    /// As `side.rs` describes it.
+    /// A row in the format that `side.rs` describes.
     Stored(&'r [u8]),
-    /// A row of [`Window::current`], and the bytes that it adds.
+    /// The index of a row in [`Window::current`], and the bytes that it adds to the window.
     Current(u32, usize),
 }
 
-/// Rows that make one batch together.
+/// The origin of a row. Rows of the same kind form one batch.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
     Blank,
     Values,
     Current,
-    /// The id of their template.
+    /// Packed rows, with the id of their template.
     Packed(u64),
 }
 
 #[derive(Default)]
 struct Rows {
     bytes: Vec<u8>,
-    /// The end of each row in the bytes, or its number in the current batch.
+    /// The end offset of each row in `bytes`, or its index in the current batch.
     ends: Vec<usize>,
 }
 
@@ -51,7 +52,7 @@ impl Rows {
         std::iter::once(&0).chain(&self.ends).zip(&self.ends).map(|(start, end)| &self.bytes[*start..*end])
     }
 
-    /// `None` unless Arrow holds these values just as they are.
+    /// The rows as a batch; `None` unless Arrow can hold the values unchanged.
     fn as_batch(&self) -> Option<Batch> {
         let row = |value| tags::read(&mut Reader(value), 0, &mut "").filter(|row| matches!(row, Value::Struct(_)));
         Batch::of_exact_rows(&self.values().map(row).collect::<Option<Vec<_>>>()?)
@@ -73,7 +74,7 @@ pub(super) struct Window {
     pub(super) types: KeyTypes,
     /// In a broadcast join, the batch of the large side whose keys are being looked up.
     pub(super) current: Option<Batch>,
-    /// The pairs by their kinds, in the order in which these first occur.
+    /// The pairs, grouped by the kinds of their rows, in order of first occurrence.
     groups: Vec<([Kind; 2], [Rows; 2])>,
     numbers: BTreeMap<[Kind; 2], usize>,
     pairs: usize,
@@ -128,7 +129,7 @@ impl Window {
         self.pairs += 1;
     }
 
-    /// Passes on all pairs.
+    /// Emits all pairs, and empties the window.
     pub(super) fn give(&mut self, to: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
         self.has_given |= !self.is_empty();
         (self.numbers, self.pairs, self.bytes) = Default::default();
@@ -147,7 +148,7 @@ impl Window {
         Ok(())
     }
 
-    /// The rows as a batch, unless they are values.
+    /// The rows as a batch; `None` for `Kind::Values`.
     fn table(&self, side: usize, kind: Kind, rows: &Rows) -> Result<Option<Batch>, String> {
         Ok(Some(match kind {
             Kind::Values => return Ok(None),

@@ -32,7 +32,7 @@ pub(crate) struct JsonRows {
     before: usize,
     pub(crate) bad: Vec<Bad>,
     content: Vec<u8>,
-    /// The only fields of each object that are read, if there are any.
+    /// The fields to read from each object; all if empty.
     columns: Vec<String>,
 }
 
@@ -41,7 +41,7 @@ impl JsonRows {
         Self { skip, columns, ..Self::default() }
     }
 
-    /// Passes on a block of whole lines.
+    /// Parses a block of whole lines, and passes its rows to the router.
     pub(crate) fn push(&mut self, block: &[u8], to: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
         let (is_utf8, earlier) = (str::from_utf8(block).is_ok(), self.bad.len());
         let columns = std::mem::take(&mut self.columns);
@@ -126,9 +126,9 @@ impl JsonRows {
 #[derive(Clone, Copy)]
 enum Fields<'n> {
     All,
-    /// These, and null for one that it lacks. Any other value than an object is bad.
+    /// Exactly these fields; a missing one is null. A line that is not an object is a bad record.
     Columns(&'n [String]),
-    /// Those of these that it has.
+    /// Only these fields; a missing one is left out.
     Read(&'n [String]),
 }
 
@@ -140,14 +140,14 @@ impl<'n> Fields<'n> {
 
 type Parsed<T = ()> = Result<T, &'static str>;
 
-/// Parses one line. After an error, `at` is its place.
+/// Parses one line. After an error, `at` is the offset of the error.
 struct Parser<'t> {
     text: &'t [u8],
     at: usize,
 }
 
 impl<'t> Parser<'t> {
-    /// Appends the values of the line, and returns their number: none if it is blank, several for objects in a row.
+    /// Appends the values of the line, and returns their number: 0 for a blank line, more than 1 for consecutive objects.
     fn line(&mut self, fields: Fields<'t>, to: &mut impl Sink<'t>) -> Result<usize, String> {
         let is_object = self.peek() == Some(b'{');
         if !is_object && str::from_utf8(self.text).is_ok_and(|line| line.trim().is_empty()) {
@@ -173,7 +173,7 @@ impl<'t> Parser<'t> {
         Err(format!("the line is no JSON value: {what} at column {column}"))
     }
 
-    /// Appends an object with these fields of the next. One that it lacks is null.
+    /// Parses the next object, and appends exactly the fields in `columns`. A missing field is null.
     fn select(&mut self, columns: &'t [String], to: &mut impl Sink<'t>) -> Parsed {
         let mut starts = vec![None; columns.len()];
         self.members(|parser, name| {
@@ -196,7 +196,7 @@ impl<'t> Parser<'t> {
         Ok(())
     }
 
-    /// Appends the next object without its other fields.
+    /// Parses the next object, and appends only the fields in `names`.
     fn narrow(&mut self, names: &[String], to: &mut impl Sink<'t>) -> Parsed {
         to.begin(true);
         let member = |parser: &mut Self, name: Cow<'t, [u8]>| {
@@ -217,7 +217,7 @@ impl<'t> Parser<'t> {
         Some(self.text[self.at])
     }
 
-    /// Skips white space and this byte, if it follows.
+    /// Skips white space, and consumes `byte` if it comes next. Returns whether it did.
     fn takes(&mut self, byte: u8) -> bool {
         let is_next = self.peek() == Some(byte);
         self.at += usize::from(is_next);
@@ -241,7 +241,7 @@ impl<'t> Parser<'t> {
         }
     }
 
-    /// Calls `member` with each name of an object. It must read the value.
+    /// Calls `member` with each field name of an object. `member` must consume the value.
     #[inline(always)]
     fn members(&mut self, mut member: impl FnMut(&mut Self, Cow<'t, [u8]>) -> Parsed) -> Parsed {
         self.at += 1;

@@ -1,4 +1,4 @@
-//! What the parser of JSON writes to: a pickle, typed rows, or nothing.
+//! The outputs of the JSON parser: a pickle, typed rows, or nothing.
 
 use std::borrow::Cow;
 
@@ -6,11 +6,11 @@ use gristmill_engine::row::{MAX_DEPTH, Text, Value};
 
 use crate::python::codec::pickle::Pickler;
 
-/// Takes the parts of values in the order of their text. By default it drops them.
+/// Receives the tokens of values in text order. The default methods discard them.
 pub(super) trait Sink<'t> {
-    /// `Null`, a truth value, an integer of 64 bits, or a float.
+    /// `Null`, a boolean, a 64-bit integer, or a float.
     fn scalar(&mut self, _: Value<'static>) {}
-    /// A longer integer.
+    /// The sign and digits of an integer that has more than 18 digits.
     fn digits(&mut self, _: &[u8]) {}
     fn text(&mut self, _: Cow<'t, [u8]>) {}
     fn name(&mut self, _: Cow<'t, [u8]>) {}
@@ -54,14 +54,14 @@ type Items<'t> = Vec<(Text<'t>, Value<'t>)>;
 /// Builds typed rows.
 #[derive(Default)]
 pub(super) struct Rows<'t> {
-    /// The items of the innermost open value, or else the rows, and the name of the next.
+    /// The items of the innermost open value (the rows, if none is open), and the name of the next item.
     items: Items<'t>,
     name: Text<'t>,
-    /// The same of the values around it.
+    /// The saved `name` and `items` of each enclosing value.
     around: Vec<(Text<'t>, Items<'t>)>,
     /// The number of fields that the last row had.
     width: usize,
-    /// Whether a value has no typed form that equals Python's.
+    /// Whether some value has no typed form that equals the Python value.
     is_odd: bool,
 }
 
@@ -71,19 +71,19 @@ impl<'t> Rows<'t> {
         self.items.push((std::mem::take(&mut self.name), value));
     }
 
-    /// The place between two rows.
+    /// The current position, for `return_to`. Take it between two rows.
     pub(super) fn mark(&self) -> usize {
         self.items.len()
     }
 
-    /// Removes all that was added after a mark.
+    /// Rolls back everything that was added after a mark.
     pub(super) fn return_to(&mut self, mark: usize) {
         self.around.truncate(1);
         self.around.pop().into_iter().for_each(|(_, rows)| self.items = rows);
         self.items.truncate(mark);
     }
 
-    /// The rows, unless a value is odd or no object.
+    /// The rows; `None` if `is_odd` is set or a row is not an object.
     pub(super) fn finish(self) -> Option<Vec<Value<'t>>> {
         let are_rows = !self.is_odd && self.items.iter().all(|(_, row)| matches!(row, Value::Struct(_)));
         are_rows.then(|| self.items.into_iter().map(|(_, row)| row).collect())
