@@ -1,5 +1,5 @@
-//! Backups of the replicated state: the format of these objects, how to list, find and load them, and how a new
-//! cluster starts from a backup. The leader takes backups (`master/backup`).
+//! Backups of the replicated state: their format, how to list, find and load them, and how a new cluster starts from
+//! one. The leader takes backups (`master/backup`).
 //!
 //! A backup contains only the replicated state, no other objects of the store.
 
@@ -30,7 +30,7 @@ use gristmill_engine::scratch::{self, Mapping};
 /// big-endian. The digest covers everything before it. The head is a [`BackupInfo`] without name and bytes, the body
 /// the records of a snapshot of the state.
 const MAGIC: &[u8; 8] = b"GRBACK1\n";
-/// Length of the start of `MAGIC` that all versions of the format share, in bytes.
+/// Length of the `MAGIC` prefix that all versions of the format share, in bytes.
 const MAGIC_WORD_BYTES: usize = 6;
 /// Length of the fields before the head, in bytes.
 const BEFORE_HEAD: usize = 16;
@@ -56,7 +56,7 @@ const MAX_TRIES: u32 = 100;
 const MAX_LISTED: usize = 1000;
 /// Prefix of scratch files for backups during upload and download.
 pub(crate) const SCRATCH: &str = "backup/";
-/// The name that stands for the newest backup.
+/// Reserved name that selects the newest backup.
 pub const LATEST: &str = "latest";
 
 /// Why a backup cannot be restored.
@@ -82,7 +82,7 @@ pub enum Error {
     #[error("backup {name} was written by a later release ({what}); restore it with that release")]
     Later {
         name: String,
-        /// What this build does not understand.
+        /// The part of the backup that this build does not understand.
         what: String,
     },
     /// No generation number is left, or concurrent restores keep claiming them.
@@ -145,7 +145,7 @@ fn understood(info: &BackupInfo, name: &str, level: u32) -> Result<(), Error> {
     Err(later(name, format!("{version} with feature level {level_of_backup}, while this one has {level}")))
 }
 
-/// The entry of a backup in a listing. If its head cannot be read, only name and bytes are set.
+/// The entry of a backup in a listing. If its head cannot be decoded, only `name` and `bytes` are set.
 async fn listing_entry<E: Env>(env: &E, name: &Name, bytes: u64) -> Result<BackupInfo, store::Error> {
     let max_head = (BEFORE_HEAD + HEAD_BYTES) as u64;
     let start = patiently::<E::Rt, _, _>(|| env.store().get(name, 0..max_head)).await?;
@@ -330,7 +330,7 @@ async fn next_generation<E: Env>(env: &E, state: &State, info: &BackupInfo) -> R
     let known = patiently::<E::Rt, _, _>(|| store::list_all(env.store(), &folder)).await?;
     let number = |name: &Name| name.as_str().strip_prefix(&folder)?.parse::<u64>().ok();
     let known = known.iter().filter_map(|(name, _)| number(name)).max().unwrap_or(0);
-    // The store may be a copy without these objects, so the log's index counts too.
+    // The store may be a copy that lacks the generation markers, so also derive the generation from the log index.
     let last = known.max(state.applied() >> INDEX_BITS);
     let note: Arc<dyn Mapping> = Arc::new(format!("{} at {}\n", info.name, env.wall_ms()).into_bytes());
     for generation in (last.saturating_add(1)..MAX_GENERATIONS).take(knob!(MAX_TRIES, 1, 2) as usize) {

@@ -1,6 +1,6 @@
-//! The environment of a node: the only access of masters and workers to the outside world. Production implements it
-//! with Tokio, gRPC, files and rayon, the simulator with virtual versions of them. Code in `node` must not use any
-//! other clock, source of randomness or thread.
+//! The environment of a node: the only interface through which masters and workers reach the outside world. Production
+//! implements it with Tokio, gRPC, files and rayon, and the simulator with virtual versions of them. Code in `node`
+//! must not use any other clock, source of randomness or thread.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -126,8 +126,8 @@ pub enum Note {
         /// The term in which it led.
         term: u64,
     },
-    /// A job was submitted. Only the leader emits this note and the next notes up to [`Note::WorkerLeft`]. Changes
-    /// applied while no master led are not reported.
+    /// A job was submitted. Only the leader emits the notes from this one to [`Note::WorkerLeft`]. Changes applied
+    /// while no master led are not reported.
     JobSubmitted {
         job: String,
         /// The user who submitted it.
@@ -135,7 +135,7 @@ pub enum Note {
         /// Name of its app, or the name under which the app was pushed.
         app: String,
     },
-    /// The first task of a job was given to a worker.
+    /// The leader assigned the first task of a job to a worker.
     JobBegun {
         job: String,
         /// Time since it was submitted.
@@ -181,10 +181,10 @@ pub enum Note {
         took: Duration,
         /// Bytes that a successful attempt read: input of a map, segments of a reduce.
         input_bytes: u64,
-        /// Bytes spilled to scratch because memory was short.
+        /// Bytes spilled to scratch because the task did not fit into memory.
         spilled_bytes: u64,
     },
-    /// The first user was created, an administrator.
+    /// The first user was created, with the administrator role.
     FirstUser {
         name: String,
         /// The generated password, if none was configured. This note is the only place that contains it.
@@ -225,7 +225,7 @@ pub enum AttemptEnd {
     Stopped,
 }
 
-/// Apps by name, the digest of the build that they are in, and the secrets that their jobs may name.
+/// The apps of a build by name, the digest of that build, and the secrets that jobs may request.
 pub struct Apps {
     entries: BTreeMap<String, Entry>,
     build: String,
@@ -239,7 +239,7 @@ impl Apps {
         Self { entries, build: build.into(), secrets: Vec::new() }
     }
 
-    /// Sets the secrets that jobs may name.
+    /// Sets the secrets that jobs may request.
     #[must_use]
     pub fn with_secrets(self, secrets: Vec<JobSecret>) -> Self {
         Self { secrets, ..self }
@@ -249,12 +249,13 @@ impl Apps {
         self.secrets.iter().find(|secret| secret.name == name)
     }
 
-    /// Whether an app starts processes, which get environment variables.
+    /// Whether an app starts processes, and so can receive environment variables.
     pub(super) fn takes_variables(&self, name: &str) -> bool {
         self.has_flag(name, "cmdenv")
     }
 
-    /// Reads secrets. Returns the flags that pass them to an app's processes, and their mask.
+    /// Reads the values of these secrets. Returns the flags that pass them to an app's processes, and the mask that
+    /// hides them in text.
     pub(super) fn secret_flags(&self, names: &[String]) -> Result<(Vec<String>, Mask), String> {
         let read = |name: &String| match self.secret(name).and_then(|secret| secret.read.as_ref()) {
             Some(read) => read().map_err(|why| format!("the worker cannot read the secret {name}: {why}")),
@@ -275,7 +276,7 @@ impl Apps {
         self.entries.keys().map(offer).collect()
     }
 
-    /// Whether these apps are in the build with this digest.
+    /// Whether `build` is the digest of the build that contains these apps.
     pub(crate) fn is_build(&self, build: &str) -> bool {
         self.build == build
     }
@@ -285,8 +286,8 @@ impl Apps {
         self.entries.contains_key(name)
     }
 
-    /// The flag that names a job's user, if the app keeps things for that user's next job. It cannot be given twice, so the job
-    /// cannot name another.
+    /// The flag that passes the job's user to the app; `None` unless the app keeps state for that user's next job. A
+    /// second occurrence of the flag is an error, so a job cannot pose as another user.
     pub(crate) fn user_flag(&self, name: &str, user: &str) -> Option<String> {
         self.has_flag(name, "worker.user").then(|| format!("--worker-user={user}"))
     }

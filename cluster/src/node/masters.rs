@@ -25,7 +25,7 @@ pub(crate) struct Masters {
 }
 
 impl Masters {
-    /// Takes the addresses of the masters, at least one.
+    /// `addresses` must list at least one master.
     pub(crate) fn new(addresses: Vec<String>) -> Self {
         Self { addresses, leader: Mutex::default(), next: AtomicUsize::new(0) }
     }
@@ -104,8 +104,8 @@ mod tests {
     /// Longer than any test takes.
     const LONG: Duration = Duration::from_secs(600);
 
-    /// Fake network. The function gets the called address and the number of earlier calls, and returns the reply.
-    /// Records the called addresses.
+    /// Fake network that records the called addresses. Its function gets the address and the number of earlier calls,
+    /// and returns the reply.
     #[derive(Clone)]
     struct Fake(Answer, Arc<Mutex<Vec<String>>>);
 

@@ -26,8 +26,8 @@ pub mod worker;
 pub use objects::patiently;
 pub use spec::{codec, compression, options as options_of};
 
-/// Begins the lines of a task's log that are notes for the job's user. `submit` prints them.
+/// Prefix of the lines in a task's log that are notes for the job's user. `submit` prints these lines.
 pub const NOTE: &str = "job note: ";
 
-/// The folder below a user's prefix in which each Python program has a folder for its lists and results.
+/// Folder below a user's prefix. Each Python program has a subfolder there for its lists and results.
 pub const SESSIONS: &str = "gristmill-sessions/";

@@ -1,4 +1,4 @@
-//! Access of nodes to the store: reads small objects whole and inputs in ranges, and uploads scratch files. Calls that fail
+//! Store access for nodes: reads small objects whole and inputs in ranges, and uploads scratch files. Calls that fail
 //! temporarily are attempted up to five times.
 
 use std::future::Future;
@@ -65,7 +65,7 @@ pub(crate) async fn whole<E: Env>(env: &E, name: &str) -> Result<Vec<u8>, Error>
     .await
 }
 
-/// Uploads an object that has no other writer. If the object already exists, an earlier attempt succeeded.
+/// Uploads an object unless it exists. An existing object counts as success, so retries are safe and the first write wins.
 pub(crate) async fn put<E: Env>(env: &E, name: &str, bytes: Arc<dyn Mapping>) -> Result<(), Error> {
     let name = &Name::new(name)?;
     let bytes = &bytes;
@@ -73,8 +73,8 @@ pub(crate) async fn put<E: Env>(env: &E, name: &str, bytes: Arc<dyn Mapping>) ->
     done.or_else(|e| if e.kind == Kind::AlreadyExists { Ok(()) } else { Err(e) })
 }
 
-/// Like [`put`], for a scratch file that a task has written with this digest. Checks it after the upload, so that damage
-/// during the upload fails the task too.
+/// Like [`put`], for a scratch file that had the digest `written` when its task wrote it. Verifies the digest after the
+/// upload, so that damage during the upload fails the task too.
 pub(crate) async fn put_intact<E: Env>(
     env: &E,
     name: &str,

@@ -38,7 +38,7 @@ pub(crate) fn map(of: u64, map: u32, attempt: Option<wire::Attempt>) -> String {
     self::attempt(&wire::Task { job: of, stage, epoch: 0, partition: map, attempt })
 }
 
-/// File with the journal that an attempt begins with.
+/// File into which an attempt downloads the journal entries of earlier attempts.
 pub(crate) fn journal(task: &wire::Task) -> String {
     format!("{}journal", attempt(task))
 }

@@ -75,7 +75,7 @@ pub struct Event {
     pub pod: Option<(String, String)>,
     /// A word in CamelCase, as in "ScaledUp".
     pub reason: String,
-    /// One line.
+    /// Description of the event, in one line.
     pub text: String,
     pub warning: bool,
 }

@@ -3,7 +3,7 @@
 
 use crate::publish::Operation;
 
-/// A point in the work of a node, which each job reaches.
+/// A point in the processing of a job at which a node can be killed. Each job reaches these points.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Point {

@@ -1,5 +1,5 @@
-//! Secrets that jobs name, such as the key of a service. Masters know only their names and roles. A worker reads a value
-//! when a job's first task arrives, and masks it in everything that it reports of the job.
+//! Secrets that jobs request by name, such as the key of a service. Masters know only their names and roles. A worker
+//! reads the values when a job's first task arrives, and masks them in everything that it reports about the job.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use crate::auth::Secret;
 
-/// The variable with the names of a job's secrets, separated by commas.
+/// Environment variable that lists the names of a job's secrets, separated by commas.
 pub const NAMES: &str = "GRISTMILL_SECRETS";
-/// What stands in the place of a value.
+/// Replacement for a masked value.
 const STARS: &str = "***";
-/// A shorter piece of a value is not masked, because it also occurs in other text.
+/// Minimum length at which a fragment of a value is masked, in bytes. Shorter fragments also occur in unrelated text.
 const MIN_PIECE: usize = 6;
 
 type Read = dyn Fn() -> Result<Secret, String> + Send + Sync;
@@ -25,24 +25,24 @@ pub struct JobSecret {
 }
 
 impl JobSecret {
-    /// A secret that administrators and users of these roles may name.
+    /// Creates a secret that administrators and users with one of these roles may request.
     pub fn new(name: String, roles: Vec<String>) -> Self {
         Self { name, roles, read: None }
     }
 
-    /// Sets how a worker gets the value. `read` may block.
+    /// Sets the function with which a worker reads the value. `read` may block.
     #[must_use]
     pub fn with_value(self, read: impl Fn() -> Result<Secret, String> + Send + Sync + 'static) -> Self {
         Self { read: Some(Arc::new(read)), ..self }
     }
 }
 
-/// Replaces the values of a job's secrets in text. Not `Debug`, because it holds them.
+/// Replaces the values of a job's secrets in text. Does not implement `Debug`, because it contains these values.
 #[derive(Clone, Default)]
 pub(super) struct Mask(Arc<[String]>);
 
 impl Mask {
-    /// Masks each value and each of its lines, also as JSON writes them.
+    /// Masks each value and each of its lines, both verbatim and JSON-escaped.
     pub(super) fn new<'v>(values: impl IntoIterator<Item = &'v str>) -> Self {
         let lines = |value: &'v str| value.lines().map(str::trim).filter(|line| line.len() >= MIN_PIECE);
         let plain = values.into_iter().flat_map(|value| lines(value).chain([value])).filter(|text| !text.is_empty());
@@ -51,7 +51,7 @@ impl Mask {
             quoted[1..quoted.len() - 1].to_string()
         };
         let mut all = Vec::from_iter(plain.flat_map(|text| [escaped(text), text.into()]));
-        // A value may contain another, so the longest comes first.
+        // One value may contain another, so replace the longest first.
         all.sort_by_cached_key(|text| (Reverse(text.len()), text.clone()));
         all.dedup();
         Self(all.into())
@@ -69,7 +69,7 @@ impl Mask {
         self.0.iter().fold(text.into(), replace)
     }
 
-    /// Like [`Mask::text`], for a text that may have been cut in the middle of a value.
+    /// Like [`Mask::text`], for a text that may have been truncated in the middle of a value.
     pub(super) fn cut_text(&self, text: &str) -> String {
         let text = self.text(text);
         let begins_value = |at: &usize| self.0.iter().any(|value| value.starts_with(&text[*at..]));

@@ -36,7 +36,7 @@ impl BoundedSemaphore {
                 slots.free -= 1;
                 return Some(Permit(Some(self.clone())));
             }
-            // Remove cancelled waiters from the queue.
+            // Cancelled waiters must not count towards `max_waiting`.
             slots.waiting.retain(|waiting| !waiting.is_canceled());
             if slots.waiting.len() >= self.max_waiting {
                 return None;

@@ -1,6 +1,6 @@
-//! The way of side files into a cluster's output: files that tasks leave, and the parts of an output that is split by
-//! key. Each attempt uploads its files and then an index of them. The publisher copies the files of the attempts that
-//! counted, so the replicated state does not need to know them.
+//! Moves side files into a job's output on a cluster. Side files are the files that tasks leave, and the parts of an
+//! output that is split by key. Each attempt uploads its files and then an index of them. The publisher copies the
+//! files of the winning attempts, so the replicated state need not list them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::control::ids::AttemptId;
 use crate::publish::Source;
 use crate::store::{Error, Kind, Name};
 
-/// Name of an attempt's index. Its files are named by their numbers in it.
+/// Name of an attempt's index. Each side file is stored under its position in this index.
 const INDEX: &str = "index";
 
 /// A file in the index.
@@ -38,7 +38,7 @@ pub(crate) async fn upload<E: Env>(env: &E, folder: &str, files: &[SideFile]) ->
     }
     let mut index = Vec::new();
     for (number, side) in files.iter().enumerate() {
-        // A name that no store accepts fails the task now, not the job at its end.
+        // Validate the name here, so that an invalid one fails the task now instead of the job when it is published.
         Name::new(side.name.as_str())?;
         let bytes = spool::map(env, side.file.clone()).await.map_err(|e| Error::new(Kind::Scratch, e.to_string()))?;
         objects::put_intact(env, &format!("{folder}{number}"), bytes, side.digest).await?;
@@ -59,7 +59,7 @@ pub(crate) struct Collected {
     pub(crate) files: Vec<(String, Source)>,
 }
 
-/// Collects the side files of these attempts. `listed` are all objects below [`commit::all_side_files`].
+/// Collects the side files of these attempts. `listed` contains the names of all objects below [`commit::all_side_files`].
 pub(crate) async fn collect<E: Env>(
     env: &E,
     (cluster, job): (u64, u64),

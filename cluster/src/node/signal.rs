@@ -8,7 +8,7 @@ use gristmill_raft::runtime::{AsyncRuntime, Watch, WatchReceiver as _, WatchSend
 type Sender<Rt> = <<Rt as AsyncRuntime>::Watch as Watch>::Sender<u64>;
 type Receiver<Rt> = <<Rt as AsyncRuntime>::Watch as Watch>::Receiver<u64>;
 
-/// Tells listeners that something changed. Raising it twice before a listener looks wakes that listener once.
+/// Notifies listeners of a change. If it is raised twice before a listener waits again, that listener wakes only once.
 pub(crate) struct Signal<Rt: AsyncRuntime> {
     /// Behind a lock because not all senders are [`Sync`].
     sender: Mutex<Sender<Rt>>,

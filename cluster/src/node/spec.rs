@@ -39,7 +39,7 @@ pub fn compression(codec: Codec) -> Option<Compression> {
     }
 }
 
-/// The codec that stands for `compression` in a job's spec.
+/// The codec that represents `compression` in a job's spec.
 pub fn codec(compression: Compression) -> Codec {
     let all = [Codec::Gzip, Codec::Zstd, Codec::Bzip2, Codec::Deflate];
     all.into_iter().find(|codec| self::compression(*codec) == Some(compression)).unwrap_or_default()

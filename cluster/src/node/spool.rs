@@ -17,7 +17,8 @@ pub(crate) struct Spool {
     len: u64,
 }
 
-/// Removes a new file whose creator no longer waits for it. The creator's own cleanup may have run before the file existed.
+/// Guard that removes a new file if the caller stopped waiting for its creation. The caller's own cleanup may have run
+/// before the file existed.
 struct Unclaimed(Arc<dyn scratch::Scratch>, Option<String>);
 
 impl Drop for Unclaimed {

@@ -1,8 +1,8 @@
-//! Larger map tasks for apps that fold their input into few keys, if the job leaves the size open. Each map task sorts
-//! and writes every key that it has seen, and reducers merge them all, so fewer tasks repeat less of that work. A job
-//! still gets a task for each slot of the cluster.
+//! Chooses larger map tasks for apps that fold their input into few keys, unless the job sets a task size. Each map
+//! task sorts and writes every key that it has seen, and reducers merge them all, so fewer tasks repeat less of that
+//! work. A job still gets a task for each slot of the cluster.
 //!
-//! The larger plan follows from the inputs and its number of tasks, so that `debug-task` can compute it again.
+//! Such a plan depends only on the inputs and on its number of tasks, so `debug-task` can recompute it.
 
 use gristmill_engine::knob;
 use gristmill_proto::v1::{JobSpec, Phase};
@@ -12,40 +12,43 @@ use gristmill_engine::error::Error;
 use gristmill_engine::job::{Job, Options};
 use gristmill_engine::task::{Object, TaskPlan};
 
-/// Maximum bytes of input that a larger task aims at. Bounds the work that a failed or slow attempt wastes.
+/// Maximum target size of an enlarged task's input, in bytes. Bounds the work that a failed or slow attempt wastes.
 const MAX_TASK_BYTES: u64 = 1 << 30;
-/// The same for inputs in a bucket. A worker must hold a task's input before it maps it.
+/// Like `MAX_TASK_BYTES`, for inputs in a bucket. It is lower because a worker must fetch a task's input before it maps it.
 const MAX_FETCHED_BYTES: u64 = 256 << 20;
 
-/// A job and its inputs, which can be divided again.
+/// A job with the inputs and options that are needed to divide it into larger tasks.
 pub struct Division<'d> {
     pub job: &'d dyn Job,
     pub objects: &'d [Object],
     pub options: &'d Options,
 }
 
-/// The number of slots that the tasks of a job should fill; `None` if the job keeps its size of tasks.
+/// The number of slots that the tasks of a job should fill; `None` if its tasks must not be enlarged.
 pub(crate) fn slots(spec: &JobSpec, state: &State) -> Option<u64> {
-    // The output of `--phase map` has a file for each task. Pools grow by the number of waiting tasks.
+    // Keep the task size for `--phase map`, whose output has a file for each task, and if there are pools, because they
+    // scale with the number of waiting tasks.
     let is_open = spec.map_task_bytes == 0 && spec.phase() == Phase::Unspecified && state.pools().next().is_none();
     let slots = state.workers().filter_map(|worker| worker.info.as_ref()).map(|info| u64::from(info.slots)).sum();
     (is_open && slots > 0).then_some(slots)
 }
 
 impl Division<'_> {
-    /// A plan with fewer tasks than `plan` that gives each slot the same number of tasks, or else `plan`.
+    /// Returns a plan that has fewer tasks than `plan` and gives each slot the same number of tasks, or `plan` if there
+    /// is none.
     pub(crate) fn for_slots(&self, plan: TaskPlan, slots: u64, is_fetched: bool) -> Result<TaskPlan, Error> {
         let most = if is_fetched { knob!(MAX_FETCHED_BYTES, input / 2) } else { knob!(MAX_TASK_BYTES, input / 2) };
         let wanted = plan.bytes.div_ceil(most).next_multiple_of(slots);
-        // Tasks end at the ends of chunks and of compressed files, so there may be fewer. An eighth of the slots may
-        // stay idle.
+        // Tasks end only at the boundaries of chunks and compressed files, so there may be fewer than `wanted`. Accept
+        // up to an eighth fewer, although this leaves slots idle.
         match self.larger(&plan, wanted)?.map(|larger| larger.tasks.len() as u64) {
             Some(tasks) if tasks >= wanted - wanted / 8 => self.with_tasks(plan, tasks),
             _ => Ok(plan),
         }
     }
 
-    /// The plan with exactly this number of tasks if there is one with fewer tasks than `plan`, or else `plan`.
+    /// Returns a plan with exactly `tasks` tasks. Returns `plan` if there is no such plan, or if `plan` has no more
+    /// tasks than that.
     ///
     /// # Errors
     /// Same as [`Job::divide`].
@@ -53,7 +56,8 @@ impl Division<'_> {
         Ok(self.larger(&plan, tasks)?.filter(|larger| larger.tasks.len() as u64 == tasks).unwrap_or(plan))
     }
 
-    /// Divides the input into about `tasks` equal tasks, if the app has few keys and `plan` has more.
+    /// Divides the input into about `tasks` equal tasks. Returns `None` unless the app folds to few keys and `plan` has
+    /// more tasks than that.
     fn larger(&self, plan: &TaskPlan, tasks: u64) -> Result<Option<TaskPlan>, Error> {
         let pays = self.job.folds_to_few_keys() && (1..plan.tasks.len() as u64).contains(&tasks);
         pays.then(|| self.job.divide(self.objects, self.options, plan.bytes.div_ceil(tasks))).transpose()

@@ -5,8 +5,8 @@
 //! already being fetched. If space is needed, unused entries are removed, least recently used first. Entries in use stay,
 //! even beyond the limit.
 //!
-//! The parts of datasets that this worker writes are kept too, so that the next step need not fetch them. Another attempt
-//! may have won, so such a part is used only if it has the checksum that the dataset's manifest lists.
+//! The cache also keeps the dataset parts that this worker writes, so that the next step need not fetch them. Another
+//! attempt may have won, so such a part is used only if its checksum matches the dataset's manifest.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -28,7 +28,7 @@ use crate::store::{Error, Kind};
 use gristmill_engine::output::commit::{Manifest, SUCCESS};
 use gristmill_engine::scratch::{self, Mapping, Scratch};
 
-/// Maximum cached objects. Each is a mapping, of which Linux allows a process 65,530.
+/// Maximum cached objects. Each takes one memory mapping, and Linux allows 65,530 mappings per process.
 const MAX_OBJECTS: usize = 10_000;
 
 /// Name and version of an object, and start and end of a range. A part that this worker wrote has no version until its
@@ -39,7 +39,7 @@ type Key = (String, Option<String>, (u64, u64));
 pub(crate) struct Cache<Rt: AsyncRuntime> {
     /// Maximum size of all entries, in bytes. Entries in use may exceed it.
     limit: u64,
-    /// The latest result of [`Cache::disk_share`]. It limits the entries too.
+    /// The latest result of [`Cache::disk_share`], in bytes. A fetch evicts unused entries to stay within this limit too.
     disk_share: AtomicU64,
     kept: Mutex<Entries>,
     /// Raised when a fetch has succeeded or failed.
@@ -86,7 +86,8 @@ impl Entries {
         self.entries.keys().map(|(_, _, (start, end))| end - start).sum()
     }
 
-    /// Removes unused objects until there is room for one of `bytes` below `limit`, and returns their files.
+    /// Evicts unused entries until a new entry of `bytes` bytes fits within `limit`. Returns their files, which the
+    /// caller deletes.
     fn make_room(&mut self, bytes: u64, limit: u64) -> Vec<String> {
         let mut files = Vec::new();
         while self.bytes().saturating_add(bytes) > limit || self.entries.len() >= knob!(MAX_OBJECTS, 1, 8) {
@@ -96,7 +97,7 @@ impl Entries {
         files
     }
 
-    /// Removes the least recently used of the selected objects that no attempt uses.
+    /// Evicts the least recently used entry that `selects` accepts and no attempt uses.
     fn remove_oldest(&mut self, selects: impl Fn(&Entry) -> bool) -> Option<Entry> {
         let is_idle = |entry: &Entry| entry.mapping.as_ref().is_some_and(|mapping| Arc::strong_count(mapping) == 1);
         let all = self.entries.iter().filter(|(_, entry)| is_idle(entry) && selects(entry));
@@ -143,7 +144,7 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
         self.settled.raise();
     }
 
-    /// Keeps a part of a dataset that this worker has written, and that will be published under this name.
+    /// Caches a dataset part that this worker has written. `name` is the name under which it will be published.
     pub(crate) async fn keep<E: Env<Rt = Rt>>(&self, env: &E, name: String, part: Arc<dyn Mapping>) {
         let len = part.bytes().len();
         if len as u64 > self.limit {
@@ -183,8 +184,8 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
         }
     }
 
-    /// Bytes of the disk that inputs should take at most: half of what they have and what is free. The rest is for the
-    /// output of tasks.
+    /// Maximum disk space for inputs, in bytes: half the sum of the cache's size and the free space. The other half is
+    /// for the output of tasks.
     pub(crate) async fn disk_share<E: Env<Rt = Rt>>(&self, env: &E) -> u64 {
         let scratch = env.scratch().clone();
         let free = env.blocking(move || scratch.free()).await.flatten();
@@ -193,7 +194,7 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
         share
     }
 
-    /// Whether all of an object is cached or being fetched, perhaps as a part that is not verified yet.
+    /// Whether the whole object is cached or being fetched. Includes this worker's own parts that are not verified yet.
     pub(crate) fn has_whole(&self, object: &wire::PlannedObject) -> bool {
         let has = |version| self.lock().entries.contains_key(&(object.name.clone(), version, (0, object.size)));
         has(None) || has(Some(object.version.clone()))
@@ -212,7 +213,8 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
         has_freed
     }
 
-    /// Removes the objects whose names are selected, except those that are being fetched. Attempts keep their mappings.
+    /// Removes the entries whose object names `selects` accepts, except entries that are being fetched. Attempts keep
+    /// their mappings.
     pub(crate) async fn forget<E: Env<Rt = Rt>>(&self, env: &E, selects: impl Fn(&str) -> bool) {
         let is_selected = |key: &Key, entry: &mut Entry| entry.mapping.is_some() && selects(&key.0);
         let entries = Vec::from_iter(self.lock().entries.extract_if(.., is_selected));
@@ -298,7 +300,8 @@ async fn write<E: Env>(
     (start, end): (u64, u64),
     file: &str,
 ) -> Result<Arc<dyn Mapping>, Error> {
-    // What exceeds the limit of this worker's scratch exceeds that of the others too.
+    // An input that exceeds this worker's scratch limit would exceed that of the other workers too, so report `Denied`
+    // instead of a disk failure.
     let is_beyond_limit = |e: &scratch::Error| e.source.kind() == std::io::ErrorKind::FileTooLarge;
     let on_scratch = |e| Error::new(if is_beyond_limit(&e) { Kind::Denied } else { Kind::Scratch }, e.to_string());
     let mut spool = Spool::create(env, file.to_string()).await.map_err(on_scratch)?;

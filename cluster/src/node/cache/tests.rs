@@ -1,4 +1,4 @@
-//! The cache over a store that counts its reads.
+//! Tests of the cache, against a store that counts its reads.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -17,7 +17,7 @@ use gristmill_engine::output::PartSummary;
 use gristmill_engine::output::commit::PartEntry;
 use gristmill_engine::scratch::{Memory as Disk, Op, Scratch};
 
-/// A store that counts reads, and waits in each.
+/// A store that counts reads, and delays each by 5 ms.
 struct Reads(Memory, AtomicUsize);
 
 impl Store for Reads {

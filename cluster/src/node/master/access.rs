@@ -74,7 +74,7 @@ impl<E: MasterEnv> MasterNode<E> {
         if name.len() > SHORT_NAME_BYTES || password.expose().len() > *BYTES.end() {
             return Err(wrong_password());
         }
-        // Check this first: the steps below also cost other masters time.
+        // Check the limit of failed logins first, because the steps below also put load on other masters.
         inner.passwords.check_attempts(&name, from)?;
         self.confirm().await?;
         let user = match inner.check_password(&name, from, password.clone()).await {

@@ -52,8 +52,7 @@ impl<E: MasterEnv> MasterNode<E> {
         Ok(())
     }
 
-    /// Whether an input matches any object. Looks at one page of the listing only; if there are more pages, assumes a
-    /// match.
+    /// Whether an input matches any object. Lists only one page, and assumes a match if there are more pages.
     async fn is_there(&self, input: &str, hidden: Hidden) -> Result<bool, Error> {
         let store = self.inner.env.store();
         // `may_run` has rejected invalid patterns.

@@ -23,7 +23,7 @@ use crate::control::job::Job;
 use crate::control::rights::{Principal, Right};
 use crate::node::rpc::CallError;
 
-/// Maximum size of the jobs in a page of the list, in bytes. Clients of gRPC reject answers above 4 MiB.
+/// Maximum size of one page of the job list, in bytes. gRPC clients reject responses above 4 MiB.
 const MAX_PAGE_BYTES: usize = 3 << 20;
 
 /// Machine-readable kind of an error.
@@ -136,7 +136,7 @@ impl<E: MasterEnv> MasterNode<E> {
         (state.applied(), state.digest())
     }
 
-    /// The number in a job's id. The number alone is a short id.
+    /// Parses the job number from a job's id. Also accepts the bare number as a short id.
     pub(super) fn number(&self, job: &str) -> Result<u64, ApiError> {
         job_of_name(self.inner.state().cluster(), job).or_else(|| job.parse().ok()).ok_or_else(|| no_job(job))
     }
@@ -236,7 +236,7 @@ impl<E: MasterEnv> MasterNode<E> {
         Ok(api::ListJobsResponse { jobs, next_page_token: next.unwrap_or_default() })
     }
 
-    /// Waits for at most `within` until a job may have changed since this call.
+    /// Waits until a job may have changed since this call, or until `within` has passed.
     pub fn changed(&self, within: Duration) -> impl Future<Output = ()> + Send + use<E> {
         let mut changed = self.inner.changed.listen();
         async move {
@@ -277,7 +277,7 @@ impl<E: MasterEnv> MasterNode<E> {
         }
     }
 
-    /// The status of a job that `who` may cancel and retry.
+    /// The status of a job. Fails unless `who` may cancel and retry it.
     pub(super) async fn changeable(&self, who: &Principal, job: &str) -> Result<api::JobStatus, ApiError> {
         self.confirm().await?;
         let status = self.status_of(job).await?;

@@ -23,7 +23,7 @@ use crate::node::objects;
 use crate::node::rpc::{CallError, Method, Net as _};
 use crate::store::{self, Kind};
 
-/// Maximum events in one command: an event has at most 2 KiB, and a command 1 MiB.
+/// Maximum events in one command. An event has at most 2 KiB, and a command at most 1 MiB.
 const MAX_BATCH: usize = 400;
 /// Timeout of a call to the leader.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -77,7 +77,7 @@ fn is_same_event(one: &api::AuditEvent, other: &api::AuditEvent) -> bool {
 }
 
 impl<E: MasterEnv> MasterNode<E> {
-    /// Records that a call was rejected.
+    /// Adds an audit event for a rejected call.
     pub fn refusal(&self, user: &str, session: &str, from: &str, action: &str, target: &str, why: &ApiError) {
         let why = match why {
             // These errors are not rejections: another master answers, or the caller retries.
@@ -115,7 +115,7 @@ impl<E: MasterEnv> MasterNode<E> {
         self.inner.propose(&Principal::system(), Action::NoteAudit(note)).await.map(drop)
     }
 
-    /// `Users.Audit`: some of the events from number `from` on, oldest first; empty if there are no more.
+    /// `Users.Audit`: the next batch of events, starting at id `from`, oldest first; empty if there are no more.
     ///
     /// # Errors
     /// Fails if the events cannot be read at the moment, or this master does not lead.
@@ -147,13 +147,13 @@ fn session(who: &Principal) -> String {
 
 impl<E: MasterEnv> Inner<E> {
     fn record_event(&self, event: api::AuditEvent) {
-        // Rejected callers may have sent texts of any length.
+        // Truncate the fields, because a rejected caller may have sent strings of any length.
         let event = bounded(api::AuditEvent { time_ms: self.env.wall_ms(), times: 1, ..event });
         self.audit.lock().push(event);
     }
 
-    /// Sends the waiting events to the leader. Events that cannot be sent stay queued, and are lost only if the
-    /// process ends.
+    /// Sends a batch of queued events to the leader. Events that cannot be sent return to the queue. They are lost if
+    /// the process ends, the queue is full, or the leader rejects them.
     pub(super) async fn send_audit(self: &Arc<Self>) {
         let events = self.audit.lock().take(self.env.wall_ms());
         if events.is_empty() {

@@ -99,7 +99,7 @@ impl<E: MasterEnv> MasterNode<E> {
         who: &'s Principal,
         request: api::BackupRequest,
     ) -> BoxFuture<'s, Result<api::BackupInfo, ApiError>> {
-        // Boxed, because the compiler cannot resolve the nested types otherwise.
+        // Box the future, because the compiler cannot resolve its nested types otherwise.
         self.take_backup(who, request).boxed()
     }
 
@@ -205,7 +205,7 @@ impl<E: MasterEnv> Inner<E> {
         let folder = backup::folder(cluster);
         let mut found = patiently::<E::Rt, _, _>(|| store::list_all(self.env.store(), &folder)).await?;
         found.retain(|(name, _)| name != taken && name.as_str().strip_prefix(&folder).is_some_and(is_timed));
-        // Sorted by name, and so by time.
+        // The listing is sorted by name, and generated names sort by time.
         let others = usize::try_from(keep - 1).unwrap_or(usize::MAX);
         found.truncate(found.len().saturating_sub(others));
         for (name, _) in &found {

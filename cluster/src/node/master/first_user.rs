@@ -24,7 +24,7 @@ const MAX_AUDIT_FILES: usize = 8;
 const FIRST_USER: &str = "admin";
 
 impl<E: MasterEnv> Inner<E> {
-    /// Until the node ends: creates the first user and the signing key if they are missing, and sends and archives
+    /// Runs until the node ends. Creates the first user and the signing key if they are missing, and sends and archives
     /// audit events.
     pub(super) async fn maintain_accounts(self: Arc<Self>) {
         let mut stop = self.stop.listen();

@@ -27,7 +27,7 @@ impl<E: MasterEnv> MasterNode<E> {
     pub async fn events(&self, who: &Principal, job: &str, from_ms: u64) -> Result<Vec<api::JobEvent>, ApiError> {
         self.confirm().await?;
         let number = self.number(job)?;
-        // Read both under one lock, so that no attempt appears as running and as finished.
+        // Read the state and the running attempts under one lock, so that no attempt appears as both running and finished.
         let leading = self.inner.leading().as_ref().map(|leading| {
             let master = &leading.master;
             (master.state().clone(), master.assignment_events(number, from_ms))
@@ -42,7 +42,7 @@ impl<E: MasterEnv> MasterNode<E> {
         if !sees(who, &known.principal) {
             return Err(no_job(job));
         }
-        // The history of a large job takes time to build, which must not block the runtime's tasks.
+        // Building the history of a large job is slow, so it must not block the runtime's tasks.
         let made = self.inner.env.blocking(move || {
             let mut events = history::events(state.cluster(), &known, from_ms);
             events.extend(running);
@@ -102,8 +102,8 @@ impl<E: MasterEnv> LogReader<E> {
         self.next_if(|_| true).await
     }
 
-    /// Like [`LogReader::next`]. It first asks whether it `may_hold` so many stored bytes. If not, it reads only one piece
-    /// of one attempt's log.
+    /// Like [`LogReader::next`], but first calls `may_hold` with the number of stored bytes that it wants to read. If
+    /// that returns `false`, reads only one piece of one attempt's log.
     ///
     /// # Errors
     /// Fails if the logs cannot be read at the moment.

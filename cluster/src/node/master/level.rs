@@ -38,7 +38,7 @@ impl<E: MasterEnv> Inner<E> {
         }
     }
 
-    /// The highest level that all members understand; `None` if one of them does not answer.
+    /// The highest feature level that all masters support; `None` if one of them does not answer.
     async fn common_level(&self) -> Option<u32> {
         let metrics = self.log.metrics();
         let me = self.log.identity().node;

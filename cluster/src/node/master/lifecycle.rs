@@ -40,7 +40,7 @@ use gristmill_engine::task::{self, Object, Range, TaskPlan};
 
 /// Maximum concurrent reads or deletions in the store while one job is planned.
 const MAX_CALLS: usize = 64;
-/// Maximum bytes of input of a job that is divided by lines. The leader reads all of it.
+/// Maximum input of a job whose map tasks get a fixed number of lines, in bytes. The leader reads all of it into memory.
 const MAX_DIVIDED_BY_LINES: u64 = 256 << 20;
 /// Task memory passed to the engine for planning. It does not affect the plan.
 const PLANNING_MEMORY: u64 = 1 << 30;
@@ -70,7 +70,7 @@ pub(super) fn step_failed(reason: Reason) -> impl Fn(store::Error) -> EffectErro
 pub(super) struct Operations<E: MasterEnv> {
     pub(super) env: E,
     pub(super) log: Log<E>,
-    /// How long histories and logs stay after a job's end.
+    /// How long histories and logs are kept after a job ends, in milliseconds. `u64::MAX` keeps them forever.
     pub(super) retention_ms: AtomicU64,
 }
 
@@ -84,7 +84,7 @@ impl<E: MasterEnv> Operations<E> {
     pub(super) async fn plan(&self, job: &Job) -> Result<Plan, EffectError> {
         self.env.reached(Point::Planning);
         for dataset in job.pass.iter().flat_map(|pass| &pass.obsolete) {
-            // What is left is deleted when the whole job ends.
+            // Ignore errors, because leftover objects are deleted when the whole job ends.
             let _ = self.delete_folder(dataset).await;
         }
         let file = match job.phase() {
@@ -172,7 +172,7 @@ impl<E: MasterEnv> Operations<E> {
         divided.await.ok_or_else(lost)?.map_err(indivisible)
     }
 
-    /// The names and contents of all inputs, which have `bytes` bytes.
+    /// Reads the names and contents of all inputs. `bytes` is their total size.
     async fn contents(&self, file: &wire::PlanFile, bytes: u64) -> Result<Vec<(String, Vec<u8>)>, EffectError> {
         if bytes > MAX_DIVIDED_BY_LINES {
             let most = MAX_DIVIDED_BY_LINES >> 20;
@@ -188,8 +188,8 @@ impl<E: MasterEnv> Operations<E> {
     }
 
     /// Reads the first bytes of objects that are large enough for several tasks, to recognise contents that cannot be
-    /// split, such as compressed data. If an object cannot be read now, its name decides. If the name is misleading,
-    /// one task later reads the whole object, and the tasks for its other ranges read nothing.
+    /// split, such as compressed data. If an object cannot be read now, its format is inferred from its name. If the
+    /// name is misleading, one task later reads the whole object, and the tasks for its other ranges read nothing.
     async fn detect_contents(&self, listing: &mut [Object], options: &Options, target: u64) {
         let large = listing.iter().enumerate().filter(|(_, object)| object.len > target);
         let heads: Vec<_> = large
@@ -319,8 +319,8 @@ impl<E: MasterEnv> Operations<E> {
         })
     }
 
-    /// Carries bad records from pass to pass. The last pass puts those of the others before its own, and returns their
-    /// number. Any other stores its own.
+    /// Carries bad records from pass to pass. The last pass prepends the bad records of the earlier passes to `own`,
+    /// and returns how many it added. Every other pass stores `own` and returns 0.
     async fn pass_on_bad_records(
         &self,
         cluster: u64,

@@ -1,5 +1,5 @@
-//! Metrics that the leader exports: those of the cluster, and those of the pools if it manages any. They are read from
-//! memory, without calls to other nodes.
+//! The metrics that the leader exports for the cluster, and for the pools if it manages any. It reads them from memory,
+//! without calls to other nodes.
 
 use std::sync::PoisonError;
 
@@ -15,7 +15,8 @@ impl<E: MasterEnv> MasterNode<E> {
         Some((metrics, pools))
     }
 
-    /// The leader's tables with entries about jobs, each with their number. All are empty once all jobs are archived.
+    /// Name and entry count of each table in which the leader keeps data about jobs. All counts are 0 once all jobs are
+    /// archived.
     #[doc(hidden)]
     pub fn held(&self) -> Vec<(&'static str, usize)> {
         let Some(leading) = &*self.inner.leading() else { return Vec::new() };

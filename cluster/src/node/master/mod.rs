@@ -126,7 +126,7 @@ struct Inner<E: MasterEnv> {
     options: Options,
     started: <E::Rt as AsyncRuntime>::Instant,
     leading: Mutex<Option<Leading>>,
-    /// Where this node's last leadership ended, in case it leads again in the same term.
+    /// The `Leadership` and the state with which this node last stepped down, kept in case it leads again in the same term.
     last_leadership: Mutex<Option<(Leadership, State)>>,
     /// Raised when the leader's view has changed.
     changed: Signal<E::Rt>,
@@ -148,7 +148,7 @@ struct Leading {
 }
 
 impl<E: MasterEnv> MasterNode<E> {
-    /// The cluster's id, with which job ids begin; `None` until the first leader has created it.
+    /// The cluster's id, which is the prefix of all job ids; `None` until the first leader has created it.
     pub fn cluster(&self) -> Option<u64> {
         Some(self.inner.state().cluster()).filter(|id| *id != 0)
     }
@@ -403,8 +403,8 @@ impl<E: MasterEnv> Inner<E> {
         }
     }
 
-    /// Runs an operation of a job and passes its result to the leader, even if it panicked. Failures that will be
-    /// retried are noted for operators.
+    /// Runs an operation of a job and passes its result to the leader, even if it panicked. Reports failures that will
+    /// be retried to operators.
     fn run_step<T: Send + 'static>(
         self: &Arc<Self>,
         doing: &'static str,

@@ -16,12 +16,12 @@ use crate::control::job::{Job, JobState};
 use crate::control::state::State;
 use crate::node::env::{Leaving, Note};
 
-/// Jobs with a task that was assigned, so that only the first assignment is noted.
+/// Jobs that have had a task assigned, so that only the first assignment of each job produces a note.
 #[derive(Debug)]
 pub(super) struct StartedJobs(BTreeSet<u64>);
 
 impl StartedJobs {
-    /// The initial set of a new leader. It has every planned job, because earlier leaders may have assigned its tasks.
+    /// The initial set of a new leader. It contains every planned job, because an earlier leader may have assigned its tasks.
     pub(super) fn of(state: &State) -> Self {
         Self(state.jobs().filter(|job| job.state != JobState::Queued).map(|job| job.id).collect())
     }
@@ -44,7 +44,7 @@ impl StartedJobs {
         self.0.len()
     }
 
-    /// Forgets changed jobs that have ended.
+    /// Removes the jobs in `changes` that have ended.
     pub(super) fn forget_ended(&mut self, state: &State, changes: &[Change]) {
         for change in changes {
             if let Change::Job(job) = change

@@ -1,5 +1,5 @@
 //! Hashes and checks passwords on a separate thread, one at a time, so that many logins do not slow down the leader.
-//! Failed logins are limited. Each takes the same time, whatever its cause.
+//! Failed logins are rate-limited, and all take the same time, whatever their cause.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -32,7 +32,7 @@ pub(super) struct Passwords<E: Env> {
     /// Cost of new hashes.
     cost: Cost,
     hashing: Arc<BoundedSemaphore>,
-    /// Failed logins. Their times count from `started`.
+    /// Failed logins, with times relative to `started`.
     attempts: Mutex<Attempts>,
     started: <E::Rt as AsyncRuntime>::Instant,
 }

@@ -1,8 +1,8 @@
 //! Lets the retry of a failed job with steps begin at the pass that has failed.
 //!
-//! Such a job keeps its scratch folder for a day, with a file that has its progress. The leader starts the first pass of a
-//! retry from that progress, and passes read the old job's datasets where they are. If anything has changed or expired, the
-//! retry begins with the first step. No command changes, so this needs no feature level.
+//! The failed job keeps its scratch folder for a day, with a file that records its progress. The leader starts the first pass
+//! of a retry from that progress, and passes read the old job's datasets in place. If anything has changed or expired, the
+//! retry begins with the first step. Resuming changes no command of the log, so it needs no feature level.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ impl<E: MasterEnv> Operations<E> {
         objects::put(&self.env, &commit::resumable(cluster, job.id), Arc::new(bytes)).await.map(|()| true)
     }
 
-    /// The progress with which a retry begins, if it need not begin with the first step.
+    /// The progress from which a retry resumes; `None` if it must begin with the first step.
     pub(super) async fn resume(&self, job: &Job) -> Result<Option<Progress>, EffectError> {
         let (state, old) = (self.state(), job.retry_of);
         let cluster = state.cluster();
@@ -55,7 +55,7 @@ impl<E: MasterEnv> Operations<E> {
         for (n, (name, patterns)) in steps.input_names().zip(steps.inputs()).enumerate() {
             let [before, now] = [old, job.id].map(|job| commit::inputs(cluster, job, n));
             self.store_list(&now, job, (name, patterns)).await?;
-            // An input that no finished pass has read may have been corrected.
+            // Compare only the inputs that a finished pass has read. The user may have corrected the others.
             if progress.input_bytes.contains_key(name)
                 && self.stored_list(&before).await.ok() != Some(self.stored_list(&now).await?)
             {
@@ -65,7 +65,8 @@ impl<E: MasterEnv> Operations<E> {
         Ok(Some(progress))
     }
 
-    /// The ended jobs whose scratch folders are among these objects, and that a retry uses or may still use.
+    /// The ended jobs whose scratch folders the sweep must keep: jobs in `found` that a retry may still resume, and
+    /// jobs whose datasets a retry already reads.
     pub(super) fn kept_for_retries(&self, found: &[(Name, Meta)]) -> BTreeSet<u64> {
         let state = self.state();
         let cluster = state.cluster();

@@ -1,8 +1,8 @@
 //! Jobs whose phases run separately: a `--phase map` job stores its segments as its output, and a `--phase reduce` job
 //! reads them later. This module creates the segment index of the map job and the plan of the reduce job.
 //!
-//! The output of a map job is an ordinary output folder. Its parts are segment files, one for each map task. The index
-//! in the same folder has the position of each segment and the spec of the job.
+//! The output of a map job is an ordinary output folder. Its parts are segment files, one for each map task. An index
+//! in the same folder records the position of each segment and the spec of the job.
 
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::job_error::Reason;

@@ -1,4 +1,5 @@
-//! `Jobs.Read`: gives the reader of a stream its parts, and deletes those that it has. `control/stream.rs` has the rules.
+//! `Jobs.Read`: serves the parts of a stream to its reader, and deletes the parts that the reader has finished.
+//! `control/stream.rs` defines the rules of streams.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use crate::control::{commit, task};
 use crate::node::{clock, objects};
 use crate::store::{self, Name, Store as _};
 
-/// How long a call waits for its part.
+/// Maximum time that a call waits for the requested part to be written.
 const WAIT: Duration = Duration::from_secs(2);
 /// Maximum bytes of a part in one answer.
 const PIECE: u64 = 1 << 20;
@@ -27,7 +28,8 @@ impl<E: MasterEnv> MasterNode<E> {
     /// `Jobs.Read`.
     ///
     /// # Errors
-    /// Fails if the job is not a stream of `who`, has failed, or is at another part, or if this master does not lead.
+    /// Fails if the job is not a stream of `who` or has failed, if the part is requested out of order, or if this
+    /// master does not lead.
     pub async fn read(&self, who: &Principal, request: &api::ReadRequest) -> Result<api::ReadResponse, ApiError> {
         let api::ReadRequest { part, offset, .. } = *request;
         let status = self.job(who, &request.job).await?;
@@ -78,7 +80,8 @@ impl<E: MasterEnv> MasterNode<E> {
         if let Outcome::Refused(no) = self.inner.propose(who, read).await? {
             return Err(no.into());
         }
-        // The last part is published. A part that cannot be deleted now goes with the job's other objects.
+        // Delete the previous part, unless it is the last one, which the job publishes. If the deletion fails, the part
+        // is deleted later with the job's other objects.
         if part < job.parts()
             && let Ok(name) = self.name_of(job, part - 1)
         {
@@ -110,7 +113,8 @@ impl<E: MasterEnv> MasterNode<E> {
     }
 }
 
-/// The answer for a job that has ended. Only a reader that has all parts is told that the stream has ended well.
+/// The response for a job that has ended. Reports the end of the stream only if the job completed and the reader has
+/// read all parts.
 fn after_the_end(status: &api::JobStatus, part: u32) -> Result<api::ReadResponse, ApiError> {
     if let Some(error) = &status.error {
         return Err(refused(Code::State, format!("job {} has not completed: {}", status.id, error.message), ""));

@@ -1,5 +1,5 @@
-//! The calls that create jobs: `Jobs.Submit` and `Jobs.Retry`. They check rights and flags before they propose a command.
-//! `admission` has the checks against the store.
+//! The calls that create jobs: `Jobs.Submit` and `Jobs.Retry`. They check rights and flags before they propose a
+//! command. `admission` checks the job against the store.
 
 use std::time::Duration;
 
@@ -105,8 +105,8 @@ impl<E: MasterEnv> MasterNode<E> {
         }
     }
 
-    /// Adds what the app says about the job: the codec of the output, and its steps. Rejects jobs that are certain to
-    /// fail: invalid options, flags or steps, reserved names, an unknown app.
+    /// Fills in the fields that the app determines: the codec of the output, and the job's steps. Rejects jobs that are
+    /// certain to fail: invalid options, flags or steps, reserved names, an unknown app.
     async fn complete(&self, job: &mut api::JobSpec) -> Result<(), ApiError> {
         let app = job.app.clone().unwrap_or_default();
         let advice = format!("see `gristmill run {} --help`", app.name);
@@ -202,7 +202,7 @@ impl<E: MasterEnv> MasterNode<E> {
                 done => return done,
             }
         }
-        // Archived jobs have their spec only in the history.
+        // The spec of an archived job exists only in its history, so submit it from there.
         if !matches!(status.state(), api::JobState::Failed | api::JobState::Cancelled) {
             let advice = "submit it again with another output";
             return Err(refused(Code::State, format!("job {job} has neither failed nor been cancelled"), advice));

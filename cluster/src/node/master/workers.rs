@@ -14,7 +14,7 @@ use crate::node::point::Point;
 use crate::node::replica::Replica;
 use crate::node::rpc::CallError;
 
-/// Polls without an answer yet, by incarnation: the poll's sequence number, and where to send the answer.
+/// Unanswered polls by incarnation: the poll's sequence number, and the channel for its answer.
 #[derive(Default)]
 pub(super) struct WaitingPolls(BTreeMap<u64, (u64, oneshot::Sender<wire::PollAnswer>)>);
 
@@ -50,7 +50,7 @@ impl<E: MasterEnv> MasterNode<E> {
         })
     }
 
-    /// Answers a worker's long poll as soon as there are orders for the worker, or when the poll's time is up.
+    /// Answers a worker's long poll as soon as there are orders for the worker, or when the poll times out.
     ///
     /// # Errors
     /// [`CallError::NotLeader`], also if this node believes that it leads but has no quorum.
@@ -73,8 +73,8 @@ impl<E: MasterEnv> MasterNode<E> {
         let answer = answered.await.map_err(|_| self.inner.not_leader());
         std::mem::forget(closed);
         let answer = answer?;
-        // Before an answer ends an incarnation, check with a quorum that it has ended: this node's view may be out of
-        // date.
+        // Before telling a worker that it is fenced or drained, confirm with a quorum that its incarnation has ended,
+        // because this node's view may be out of date.
         let ends = !answer.fenced.is_empty() || answer.drained;
         let is_live = |replica: &Replica<E::Rt>| replica.state.worker(incarnation).is_some();
         if ends && self.inner.log.read(is_live).await.unwrap_or(true) {

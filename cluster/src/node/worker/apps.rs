@@ -1,5 +1,5 @@
-//! The apps of jobs on this worker, created once for all tasks of a job, and the files that apps need, fetched once
-//! for all jobs. The store names these files by their SHA-256, against which each download is checked.
+//! Caches apps and their files on a worker. An app is created once for all tasks of a job, and a file is fetched once
+//! for all jobs. The store names these files by their SHA-256, and each download is verified against it.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -23,7 +23,7 @@ use gristmill_engine::job::Job;
 use gristmill_engine::registry;
 use gristmill_engine::sync::lock;
 
-/// Total size of cached app files above which unused files are deleted.
+/// Total size of cached app files above which unused files are deleted, in bytes.
 const MAX_BYTES: u64 = 4 << 30;
 
 type Digest = [u8; 32];
@@ -42,14 +42,14 @@ type Apps = BTreeMap<u64, (App, FilesInUse)>;
 /// A job's app, and the mask of its secrets.
 type App = (Arc<dyn Job>, Mask);
 
-/// App files that are completely on this worker.
+/// App files that this worker has fetched completely.
 #[derive(Default)]
 struct Files {
     /// Bytes of each file, and the value of `requests` when it was last requested.
     fetched: BTreeMap<Digest, (u64, u64)>,
-    /// Number of requests for files.
+    /// Counts lookups of files, to order the files for eviction.
     requests: u64,
-    /// Number of apps that need a file, including those that are being created.
+    /// Number of apps that need each file, including apps that are being created.
     needed: BTreeMap<Digest, usize>,
 }
 

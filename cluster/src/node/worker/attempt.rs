@@ -40,11 +40,11 @@ use gristmill_engine::task::plan::TASK_BYTES;
 use gristmill_engine::task::{MapOutput, MapTask, Object, PartOutput, Range, ReduceTask, TaskInfo};
 use gristmill_engine::{codec, scratch};
 
-/// How long a reducer runs before it reports that it has fetched all segments. A quicker one reports only its end,
-/// which saves a poll and a log entry.
+/// How long a reducer runs before it reports that it has fetched all segments. A reducer that finishes sooner reports
+/// only its result, which saves a poll and a log entry.
 const FETCHED_DELAY: Duration = Duration::from_millis(25);
-/// A reducer's part of at least this many bytes is stored while its slot runs the next task. A smaller one is not worth
-/// another poll.
+/// Minimum size at which a reducer's part is uploaded while its slot already runs the next task, in bytes. A smaller
+/// part is not worth the extra poll.
 const OVERLAPPED_PART: u64 = 256 << 10;
 
 /// The plan of a job, which all its attempts on this worker share.
@@ -69,8 +69,8 @@ pub(super) fn failure(cause: Cause, message: impl ToString) -> wire::Failure {
     wire::Failure { cause: cause.into(), message, ..Default::default() }
 }
 
-/// Converts a store error to a task failure. Denied and missing objects count against the task's retry limit, so that
-/// not every worker tries it.
+/// Converts a store error to a task failure. Denied, missing and corrupt objects count against the task's retry limit,
+/// so that the task is not tried on every worker.
 pub(super) fn of_store(e: store::Error) -> wire::Failure {
     let cause = match e.kind {
         store::Kind::Changed => Cause::InputChanged,
@@ -169,7 +169,8 @@ impl<E: Env> Inner<E> {
             return done.and(Err(of_store(e)));
         }
         let done = done?;
-        // A leader of an earlier release would cut the counters.
+        // Fail if the counters exceed the limits of the cluster's feature level, because a leader of an earlier release
+        // would truncate them.
         counters::check(assignment.level, [], &done.counters).map_err(|e| failure(Cause::App, e))?;
         Ok(done)
     }
@@ -221,7 +222,8 @@ impl<E: Env> Inner<E> {
         Ok(plan)
     }
 
-    /// Fetches the bytes that the engine has asked for. Returns whether there were any, so that it must run again.
+    /// Fetches the ranges that the engine has requested. Returns `true` if there were any, in which case the engine
+    /// must run again.
     async fn fetch_inputs(&self, inputs: &Inputs) -> Result<bool, wire::Failure> {
         inputs.fetch(&self.env, &self.inputs, &self.options).await.map_err(of_store)
     }
@@ -300,7 +302,8 @@ impl<E: Env> Inner<E> {
         let meter = Meter::new(&self.env, controls, (0, 990_000));
         let (name, number, maps) = (assignment.job_name.clone(), task.partition, assignment.maps);
         let id = number_of(task);
-        // Such jobs have few, large tasks (`task_size`), so no other task may be left for an idle slot.
+        // Jobs that fold to few keys get few, large tasks (`task_size`). An idle slot may find no other task, so let
+        // this one borrow its core.
         let borrows = job.folds_to_few_keys() && bytes > knob!(TASK_BYTES, input / 16);
         let own = inputs.clone();
         let work = Arc::new(move |exec: &dyn Exec| {
@@ -437,13 +440,14 @@ impl<E: Env> Inner<E> {
         Ok(wire::Done { fetched_after_ms, ..done })
     }
 
-    /// Lets the slot take its next task, while this attempt waits for the store.
+    /// Frees the slot for its next task while this attempt waits for the store.
     fn free_slot(&self, controls: &Controls) {
         controls.only_waits.store(true, Relaxed);
         self.has_report.raise();
     }
 
-    /// Waits for the work of a reducer, and reports to the leader if it takes longer than [`FETCHED_DELAY`].
+    /// Awaits the work of a reducer. If it takes longer than [`FETCHED_DELAY`], triggers a poll, which reports that all
+    /// segments are fetched.
     async fn reporting_fetched<T: Send>(&self, work: impl Future<Output = T> + Send) -> T {
         let mut work = pin!(work);
         if let Select2::First(done) = E::Rt::select2(work.as_mut(), E::Rt::sleep(knob!(FETCHED_DELAY, 0, 10))).await {
@@ -458,7 +462,8 @@ impl<E: Env> Inner<E> {
         side_files::upload(&self.env, &folder, files).await.map_err(of_store)
     }
 
-    /// The published name of a dataset part that the next step would have to fetch. `None` for outputs, and for folder stores.
+    /// The name under which a dataset part will be published, if the next step would have to fetch it. Returns `None`
+    /// for a part of the job's output, and if the store is a folder.
     fn fetched_later(&self, assignment: &wire::Assignment, part: u32) -> Option<String> {
         let spec = JobSpec::decode(assignment.spec.clone()).ok()?;
         let name = commit::dataset_part(assignment.cluster, assignment.parent, &spec.output, part)?;

@@ -1,5 +1,5 @@
-//! A worker's view of its own attempts, and its side of the protocol with the leader. It is synchronous and does no
-//! I/O: the worker around it carries out the [`Orders`].
+//! A worker's view of its own attempts, and its side of the protocol with the leader. This module is synchronous and
+//! does no I/O: it returns [`Orders`], and the worker carries them out.
 //!
 //! Each poll reports everything: running attempts, results that the leader has not acknowledged, and missing segments.
 //! If a poll or its answer is lost, the next poll repeats the report.
@@ -30,7 +30,7 @@ pub(crate) fn id_of(task: &proto::Task) -> Id {
 
 /// Maximum reports, and maximum missing segments, in one poll.
 const MAX_REPORTS: usize = 256;
-/// Size of the reports in a poll from which no further one is added, in bytes. A report may have 340 KiB of counters.
+/// A poll takes no further report once its reports reach this size, in bytes. One report may have 340 KiB of counters.
 const REPORTS_BYTES: usize = MAX_MESSAGE_BYTES / 4;
 
 /// State that an attempt shares with the poll.
@@ -42,14 +42,14 @@ pub(crate) struct Controls {
     pub(crate) progress: Arc<AtomicU32>,
     /// All segments have been fetched.
     pub(crate) fetched: Arc<AtomicBool>,
-    /// All that is left is to wait for the store, so the slot can take the next task.
+    /// Set once the attempt only waits for the store, so that its slot can take the next task.
     pub(crate) only_waits: Arc<AtomicBool>,
     /// Counters of the user code so far.
     pub(crate) counters: Arc<Mutex<Vec<proto::Counter>>>,
     pub(crate) log: TaskLog,
-    /// Set if its job has a checkpoint.
+    /// The attempt's journal, if its job has a checkpoint.
     pub(super) journal: Option<Arc<StoredJournal>>,
-    /// The units of its job's `concurrency` that it holds, and the number of all.
+    /// The units of the job's `concurrency` that this attempt holds, and the job's total.
     pub(super) share: (u32, u32),
 }
 
@@ -59,7 +59,7 @@ struct Attempt {
     controls: Controls,
 }
 
-/// A worker that has segments, or the store.
+/// Source of segments: a worker, or the store if `address` is empty.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Source {
     pub(crate) address: String,
@@ -101,7 +101,7 @@ pub(crate) struct Orders {
     pub(crate) upload: Vec<proto::Task>,
     /// Jobs with new segment locations.
     pub(crate) segments: Vec<u64>,
-    /// Slow attempts that free slots may help.
+    /// Calls for help from slow attempts, which free slots may answer.
     pub(crate) calls: Vec<proto::HelpCall>,
     /// The drain is complete: the worker may end.
     pub(crate) drained: bool,
@@ -146,8 +146,8 @@ impl AttemptTable {
         self.incarnation
     }
 
-    /// Number of slots in use. Beside these attempts, as many as there are slots may wait for the store, as far as a poll
-    /// has room for them.
+    /// Number of slots in use. Attempts that only wait for the store are not counted, up to one per slot, and only
+    /// while the total stays within the `SLOTS` attempts that a poll may list.
     pub(crate) fn busy(&self) -> u32 {
         let waiting = self.running.values().filter(|attempt| attempt.controls.only_waits.load(Relaxed)).count();
         let beside = waiting.min(self.slots.min(SLOTS.saturating_sub(self.slots)) as usize);
@@ -171,12 +171,13 @@ impl AttemptTable {
                 bytes += report.encoded_len();
                 reports.push(report.clone());
             } else if !matches!(report.end, Some(proto::task_report::End::Moved(_))) {
-                // The leader gives up an attempt that a poll does not name.
+                // The report does not fit into this poll. List the attempt as running, because the leader gives up an
+                // attempt that a poll omits.
                 let proto::TaskReport { task, given_ms, .. } = *report;
                 running.push(proto::Running { task, given_ms, progress_ppm: 1_000_000, ..Default::default() });
             }
         }
-        // The leader reads only the first lists, and needs those of running attempts.
+        // The leader reads only the first entries of `known`, so put the jobs with running attempts first.
         let (needed, others): (Vec<_>, Vec<_>) =
             self.segments.iter().partition(|(job, _)| self.running.values().any(|attempt| attempt.task.job == **job));
         let known = needed.into_iter().chain(others);
@@ -256,7 +257,7 @@ impl AttemptTable {
                 continue;
             }
             let controls = Controls { share: (assignment.share, 0), ..Controls::default() };
-            // The datasets of a job with steps stay in the cache beyond their pass.
+            // Track the parent job too, because its datasets stay in the cache after their pass has ended.
             self.scratch_jobs.extend([task.job, assignment.parent].into_iter().filter(|job| *job != 0));
             let given_ms = assignment.given_ms;
             self.running.insert(id_of(task), Attempt { task: *task, given_ms, controls: controls.clone() });
@@ -305,7 +306,8 @@ impl AttemptTable {
         self.missing.insert((job, epoch, map), (proto::Missing { job, epoch, map, attempt }, false));
     }
 
-    /// The segments that a reducer `lacks` and can fetch, by their sources. Those that were just missed are left out.
+    /// The segments that a reducer `lacks` and can fetch, grouped by source. Omits segments that are currently recorded
+    /// as missing.
     pub(crate) fn wanted(
         &self,
         proto::Task { job, epoch, .. }: &proto::Task,
@@ -327,7 +329,7 @@ impl AttemptTable {
         self.scratch_jobs.contains(&job)
     }
 
-    /// Whether an attempt of another job runs.
+    /// Whether an attempt of a job other than `job` is running.
     pub(crate) fn runs_other_than(&self, job: u64) -> bool {
         self.running.values().any(|attempt| attempt.task.job != job)
     }

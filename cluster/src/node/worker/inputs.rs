@@ -1,11 +1,12 @@
-//! The inputs of an attempt. Files of a store on this machine are read in place. Of objects in a bucket, the worker fetches
-//! only the bytes that the attempt reads.
+//! The inputs of an attempt. If the store is on this machine, the worker reads its files in place. From objects in a
+//! bucket, it fetches only the ranges that the attempt reads.
 //!
-//! The engine cannot wait for the store, and only it knows which bytes it needs. So it runs with the bytes that are there.
-//! If it asks for others, its result is dropped, they are fetched, and it runs again. It asks before it maps a record.
+//! Only the engine knows which ranges it needs, but it cannot wait for the store. So it runs with the ranges that are
+//! already fetched. If it requests a missing range, the worker discards the result, fetches the range, and runs the
+//! engine again. The engine requests its ranges before it maps any record.
 //!
-//! Records go through the cache on disk. If the disk is too small for those of all slots, they may take half of the task's
-//! memory instead.
+//! Ranges with records go through the cache on disk. If the disk is too small for the ranges of all slots, a task may
+//! hold its ranges in up to half of its memory instead.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read as _};
@@ -29,10 +30,11 @@ use crate::store::{Error, Name, Store as _};
 
 /// Maximum ranges that are fetched, or inputs that are checked, at the same time.
 const MAX_FETCHES: usize = 32;
-/// Bytes that only tell where records are stay in memory up to this many. Further ones go through the cache.
+/// Maximum bytes kept in memory for ranges that the engine reads only to locate records. Further ranges go through the cache.
 const MAX_PEEKED: u64 = 48 << 20;
 
-/// Bytes up to which one request for a whole Parquet file is cheaper than those for its footer and its columns.
+/// Maximum size of a Parquet file that is fetched whole, in bytes. Up to this size, one request is cheaper than
+/// separate requests for the footer and the columns.
 const SMALL_PARQUET: u64 = 64 << 10;
 
 /// The inputs of one attempt. Clones share the fetched bytes.
@@ -47,9 +49,9 @@ enum Place {
 /// An object in a bucket.
 struct Remote {
     object: wire::PlannedObject,
-    /// The fetched ranges by their starts. None contains another.
+    /// The fetched ranges by start offset. No range contains another.
     fetched: Mutex<BTreeMap<u64, Arc<dyn Mapping>>>,
-    /// Start and end of the ranges that the engine has missed, and whether they belong into the cache.
+    /// Start and end of each range that the engine requested before it was fetched, and whether to fetch it through the cache.
     wanted: Mutex<BTreeMap<(u64, u64), bool>>,
     /// Bytes that were fetched into memory.
     memory: AtomicU64,
@@ -80,7 +82,7 @@ impl Remote {
         })
     }
 
-    /// Fetches a range through the cache, or without one into memory.
+    /// Fetches a range through `cache`, or into memory if `cache` is `None`.
     async fn fetch<E: Env>(&self, env: &E, cache: Option<&Cache<E::Rt>>, range: Range<u64>) -> Result<(), Error> {
         let bytes = match cache {
             Some(cache) => cache.get(env, &self.object, range.clone()).await?,
@@ -100,7 +102,8 @@ impl Remote {
 }
 
 impl Drop for Remote {
-    /// The cache keeps its ranges mapped. Their pages would count as the worker's memory.
+    /// Releases the pages of the fetched ranges. The cache keeps them mapped, so they would otherwise count as the
+    /// worker's memory.
     fn drop(&mut self) {
         lock(&self.fetched).values().for_each(|bytes| bytes.release(0..bytes.bytes().len()));
     }
@@ -139,8 +142,8 @@ impl Inputs {
         self.0.values().filter_map(|place| if let Place::Remote(remote) = place { Some(remote) } else { None })
     }
 
-    /// Asks for the objects that a map task is known to need whole, and for those that the cache has whole. The empty range
-    /// stands for a part of a table to look up.
+    /// Requests an object whole if the map task is known to read all of it, or if the cache already has all of it. An
+    /// empty range marks a part of a lookup table, which the task needs whole.
     pub(super) fn want_whole<E: Env>(&self, cache: &Cache<E::Rt>, ranges: &[task::Range]) {
         for range in ranges {
             if let Some(Place::Remote(remote)) = self.0.get(&range.object)
@@ -165,7 +168,7 @@ impl Inputs {
         self.remotes().map(|remote| remote.memory.load(Relaxed)).sum()
     }
 
-    /// Fetches the ranges that were asked for. Returns whether there were any.
+    /// Fetches the requested ranges. Returns whether there were any.
     pub(super) async fn fetch<E: Env>(&self, env: &E, cache: &Cache<E::Rt>, worker: &Options) -> Result<bool, Error> {
         let take = |remote: &'_ Arc<Remote>| Vec::from_iter(std::mem::take(&mut *lock(&remote.wanted)));
         let wanted =
@@ -186,7 +189,8 @@ impl Inputs {
         fetches.try_collect::<()>().await.map(|()| true)
     }
 
-    /// Fails if a file has changed since the job was planned. Fetched bytes are always of the planned version.
+    /// Fails if a local file has changed since the job was planned. Fetched ranges need no check, because they always
+    /// come from the planned version.
     pub(super) async fn check_files<E: Env>(&self, env: &E) -> Result<(), Error> {
         let files =
             self.0.values().filter_map(|place| if let Place::File(_, object) = place { Some(object) } else { None });
@@ -204,7 +208,8 @@ impl Inputs {
     }
 }
 
-/// Whether a task reads all of an object. Of a Parquet file it may need only some columns and row groups, or nothing.
+/// Whether a task reads all of an object. Returns `false` for a large Parquet file, because the task may need only some
+/// of its columns and row groups, or none.
 fn is_read_whole(range: &task::Range, object: &wire::PlannedObject) -> bool {
     range.end - range.start == object.size
         && !(object.name.ends_with(".parquet") && object.size > knob!(SMALL_PARQUET, 0, 1024))

@@ -1,5 +1,5 @@
-//! The [`Journal`] of a task whose job has a checkpoint: a folder in the store, to which each attempt adds objects with its
-//! new entries. The next attempt begins with all of them, also that of a later job.
+//! The [`Journal`] of a task whose job has a checkpoint. The journal is a folder in the store, to which each attempt adds
+//! objects with its new entries. The next attempt starts by reading all of them, even if it belongs to a later job.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -22,15 +22,16 @@ use crate::store;
 
 /// How long entries are collected before they are stored.
 const INTERVAL: Duration = Duration::from_secs(2);
-/// Maximum bytes of entries that wait for the store. They become one object, which must be read whole.
+/// Maximum size of the entries that are not stored yet, in bytes. They become one object, which a later attempt must
+/// read whole.
 const MAX_WAITING: usize = 256 << 20;
 
 #[derive(Debug)]
 pub(super) struct StoredJournal {
     earlier: PathBuf,
-    /// The start of the names of this attempt's objects.
+    /// Name prefix of this attempt's objects.
     prefix: String,
-    /// The entries that are not stored yet, and the number of objects so far.
+    /// The entries that are not stored yet, and the last sequence number taken for an object's name.
     waiting: Mutex<(Vec<u8>, u32)>,
     /// Held while an object is stored.
     storing: futures_util::lock::Mutex<()>,
@@ -69,7 +70,7 @@ impl StoredJournal {
         Ok(Self { earlier: env.scratch().place(&file), prefix, waiting, storing })
     }
 
-    /// Stores the new entries. After an error they wait for the next call.
+    /// Stores the new entries. If this fails, they stay queued for the next call.
     pub(super) async fn store<E: Env>(&self, env: &E) -> Result<(), store::Error> {
         let _storing = self.storing.lock().await;
         let (entries, number) = {
@@ -84,14 +85,14 @@ impl StoredJournal {
         stored.inspect_err(|_| drop(lock(&self.waiting).0.splice(..0, entries.iter().copied())))
     }
 
-    /// Stores new entries at intervals, as long as the attempt has its journal.
+    /// Stores new entries at intervals, until the attempt drops its journal.
     pub(super) fn follow<E: Env>(self: &Arc<Self>, env: E) {
         let journal = Arc::downgrade(self);
         drop(E::Rt::spawn(async move {
             loop {
                 E::Rt::sleep(knob!(INTERVAL, 50, 1000)).await;
                 let Some(journal) = journal.upgrade() else { return };
-                // The attempt's last call reports an error that lasts.
+                // Ignore the error. If it persists, the final `store` call of the attempt reports it.
                 let _ = journal.store(&env).await;
             }
         }));

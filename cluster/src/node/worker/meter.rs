@@ -19,7 +19,7 @@ use crate::node::NOTE;
 use crate::node::env::Env;
 use crate::node::secrets::Mask;
 
-/// Counters whose names differ only by a secret are added up.
+/// Converts counters to messages, and masks secrets in their names. Sums counters whose masked names are equal.
 pub(super) fn on_wire(all: BTreeMap<String, u64>, mask: &Mask) -> impl Iterator<Item = wire::Counter> + use<> {
     let mut masked = BTreeMap::<String, u64>::new();
     for (name, value) in all {
@@ -42,7 +42,7 @@ pub(super) struct Meter {
     share: (u32, u32),
     total: AtomicU64,
     done: AtomicU64,
-    /// Whether user code has reported an exception. Its traceback follows.
+    /// Whether user code has reported an exception. Later log lines are marked as its traceback.
     has_failed: AtomicBool,
 }
 
@@ -115,7 +115,8 @@ impl Observer for Meter {
         let before = so_far.status.clone();
         // A map and its combiner report separately.
         so_far.update(task, counted, status);
-        // Every poll repeats them, so the others wait for the end of the attempt.
+        // Every poll repeats the live counters, so send at most `COUNTERS` that every feature level accepts. The others
+        // are reported when the attempt ends.
         let shown =
             on_wire(to_bits(so_far.counters()), &self.log.mask()).filter(counters::suits_every_level).take(COUNTERS);
         *lock(&self.counters) = shown.collect();

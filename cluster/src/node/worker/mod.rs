@@ -1,10 +1,10 @@
 //! A worker: it registers with the leader, polls it, and carries out the orders in the answers. The leader makes all
 //! decisions.
 //!
-//! `attempt_table` has the worker's view of its attempts and does no I/O. `attempt` runs one attempt at a task.
-//! `shuffle` fetches segments of finished maps, and serves the segments of this worker. `apps` creates the apps of
-//! jobs and fetches their files, and `inputs` fetches what maps read. With `sharing`, free slots help slow attempts.
-//! `meter` observes the engine, and `journal` keeps its slow calls in a checkpoint.
+//! `attempt_table` tracks the worker's attempts and does no I/O. `attempt` runs one attempt at a task. `shuffle`
+//! fetches segments of finished maps, and serves the segments of this worker. `apps` creates the apps of jobs and
+//! fetches their files, and `inputs` fetches the input of maps. `sharing` lets free slots help slow attempts. `meter`
+//! observes the engine, and `journal` saves the results of a task's slow calls in the job's checkpoint.
 
 mod apps;
 mod attempt;
@@ -49,12 +49,12 @@ use crate::control::commit;
 
 /// Timeout of a registration.
 const REGISTER_WITHIN: Duration = Duration::from_secs(10);
-/// How long the leader may hold the first poll. Its answers set the limit for later polls.
+/// How long the leader may hold the first poll. For later polls, the leader's answers set this time.
 const FIRST_WAIT: Duration = Duration::from_secs(1);
 /// Added to a poll's timeout for network latency.
 const NETWORK_DELAY: Duration = Duration::from_secs(5);
-/// Minimum age at which a poll for tasks is abandoned for a report. A younger poll is likely to be answered at once, and
-/// the tasks in an abandoned answer must be assigned again.
+/// Minimum age at which a poll that asks for tasks is abandoned to send a new report. A younger poll is likely to be
+/// answered at once, and the tasks in an abandoned answer must be assigned again.
 const MIN_POLL_AGE: Duration = Duration::from_millis(2);
 /// Shortest and longest pause after a failed poll.
 const MIN_PAUSE: Duration = Duration::from_millis(20);
@@ -217,7 +217,7 @@ impl<E: Env> Worker<E> {
         self.inner.has_report.raise();
     }
 
-    /// Number of slots in use, and of all.
+    /// Number of slots in use, and total number of slots.
     pub fn load(&self) -> (u32, u32) {
         (self.inner.attempts().busy(), self.inner.options.slots)
     }
@@ -227,7 +227,8 @@ impl<E: Env> Worker<E> {
         self.inner.attempts().is_idle()
     }
 
-    /// The tables with entries about jobs, each with their number. All are empty soon after all jobs have ended.
+    /// Name and entry count of each table in which the worker keeps data about jobs. All counts drop to 0 soon after
+    /// all jobs have ended.
     #[doc(hidden)]
     pub fn held(&self) -> Vec<(&'static str, usize)> {
         let Inner { apps, owners, helpers, .. } = &*self.inner;
@@ -308,7 +309,7 @@ impl<E: Env> Inner<E> {
         let (mut wait, mut pause) = (knob!(FIRST_WAIT, 100, 900), knob!(MIN_PAUSE, 2, 10));
         let mut answered_at = clock::now::<E::Rt>();
         loop {
-            // This poll reports everything that happened before.
+            // Listen before building the poll: the poll reports all earlier events, and any later event raises the signal.
             let mut has_report = self.has_report.listen();
             if self.stopped.load(Relaxed) {
                 return End::Stopped;
@@ -376,7 +377,7 @@ impl<E: Env> Inner<E> {
         }
         if !useless.is_empty() {
             let worker = self.clone();
-            // In the background, so that the next poll does not wait for it.
+            // Delete in the background, so that the next poll is not delayed.
             drop(E::Rt::spawn(async move {
                 for prefix in useless {
                     spool::discard(&worker.env, prefix).await;
@@ -398,7 +399,8 @@ impl<E: Env> Inner<E> {
             let worker = self.clone();
             drop(E::Rt::spawn(async move { worker.attempt(incarnation, assignment, controls).await }));
         }
-        // The leader sends no further calls while a suspect runs.
+        // A task that is suspected of killing workers must run alone, so stop all helpers. The leader sends no further
+        // calls for help while it runs.
         if runs_suspect {
             self.helpers.dismiss();
         } else {
@@ -419,7 +421,7 @@ impl<E: Env> Inner<E> {
         controls: attempt_table::Controls,
     ) {
         let task = assignment.task;
-        // The logs of all passes of a job are in one place.
+        // A pass logs under its parent job, so that the logs of all passes are in one place.
         let logged =
             task.map(|task| if assignment.parent == 0 { task } else { proto::Task { job: assignment.parent, ..task } });
         let (log, cluster, name) = (controls.log.clone(), assignment.cluster, self.options.name.clone());
@@ -428,12 +430,12 @@ impl<E: Env> Inner<E> {
             drop(E::Rt::spawn(log.clone().follow(self.env.clone(), cluster, task, name.clone())));
         }
         let worker = self.clone();
-        // In a task of its own, so that a panic ends the attempt but not the reporting below.
+        // Spawn a separate task, so that a panic ends the attempt but not the reporting below.
         let performed = E::Rt::spawn(async move { worker.perform(&assignment, &controls).await });
         let end = match performed.await.unwrap_or_else(|_| Err(attempt::panicked())) {
             Ok(done) => proto::task_report::End::Done(done),
             Err(mut failure) => {
-                // Stars can be longer than a value, so the message is cut again.
+                // Masking can lengthen the message, so truncate it again.
                 failure.message = attempt::failure(failure.cause(), log.mask().cut_text(&failure.message)).message;
                 proto::task_report::End::Failure(self.judged(task, failure).await)
             }
@@ -469,7 +471,8 @@ impl<E: Env> Inner<E> {
         self.has_report.raise();
     }
 
-    /// A task is not to blame for a full scratch folder if other jobs hold more of it than its own.
+    /// Blames the worker instead of the task for a full scratch folder, if other jobs take more space than the task's
+    /// job and the free space together.
     async fn judged(&self, task: Option<proto::Task>, mut failure: proto::Failure) -> proto::Failure {
         if let (Some(task), proto::failure::Cause::Limit) = (task, failure.cause()) {
             let (scratch, has_others) = (self.env.scratch().clone(), self.attempts().runs_other_than(task.job));
@@ -477,7 +480,8 @@ impl<E: Env> Inner<E> {
                 let bytes =
                     |prefix: &str| scratch.list(prefix).unwrap_or_default().iter().map(|file| file.1).sum::<u64>();
                 let own = bytes(&paths::job(task.job));
-                // The folders of user code do not name their jobs.
+                // The folders of user code cannot be attributed to a job, so count them as other jobs' files if another
+                // job runs.
                 let of_code = if has_others { bytes(&format!("{}/", paths::CODE)) } else { 0 };
                 (bytes(paths::JOBS) + of_code).saturating_sub(own) > own + scratch.free().unwrap_or(0)
             });

@@ -2,8 +2,8 @@
 //! stored in pieces, below the job and the attempt, so that it can be read while the attempt runs and after its worker
 //! is gone. An attempt without messages stores nothing.
 //!
-//! A line has at most 16 KiB, and a log 256 KiB. Further lines are only counted. Notes for the user have as much room
-//! again, and the final error is always kept. The values of the job's secrets are masked.
+//! A line has at most 16 KiB, and a log at most 256 KiB. Further lines are dropped and counted. Notes for the user have
+//! a separate 256 KiB, and the final error is always kept. The values of the job's secrets are masked.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -36,9 +36,9 @@ struct LogBuffer {
     mask: Mask,
     /// Lines that have not been stored yet. They lack the names of task, attempt and worker.
     lines: Vec<LogLine>,
-    /// The data of the final error.
+    /// Structured data of the exception, which `end` attaches to the final error.
     exception: String,
-    /// Bytes of all lines so far: of the other lines, and of the notes.
+    /// Bytes logged so far: index 0 counts ordinary lines, and index 1 counts notes.
     bytes: [usize; 2],
     left_out: u64,
     pieces: u32,
@@ -63,7 +63,7 @@ impl TaskLog {
         self.append_as(Kind::Unspecified, time_ms, text, "");
     }
 
-    /// Adds a text line by line. Its first line gets the `data`.
+    /// Adds each line of `text`, and attaches `data` to the first one.
     pub(crate) fn append_as(&self, kind: Kind, time_ms: u64, text: &str, data: &str) {
         let (mut buffer, room) = (self.buffer(), usize::from(kind == Kind::Note));
         let (text, mut data) = (buffer.mask.text(text), buffer.mask.text(data));

@@ -1,4 +1,5 @@
-//! Deletes the histories and logs of jobs that ended before the retention. Without a retention, all stay.
+//! Deletes the history and logs of each job once the retention period has passed since its end. If no retention is set,
+//! nothing expires.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -11,24 +12,24 @@ use crate::node::master::lifecycle::Operations;
 use crate::node::master::{MasterEnv, MasterNode};
 use crate::store::{self, Store as _};
 
-/// Maximum jobs that expire in one sweep, so that it ends before the next begins.
+/// Maximum jobs that expire in one sweep, so that a sweep ends before the next one begins.
 const MAX_JOBS: usize = 2000;
 
 impl<E: MasterEnv> MasterNode<E> {
-    /// Sets how long the history and the logs of a job stay after its end, while this master leads.
+    /// Sets how long the history and logs of a job are kept after it ends. Applies while this master leads.
     pub fn set_retention(&self, retention: Duration) {
         self.inner.operations.retention_ms.store(u64::try_from(retention.as_millis()).unwrap_or(u64::MAX), Relaxed);
     }
 }
 
 impl<E: MasterEnv> Operations<E> {
-    /// Whether a job that ended at this time is past the retention. 0 is an unknown time.
+    /// Whether the retention period has passed since `ended_ms`. The value 0 means an unknown time, and never expires.
     pub(in crate::node::master) fn has_expired(&self, ended_ms: u64) -> bool {
         ended_ms > 0 && ended_ms.saturating_add(self.retention_ms.load(Relaxed)) < self.env.wall_ms()
     }
 
     pub(in crate::node::master) async fn expire_histories(&self) {
-        // Without a retention, not even the earliest time has expired.
+        // Skip the listing if no retention is set: then not even the earliest timestamp, 1, has expired.
         if self.has_expired(1)
             && let Err(e) = self.delete_expired().await
         {
@@ -44,7 +45,7 @@ impl<E: MasterEnv> Operations<E> {
             for (name, _) in page.objects.iter().filter(|(_, meta)| self.has_expired(meta.modified_ms)) {
                 let job = name.as_str().strip_prefix(&root).and_then(|number| number.parse().ok());
                 let Some(job) = job.filter(|job| self.state().job(*job).is_none()) else { continue };
-                // The history goes last, because the next sweep finds the logs by it.
+                // Delete the history last, because the next sweep needs it to find any remaining logs.
                 for (log, _) in store::list_all(store, &commit::logs(cluster, job)).await? {
                     store.delete(&log, None).await?;
                 }

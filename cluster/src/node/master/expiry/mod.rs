@@ -1,4 +1,4 @@
-//! What the leader deletes from the store by age, at each sweep.
+//! Expiry of old objects: at each sweep, the leader deletes expired job histories, logs and session folders from the store.
 
 mod histories;
 mod sessions;

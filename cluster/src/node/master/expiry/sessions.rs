@@ -1,5 +1,5 @@
-//! Removes the folders that Python programs have left in the store because they could not clean up. A program that still
-//! runs keeps its folder fresh.
+//! Deletes the session folders that Python programs have left in the store because they could not clean up. A running
+//! program refreshes its folder, so that it does not expire.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,16 +12,17 @@ use crate::node::master::MasterEnv;
 use crate::node::master::lifecycle::Operations;
 use crate::store::{self, Store as _};
 
-/// A folder expires this long after its newest file, in milliseconds.
+/// Time from the last modification of any of its files until a folder expires, in milliseconds.
 const EXPIRY_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 /// Maximum users whose folders one sweep lists. The next sweep continues with the others.
 const MAX_USERS: usize = 200;
 
 impl<E: MasterEnv> Operations<E> {
-    /// `interval` is the time between two sweeps.
+    /// Deletes the expired folders of one batch of users. `interval` is the time between two sweeps, so that each sweep
+    /// picks the next batch.
     pub(in crate::node::master) async fn expire_sessions(&self, interval: Duration) {
         let state = self.state();
-        // Without logins, nobody has a prefix.
+        // Include the empty prefix, which all callers use if logins are disabled.
         let prefixes: BTreeSet<&str> = state.access().users_after("").map(|user| &*user.prefix).chain([""]).collect();
         let (most, mut trouble) = (knob!(MAX_USERS, 4, 8), None);
         let turn =
@@ -45,7 +46,7 @@ impl<E: MasterEnv> Operations<E> {
         }
         let is_old = |modified_ms: u64| modified_ms > 0 && modified_ms.saturating_add(EXPIRY_MS) < self.env.wall_ms();
         folders.retain(|_, files| files.iter().all(|(_, modified_ms)| is_old(*modified_ms)));
-        // A file that cannot be deleted keeps only its own folder.
+        // If a deletion fails, skip the rest of that folder and continue with the next one.
         let mut outcome = Ok(());
         for files in folders.values() {
             for (name, _) in files {

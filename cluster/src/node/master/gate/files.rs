@@ -6,7 +6,7 @@ use crate::node::master::{MasterEnv, MasterNode};
 use crate::store::{Attached, Name, Store as _, within};
 
 impl<E: MasterEnv> MasterNode<E> {
-    /// Whether the caller may read this file, or all files whose names begin with it.
+    /// Whether the caller may read the file `name`, or, if `name` is a prefix, all files that begin with it.
     pub fn may_read(&self, who: &Principal, name: &str) -> bool {
         if let Some(name) = self.in_store(name) {
             return who.may_read(name);
@@ -20,7 +20,7 @@ impl<E: MasterEnv> MasterNode<E> {
     /// Whether the caller may write or remove this file. For a folder, also check [`MasterNode::locked_within`].
     pub fn may_write(&self, who: &Principal, name: &str) -> bool {
         if let Some(own) = self.in_store(name) {
-            // The URL of the whole store would include the cluster's objects.
+            // Reject the URL of the store's root, because it covers the cluster's internal objects.
             return (own == name || !own.is_empty()) && who.may_write(own);
         }
         let innermost = self.attached(name).max_by_key(|bucket| bucket.url.len());
@@ -30,13 +30,13 @@ impl<E: MasterEnv> MasterNode<E> {
         })
     }
 
-    /// The URL of a prefix that is attached inside this folder, and that the caller may not write.
+    /// The URL of an attached prefix inside `folder` that the caller may not write, if there is one.
     pub fn locked_within(&self, who: &Principal, folder: &str) -> Option<&str> {
         let mut urls = self.inner.env.store().attached().iter().map(|bucket| &*bucket.url);
         urls.find(|url| within(folder.trim_end_matches('/'), url).is_some() && !self.may_write(who, url))
     }
 
-    /// What to do for a caller who may not use this name.
+    /// Advice to show to a caller who is denied access to `name`.
     pub fn advice(&self, who: &Principal, name: &str) -> String {
         match (self.in_store(name), &*who.prefix) {
             (None, _) => "ask an administrator to attach this bucket to the cluster for your role (--attach)".into(),
@@ -45,7 +45,8 @@ impl<E: MasterEnv> MasterNode<E> {
         }
     }
 
-    /// The name that a file has in the cluster's own store. The cluster's objects have no URL.
+    /// Resolves a name or URL to a name in the cluster's own store; `None` if it lies elsewhere. The cluster's internal
+    /// objects cannot be addressed by URL.
     fn in_store<'n>(&self, name: &'n str) -> Option<&'n str> {
         let by_url = || within(self.inner.env.store().url()?, name).filter(|name| !name.starts_with(ROOT));
         if Name::scheme(name).is_empty() { Some(name) } else { by_url() }
@@ -55,7 +56,8 @@ impl<E: MasterEnv> MasterNode<E> {
         self.inner.env.store().attached().iter().filter(move |bucket| within(&bucket.url, name).is_some())
     }
 
-    /// Users choose the roles of their machine tokens, so the role of the user must be listed too.
+    /// Whether `roles` lists both the caller's role and the role of the caller's user. Both are required, because users
+    /// choose the roles of their machine tokens.
     pub(in crate::node::master) fn has_role(&self, who: &Principal, roles: &[String]) -> bool {
         let user = self.inner.log.read_stale(|replica| replica.state.access().user(&who.name).cloned());
         roles.iter().any(|role| **role == *who.role) && user.is_some_and(|user| roles.contains(&user.role))

@@ -43,7 +43,7 @@ pub(super) struct Gate<E: MasterEnv> {
     env: E,
     log: Log<E>,
     changes: Arc<ChangeQueue<E::Rt>>,
-    /// When the last confirmed read began. This master's state is at least as new.
+    /// Start time of the last read that a quorum confirmed. This master's state is at least that recent.
     confirmed_at: Mutex<Option<<E::Rt as AsyncRuntime>::Instant>>,
     tokens: Tokens,
 }
@@ -83,8 +83,8 @@ impl<E: MasterEnv> MasterNode<E> {
         self.authenticate(bearer).await
     }
 
-    /// The user who is bound to a service account, NAMESPACE/NAME. The caller has verified that the request comes from
-    /// that account.
+    /// The user who is bound to a service account, given as `NAMESPACE/NAME`. The caller must have verified that the
+    /// request comes from that account.
     ///
     /// # Errors
     /// Same as [`MasterNode::authenticate`].

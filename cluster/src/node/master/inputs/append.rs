@@ -1,6 +1,8 @@
-//! What a job that adds to a table takes from it before its inputs are listed: its version, its columns, and the inputs that are new.
+//! Prepares a job that appends to a table. Before the job's inputs are listed, the leader reads the table's version and
+//! columns, and determines which input objects are new.
 //!
-//! This is stored in the job's scratch folder, so that all passes and the commit agree on it. If two masters store it, the first wins.
+//! The leader stores the result in the job's scratch folder, so that all passes and the commit use the same one. If two
+//! masters store it, the first write wins.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,11 +27,11 @@ use crate::store::{self, Kind, Meta, Name, Publish, Store as _};
 #[derive(serde::Serialize, serde::Deserialize)]
 pub(in crate::node::master) struct Begun {
     pub(in crate::node::master) append: Append,
-    /// The objects that the job reads of each input for which it has `only_new`, by the input's name.
+    /// The new objects of each input that `only_new` lists, by input name.
     pub(super) new: BTreeMap<String, Vec<(Name, Meta)>>,
 }
 
-/// Converts an error about a job's table.
+/// Converts a store error on a job's table. A permanent error fails the job.
 pub(in crate::node::master) fn table_failed(table: &str) -> impl Fn(store::Error) -> EffectError {
     move |e| match e.kind {
         Kind::Retryable => EffectError::Later(e.text),
@@ -38,7 +40,8 @@ pub(in crate::node::master) fn table_failed(table: &str) -> impl Fn(store::Error
 }
 
 impl<E: MasterEnv> Operations<E> {
-    /// Begins the job's append, unless it has begun. `None` if the job creates an output.
+    /// Reads the job's table and stores the result, or loads the result of an earlier call. Returns `None` if the job
+    /// does not append to a table.
     pub(super) async fn begin_append(&self, job: &Job) -> Result<Option<Begun>, EffectError> {
         if !spec::appends(&job.spec) {
             return Ok(None);
@@ -52,7 +55,7 @@ impl<E: MasterEnv> Operations<E> {
         self.begun(job.id).await?.map(Some).ok_or_else(|| EffectError::Later("the job has ended".into()))
     }
 
-    /// What [`Self::begin_append`] has stored.
+    /// Loads the record that [`Self::begin_append`] stored; `None` if there is none.
     pub(in crate::node::master) async fn begun(&self, job: u64) -> Result<Option<Begun>, EffectError> {
         let name = commit::begun(self.state().cluster(), job);
         let bytes = match objects::whole(&self.env, &name).await {
@@ -86,12 +89,13 @@ impl<E: MasterEnv> Operations<E> {
         Ok(begun)
     }
 
-    /// The name and version by which a table knows an input. In a bucket they are those that a job without a cluster records.
+    /// The name and version under which a table records an input object. For objects in a bucket, they match those that
+    /// a local run records.
     fn identity(&self, name: &Name, meta: &Meta) -> (String, String) {
         let store = self.env.store();
         let url = store.url().filter(|_| Name::scheme(name.as_str()).is_empty());
         let known_as = url.map_or_else(|| name.to_string(), |url| format!("{}/{name}", url.trim_end_matches('/')));
-        // The version of a file has its inode, which a copy of the store would change.
+        // For files, use the modification time: their version includes the inode, which changes if the store is copied.
         match store.publish_at(name.as_str()) {
             Publish::Rename => (known_as, meta.modified_ms.to_string()),
             Publish::Copy => (known_as, meta.version.0.clone()),

@@ -1,8 +1,9 @@
 //! Lists the objects that a job reads, for its plan.
 //!
-//! All passes of a job with steps must read the same objects, as on one machine. So its first pass stores the list of each
-//! input in the job's scratch folder, and passes are planned from these lists. If two masters store a list, the first one
-//! wins. Workers fail the job if a listed object has changed since. For a job that adds to a table, `append` chooses the new objects.
+//! All passes of a job with steps must read the same objects, as in a local run. So the first pass stores the object
+//! list of each input in the job's scratch folder, and all passes are planned from these lists. If two masters store a
+//! list, the first write wins. Workers fail the job if a listed object has changed since. For a job that appends to a
+//! table, `append` selects the new objects.
 
 pub(super) mod append;
 
@@ -38,7 +39,8 @@ impl<E: MasterEnv> Operations<E> {
         let parent = state.job(parent).ok_or_else(|| EffectError::Later("the job of this pass has ended".into()))?;
         let steps = Steps::of(&parent.spec).map_err(|e| never(Reason::Arguments, e, ""))?;
         let inputs = Vec::from_iter(steps.iter().flat_map(|steps| steps.input_names().zip(steps.inputs())));
-        // Two inputs with the same patterns may differ in their hidden names, or in reading only new objects.
+        // Prefer the pass's own source, because two inputs with the same patterns may differ in the file names that
+        // they hide, or in whether they read only new objects.
         let source = steps.as_ref().and_then(|steps| steps.source_of(&job.spec));
         let own = (0..inputs.len()).filter(|n| inputs[*n].1 == patterns).min_by_key(|n| source != Some(inputs[*n].0));
         // A pass that reads no input of the job reads datasets, which never change.
@@ -54,7 +56,7 @@ impl<E: MasterEnv> Operations<E> {
         self.stored_list(&name(own)).await
     }
 
-    /// Lists an input of a job with steps and stores the list after its digest, unless it is stored already.
+    /// Lists an input of a job with steps, and stores the list, prefixed with its digest. Does nothing if it is already stored.
     pub(super) async fn store_list(&self, name: &str, job: &Job, input: (&str, &[String])) -> Result<(), EffectError> {
         let key = Name::new(name).map_err(step_failed(Reason::Output))?;
         match objects::patiently::<E::Rt, _, _>(|| self.env.store().head(&key)).await {
@@ -114,8 +116,8 @@ fn planned(found: Vec<(Name, Meta)>) -> Vec<wire::PlannedObject> {
     found.into_iter().map(object).collect()
 }
 
-/// Fails if a job would read its own earlier results and then replace them, so that each run would differ. As on one
-/// machine, it may replace an output that `patterns` name themselves.
+/// Fails if a job would read its own earlier results and then change them, so that each run would differ. As in a local
+/// run, this is allowed for the output if one of `patterns` explicitly lies within it.
 fn check_apart(spec: &JobSpec, patterns: &[String], listed: &[wire::PlannedObject]) -> Result<(), EffectError> {
     let within = |folder: &str| listed.iter().find(|object| is_within(&object.name, folder));
     if Steps::of(spec).unwrap_or_default().iter().flat_map(Steps::kept).any(|kept| within(&kept).is_some()) {

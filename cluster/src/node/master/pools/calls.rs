@@ -46,7 +46,7 @@ pub(super) enum Done {
     },
 }
 
-/// Ended pods by UID: the jobs that had tasks or results there, and why the pod ended.
+/// For each ended pod, by UID: the jobs that had tasks or results on it, and why it ended.
 pub(super) type Lost = BTreeMap<String, (BTreeSet<u64>, String)>;
 
 /// Makes the calls of one round.
@@ -130,7 +130,7 @@ impl<E: MasterEnv> Calls<'_, E> {
         let file = Arc::new(wire::LogFile { lines: lines.collect() }.encode_to_vec());
         let state = self.node.state();
         for job in jobs {
-            // The logs of a pass are with those of its parent.
+            // A pass logs under its parent job.
             let job = state.job(*job).and_then(|job| job.parent()).unwrap_or(*job);
             let name = commit::log_of_pod(state.cluster(), job, uid);
             if let Err(e) = objects::put(&self.node.env, &name, file.clone()).await {

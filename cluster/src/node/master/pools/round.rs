@@ -58,17 +58,18 @@ impl RoundState {
     }
 }
 
-/// What a round observed.
+/// The pools, pods and workers as observed at the start of a round.
 struct Observation {
     state: State,
     pools: Vec<Pool>,
     pods: Vec<Pod>,
-    /// The position of each pod, by its UID.
+    /// Index of each pod in `pods`, by UID.
     positions: BTreeMap<String, usize>,
     /// Workers that run in pods.
     workers: Vec<PodWorker>,
     demand: Vec<Demand>,
-    /// See `Master::unexplained`.
+    /// Workers that left for a reason that is not known yet, by pod UID: the incarnation, and whether a signal ended
+    /// it. See `Master::unexplained`.
     unexplained: BTreeMap<String, (u64, bool)>,
     /// Monotonic time.
     now: Duration,
@@ -114,7 +115,7 @@ impl<E: MasterEnv> Round<'_, E> {
         self.report(&observed, calls).await;
     }
 
-    /// `None` if this node no longer leads.
+    /// Collects the current pools, pods and workers. Returns `None` if this node no longer leads.
     fn observe(&self) -> Result<Option<Observation>, Reason> {
         let (pools, pods) = (self.pods.pools()?, self.pods.pods()?);
         let view = self
@@ -135,7 +136,8 @@ impl<E: MasterEnv> Round<'_, E> {
         }))
     }
 
-    /// Tells the leader why the pods of workers have ended that had left the cluster before. An evicted worker first drains.
+    /// Reports to the leader why a pod ended, if its worker had already left the cluster. This happens on eviction,
+    /// because the worker drains before its pod ends.
     fn explain(&self, observed: &Observation) {
         let registered = BTreeSet::from_iter(observed.workers.iter().map(|worker| &worker.uid));
         let has_left = |pod: &&Pod| !registered.contains(&pod.uid);
@@ -148,7 +150,7 @@ impl<E: MasterEnv> Round<'_, E> {
         }
     }
 
-    /// Also publishes the resulting state of the pools.
+    /// Decides the actions of this round, and publishes the resulting state of the pools.
     fn decide(&mut self, observed: &Observation) -> Vec<Action> {
         let drained = observed.state.drained().map(|(_, uid)| uid).filter(|uid| !uid.is_empty()).collect();
         let view = View {
@@ -161,7 +163,7 @@ impl<E: MasterEnv> Round<'_, E> {
             now: observed.now,
         };
         let (mut actions, statuses) = decide(view, &mut self.kept.memory);
-        // Deleting a pod would hide why it ends.
+        // Do not delete a pod that is still ending for an unknown reason, because the deletion would hide that reason.
         let is_ending = |pod: &&Pod| pod.phase != Phase::Ended && observed.unexplained.contains_key(&pod.uid);
         let ending = BTreeSet::from_iter(observed.pods.iter().filter(is_ending).map(|pod| &pod.uid));
         actions.retain(|action| !matches!(action, Action::Delete { uid, failed: false, .. } if ending.contains(uid)));
@@ -174,7 +176,7 @@ impl<E: MasterEnv> Round<'_, E> {
         self.node.log.read(|_| ()).await.is_ok() && self.node.log.leadership().term == self.kept.term
     }
 
-    /// Tells the leader about workers, then creates and deletes pods. Returns the outcomes of these calls.
+    /// Passes the decisions about workers to the leader, then creates and deletes pods. Returns the outcomes of these calls.
     async fn apply(&mut self, observed: &Observation, actions: Vec<Action>) -> Vec<Done> {
         let (node, kept) = (self.node, &mut *self.kept);
         let (mut makes, mut deletes) = (Vec::new(), Vec::new());
@@ -190,7 +192,7 @@ impl<E: MasterEnv> Round<'_, E> {
                 Action::Gone { incarnation, why, pod } => {
                     let Some(own) = observed.pod(&pod.1) else { continue };
                     let (why, has_crashed) = observed.end_of(own, &why);
-                    // Record the worker's jobs first, because the leader removes the worker after this news. When the
+                    // Record the worker's jobs first, because `News::Gone` makes the leader remove the worker. When the
                     // pod is deleted, its output is stored with the logs of these jobs.
                     kept.lost.insert(pod.1, (jobs_on(node, incarnation), why.clone()));
                     node.handle_input(Input::Pools(News::Gone { incarnation, why, out_of_memory: has_crashed }));
@@ -206,7 +208,8 @@ impl<E: MasterEnv> Round<'_, E> {
         all.buffer_unordered(knob!(MAX_CALLS, 1, 2)).collect().await
     }
 
-    /// Remembers failures for the next rounds, and informs operators and users of Kubernetes.
+    /// Records failed calls for the next rounds, reports failed deletions to operators, and publishes a Kubernetes
+    /// event for each pool that has grown.
     async fn report(&mut self, observed: &Observation, calls: Vec<Done>) {
         for done in &calls {
             if let Done::LastOutput { pod, line } = done
@@ -215,7 +218,7 @@ impl<E: MasterEnv> Round<'_, E> {
                 self.kept.memory.add_last_output(&seat.pool, line);
             }
         }
-        // The calls may have taken a while.
+        // Read the clock again, because the calls may have been slow.
         let now = self.node.now().mono;
         let (mut made, mut refused) = (BTreeMap::<String, u32>::new(), String::new());
         for done in calls {
@@ -273,9 +276,9 @@ impl<E: MasterEnv> Round<'_, E> {
         if let Some(info) = worker.and_then(|worker| observed.state.worker(worker.incarnation)?.info.as_ref()) {
             return info.apps.clone();
         }
-        // If no worker has registered since the pool's file changed, assume that new workers offer the same apps
-        // as the previous workers. If these offered the apps of this program, assume its current apps: workers
-        // usually run the masters' image, and are upgraded with it.
+        // If no worker has registered since the pool's file changed, assume that new workers offer the same apps as the
+        // previous workers. If the previous workers offered the same app names as this master, assume this master's
+        // current apps: workers usually run the masters' image, and are upgraded with it.
         let own = self.node.env.apps().offers();
         let names = |apps: &[wire::AppOffer]| {
             BTreeSet::from_iter(apps.iter().map(|app| app.name.clone()).filter(|name| !is_program(name)))

@@ -1,4 +1,4 @@
-//! The side of a worker with free slots: each runs a helper, which computes pieces until a task needs its slot.
+//! The helping side of sharing. Each free slot runs a helper, which computes pieces until a task needs the slot.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -22,7 +22,7 @@ use crate::node::paths;
 use crate::node::rpc::{Method, Net as _};
 use crate::node::worker::Inner;
 
-/// Maximum number of calls that a worker remembers.
+/// Maximum number of calls for help that a worker queues.
 const MAX_CALLS: usize = 64;
 
 /// The helpers of a worker.
@@ -30,13 +30,13 @@ const MAX_CALLS: usize = 64;
 pub(crate) struct Helpers(Mutex<Roster>);
 
 impl Helpers {
-    /// Number of calls and of running helpers.
+    /// Total number of entries for queued calls and running helpers; 0 if there are none.
     pub(crate) fn len(&self) -> usize {
         let roster = lock(&self.0);
         roster.calls.len() + roster.running as usize + roster.stops.len()
     }
 
-    /// Stops all helpers, also in the middle of a piece. Their owners compute those pieces themselves.
+    /// Stops all helpers, even in the middle of a piece. The owners then compute those pieces themselves.
     pub(crate) fn dismiss(&self) {
         let mut roster = lock(&self.0);
         roster.calls.clear();
@@ -46,10 +46,10 @@ impl Helpers {
 
 #[derive(Default)]
 struct Roster {
-    /// The owners that have asked for help. Helpers take them in turn.
+    /// The calls of owners that have asked for help. Helpers serve them round-robin.
     calls: VecDeque<wire::HelpCall>,
     running: u32,
-    /// The flag that stops each helper, by its number.
+    /// The stop flag of each helper, by helper number.
     stops: BTreeMap<u64, Arc<AtomicBool>>,
     /// Number of the last helper that was started.
     last: u64,
@@ -59,14 +59,14 @@ struct Roster {
 struct Helper<E: Env> {
     worker: Arc<Inner<E>>,
     request: wire::HelpRequest,
-    /// Whether it counts as running.
+    /// Whether this helper is counted in `Roster::running`.
     has_slot: bool,
-    /// Stops its work on a piece.
+    /// Set to abort the piece that this helper is computing.
     stop: Arc<AtomicBool>,
 }
 
 impl<E: Env> Inner<E> {
-    /// Remembers calls for help, and starts a helper for each free slot.
+    /// Queues calls for help, and starts a helper for each free slot.
     pub(in crate::node::worker) fn follow_calls(self: &Arc<Self>, incarnation: u64, calls: Vec<wire::HelpCall>) {
         let (free, mut roster) = (self.free_slots(), lock(&self.helpers.0));
         for call in calls {
@@ -102,13 +102,13 @@ impl<E: Env> Helper<E> {
 
     fn next_call(&self) -> Option<wire::HelpCall> {
         let calls = &mut lock(&self.worker.helpers.0).calls;
-        // Under the lock, so that no dismissal is lost.
+        // Reset the flag under the lock, so that this cannot undo a concurrent `dismiss`.
         self.stop.store(false, Relaxed);
         calls.rotate_left(calls.len().min(1));
         calls.back().cloned()
     }
 
-    /// Gives its slot up if there are more helpers than free slots.
+    /// Gives up the slot if there are more helpers than free slots. Returns whether this helper still has its slot.
     fn keeps_slot(&mut self) -> bool {
         let (free, mut roster) = (self.worker.free_slots(), lock(&self.worker.helpers.0));
         if self.has_slot && roster.running > free {
@@ -117,7 +117,8 @@ impl<E: Env> Helper<E> {
         self.has_slot
     }
 
-    /// Computes the pieces of an owner while it has some. `None` if it needs no more help, or cannot get any from here.
+    /// Computes an owner's pieces until none is left or this helper must stop. Returns `None` if the owner needs no
+    /// more help, or if this worker cannot help it.
     async fn help(&mut self, call: &wire::HelpCall) -> Option<()> {
         let (worker, spec) = (self.worker.clone(), JobSpec::decode(call.spec.clone()).ok()?);
         let is_current = || worker.attempts().has_job(call.job);
@@ -166,7 +167,7 @@ impl<E: Env> Helper<E> {
         }
     }
 
-    /// Sends a request. `None` unless the owner wants this helper to go on.
+    /// Sends a request to the owner. Returns `None` if the call fails or the owner wants this helper to stop.
     async fn send(&self, call: &wire::HelpCall, state: State, result: Bytes) -> Option<wire::Piece> {
         let request = wire::HelpRequest { state: state.into(), result, ..self.request.clone() }.encode_to_vec();
         let mut answers =
@@ -177,7 +178,7 @@ impl<E: Env> Helper<E> {
 
 impl<E: Env> Drop for Helper<E> {
     fn drop(&mut self) {
-        // The runtime may end while a piece is computed.
+        // The runtime may shut down while a thread still computes a piece, so stop that thread.
         self.stop.store(true, Relaxed);
         let mut roster = lock(&self.worker.helpers.0);
         roster.running -= u32::from(self.has_slot);

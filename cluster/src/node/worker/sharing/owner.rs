@@ -1,5 +1,5 @@
-//! The side of a worker whose attempts offer pieces: asks for helpers, hands out pieces, and takes back those of helpers
-//! that have fallen silent.
+//! The owning side of sharing. A worker whose attempts offer pieces asks for helpers, hands out the pieces, and
+//! reclaims a piece when its helper's lease expires.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -22,9 +22,9 @@ use crate::node::worker::Inner;
 
 /// Interval at which an attempt checks its helpers, and asks for more.
 const TICK: Duration = Duration::from_millis(250);
-/// Interval at which a waiting request looks for a piece. The engine's threads cannot wake it.
+/// Interval at which a waiting request polls for a piece, because the engine's threads cannot wake it.
 const LOOK: Duration = Duration::from_millis(5);
-/// Maximum helpers of a job on one worker. Its attempts could not keep more busy.
+/// Maximum helpers for the attempts of one job on this worker. The attempts could not keep more helpers busy.
 const MAX_HELPERS: usize = 1024;
 
 /// The jobs whose attempts run here and may offer pieces.
@@ -45,20 +45,21 @@ struct Owner {
     helpers: Leases,
 }
 
-/// The helpers of a job, by the incarnation of each one's worker and its number there.
+/// The leases of a job's helpers, keyed by the incarnation of the helper's worker and the helper's number on that worker.
 #[derive(Default)]
 struct Leases(BTreeMap<(u64, u64), Lease>);
 
 #[derive(Default)]
 struct Lease {
-    /// The piece that the helper has.
+    /// Ticket of the piece that the helper is computing.
     ticket: Option<u64>,
     /// Time since its last request.
     silence: Duration,
 }
 
-/// Number of helpers that an attempt may have. They count towards its job's `max_running_tasks`, of which each task and each backup
-/// has an equal share. A suspect gets none, or they would die in its place.
+/// Number of helpers that an attempt may have. Helpers count towards the job's `max_running_tasks`, which is split
+/// equally among all tasks and their backup attempts. A task that is suspected of killing workers gets no helpers,
+/// because it would kill their workers instead of its own.
 pub(crate) fn allowed_helpers(assignment: &wire::Assignment, spec: &JobSpec) -> usize {
     let attempts = (assignment.maps as usize + assignment.reduces as usize) * if spec.no_backups { 1 } else { 2 };
     match spec.max_running_tasks as usize {
@@ -73,7 +74,7 @@ fn offers(job: &dyn Job) -> Option<&Offers> {
 }
 
 impl Leases {
-    /// Lets time pass, and takes back the pieces of helpers that have been silent for too long.
+    /// Ages all leases by `passed`, and reclaims the pieces of expired leases.
     fn tick(&mut self, offers: &Offers, passed: Duration) {
         self.0.values_mut().for_each(|lease| lease.silence += passed);
         let expired = self.0.extract_if(.., |_, lease| lease.silence > knob!(LEASE, 1500, 3000));
@@ -81,7 +82,8 @@ impl Leases {
         offers.set_helpers(self.0.len());
     }
 
-    /// Handles a request. `None` if the helper should stop. It gets no further piece if there are `allowed` others.
+    /// Handles a helper's request. Returns `None` if the helper should stop. A helper gets no further piece if the job
+    /// already has `allowed` other helpers.
     fn serve(&mut self, offers: &Offers, request: &wire::HelpRequest, allowed: usize) -> Option<wire::Piece> {
         let id = (request.incarnation, request.helper);
         let mut lease = self.0.remove(&id).unwrap_or_default();
@@ -101,7 +103,7 @@ impl Leases {
     }
 }
 
-/// Counts an attempt among those of its job, until it is dropped.
+/// Guard that counts an attempt and its allowed helpers in the job's `Owner` until it is dropped.
 struct Counted<'c> {
     owners: &'c Owners,
     job: u64,
@@ -119,7 +121,7 @@ impl Drop for Counted<'_> {
 }
 
 impl<E: Env> Inner<E> {
-    /// Runs an attempt, and meanwhile looks after at most `allowed` helpers.
+    /// Runs an attempt. Meanwhile requests up to `allowed` helpers for it, and expires the leases of silent helpers.
     pub(in crate::node::worker) async fn with_helpers<T: Send>(
         &self,
         (id, job): (u64, &Arc<dyn Job>),

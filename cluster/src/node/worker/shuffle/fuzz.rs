@@ -1,4 +1,5 @@
-//! The fuzz target of the shuffle: files of maps, answers of workers, and indexes in the store.
+//! The fuzz target of the shuffle. It covers three formats: map output files, workers' answers to fetches, and segment
+//! indexes in the store.
 
 use std::io::Write as _;
 use std::sync::Arc;
@@ -15,7 +16,8 @@ use super::serve::Pieces;
 use super::{MapFiles, append_index};
 use crate::node::{index, paths};
 
-/// Input: the size of pieces, the offset of a byte to damage, then bytes that stand for each of these formats.
+/// Runs one fuzz case. The first byte of `data` sets the piece size, and the second selects a byte to corrupt. The rest
+/// is decoded as each of the three formats.
 ///
 /// # Panics
 /// If a decoder panics, or accepts a segment that differs from the one that was written.
@@ -38,7 +40,7 @@ pub fn run(data: &[u8]) {
     }
 }
 
-/// The file of a map whose segments are the first lines of `text`, and these segments.
+/// Builds a map output file whose segments are the first four lines of `text`. Returns the file and the segments.
 fn map_file(text: &[u8]) -> (Vec<u8>, Vec<Vec<u8>>) {
     let segments = Vec::from_iter(text.split_inclusive(|byte| *byte == b'\n').take(4).map(<[u8]>::to_vec));
     let (mut entries, mut offset) = (Vec::new(), 0);
@@ -51,7 +53,7 @@ fn map_file(text: &[u8]) -> (Vec<u8>, Vec<Vec<u8>>) {
     (scratch.map(&name).expect("the file exists").bytes().to_vec(), segments)
 }
 
-/// A disk with this file of a map, and its name.
+/// An in-memory disk that contains this map output file, and the file's name.
 fn scratch_with(file: &[u8]) -> (Memory, String) {
     let (scratch, name) = (Memory::default(), paths::segments(&paths::map(0, 0, None)));
     scratch.create(&name).expect("memory does not fail").write_all(file).expect("memory does not fail");

@@ -1,8 +1,8 @@
-//! A reducer gathers its segments. It follows the leader's list of finished maps, asks each worker for all that it has,
-//! several workers at a time, and checks each segment against the digest that its map computed.
+//! Gathers the segments of a reducer. The reducer follows the leader's list of finished maps, and requests its segments from
+//! each worker in bulk, from several workers at a time. It checks each segment against the digest that its map computed.
 //!
-//! A segment that is damaged or cannot be fetched is reported as missing. The leader then sends another location, or has
-//! the map run again. Segments on the reducer's own worker are read in place.
+//! The reducer reports a segment as missing if it is damaged or cannot be fetched. The leader then sends another
+//! location, or reruns the map. Segments on the reducer's own worker are read in place.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ pub(super) enum Kept {
         offset: u64,
         len: u64,
     },
-    /// In the file of its map.
+    /// Read in place from the map's output file on this worker.
     InPlace(Slice),
 }
 
@@ -65,9 +65,9 @@ impl Kept {
 /// Result of one fetch.
 #[derive(Default)]
 pub(super) struct Fetched {
-    /// The first of the requested segments. `None`: missing or damaged.
+    /// Results for a prefix of the requested segments, in order. `None` marks a missing or damaged segment.
     pub(super) segments: Vec<Option<Kept>>,
-    /// Why the others were not fetched.
+    /// Why the remaining segments were not fetched.
     pub(super) trouble: Option<String>,
 }
 
@@ -132,7 +132,7 @@ impl<E: Env> Inner<E> {
         self.segments(lanes, named).await
     }
 
-    /// Makes fetched segments readable.
+    /// Maps the lanes into memory, and converts the fetched segments to the engine's type.
     pub(super) async fn segments(
         &self,
         lanes: Lanes,
@@ -220,7 +220,7 @@ impl<E: Env> Inner<E> {
     }
 }
 
-/// Divides the wanted segments into requests. The reducer of each part begins with another worker.
+/// Divides the wanted segments into requests. Rotates the sources by `part`, so that reducers start with different workers.
 pub(super) fn requests(
     mut wanted: Vec<(Arc<Source>, Vec<wire::FinishedMap>)>,
     part: u32,

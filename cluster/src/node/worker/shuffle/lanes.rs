@@ -1,4 +1,5 @@
-//! Where a reducer keeps the segments that it has fetched: in memory while there is room, else on scratch.
+//! Buffers for the segments that a reducer has fetched. They stay in memory while there is room, and spill to scratch
+//! otherwise.
 //!
 //! There is one lane for each concurrent fetch, not for each segment or request, to limit how many files are mapped at
 //! the end.
@@ -23,10 +24,10 @@ pub(super) struct Lanes {
     made: AtomicUsize,
 }
 
-/// Segments, one after the other.
+/// An append-only buffer of segments.
 pub(super) struct Lane {
     pub(super) number: usize,
-    /// All bytes, until there is a file.
+    /// The lane's bytes, until it spills to `file`.
     memory: Vec<u8>,
     file: Option<Spool>,
 }
@@ -38,7 +39,7 @@ impl Lane {
 }
 
 impl Lanes {
-    /// Lanes whose files are among those of an attempt, and that may take `room` bytes of memory.
+    /// Creates lanes that share `room` bytes of memory, and spill to files with the prefix `attempt`.
     pub(super) fn new(attempt: &str, room: u64) -> Self {
         let (free, made) = Default::default();
         Self { prefix: format!("{attempt}fetched-"), room: room.into(), free, made }

@@ -1,13 +1,13 @@
-//! The files of the finished maps on this worker. Each is mapped once, for all reducers.
+//! The output files of the finished maps on this worker. Each file is memory-mapped once, for all reducers.
 //!
-//! A file has the segments of all parts and then their index, so that one segment is found without reading the others'
-//! entries. The index has an entry for each part, the last part first. All integers are little-endian.
+//! A file contains the segments of all parts, followed by their index. The index has a fixed-size entry for each part,
+//! the last part first, so that a lookup reads only one entry. All integers are little-endian.
 //!
 //! ```text
 //! entry: offset u64 | length u64 | digest [u8; 16] | part u32
 //! ```
 //!
-//! A damaged entry does not match the segment's digest. `part` shows if the file has lost whole entries.
+//! The digest check of the segment also detects a damaged entry. The `part` field detects a file that has lost whole entries.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -28,8 +28,8 @@ use crate::node::worker::attempt_table::{Id, id};
 const ENTRY: usize = 36;
 /// Maximum files that stay mapped. Linux allows a process 65,530 mappings. Segments of further files are copied.
 const MAX_MAPPED: usize = 32_768;
-/// The pages of a segment of at least this many bytes are released after use. Those of a smaller one hold its
-/// neighbours too, which the next reducers read.
+/// Minimum size of a segment whose pages are released after use, in bytes. A smaller segment shares its pages with its
+/// neighbours, which the next reducers read.
 const RELEASED: u64 = 64 << 10;
 
 /// Appends the index to the file of a map.
@@ -59,7 +59,7 @@ fn entry(file: &[u8], part: u32) -> Option<(u64, u64, Digest)> {
         .then(|| (u64::from_le_bytes(*offset), u64::from_le_bytes(*len), Digest(*digest)))
 }
 
-/// A segment whose pages are released when it is dropped. They would count as the worker's memory.
+/// A segment that releases its pages when it is dropped. Otherwise they would count as the worker's memory.
 struct Released(Slice);
 
 impl Mapping for Released {
@@ -74,10 +74,10 @@ impl Drop for Released {
     }
 }
 
-/// The files of one worker. Its methods block.
+/// The map output files of one worker. All methods may block.
 pub(in crate::node::worker) struct MapFiles {
     scratch: Arc<dyn Scratch>,
-    /// By job and attempt.
+    /// The memory-mapped files, by job and attempt.
     mapped: Mutex<BTreeMap<(u64, Id), Arc<dyn Mapping>>>,
 }
 
@@ -93,7 +93,7 @@ impl MapFiles {
     /// A segment, and the digest that its map computed. `None` if it is missing.
     pub(super) fn segment(&self, job: u64, of: wire::FinishedMap, part: u32) -> Option<(Slice, Digest)> {
         let key = (job, id(of.attempt.as_ref()));
-        // The lock is held while a file is mapped, so that none is added after `forget`.
+        // Hold the lock while mapping a file, so that a removed file is not inserted after `forget` has run.
         let mut mapped = lock(&self.mapped);
         let (file, stays) = match mapped.get(&key) {
             Some(file) => (file.clone(), true),

@@ -1,4 +1,4 @@
-//! Finds the segments in the pieces of a worker's answer, which `serve` makes, and checks them against their digests.
+//! Splits the pieces that `serve` sends back into segments, and checks each segment against its digest.
 
 use std::collections::VecDeque;
 
@@ -7,13 +7,13 @@ use gristmill_proto::internal::v1 as wire;
 
 use super::gather::Kept;
 
-/// The state of one answer.
+/// Decoder state for the answer to one fetch request.
 pub(super) struct Receiver {
     lane: usize,
     /// Offset in the lane of the segment that is not complete yet.
     offset: u64,
     requested: usize,
-    /// The complete segments. `None`: missing or damaged.
+    /// The segments received so far. `None` marks a missing or damaged segment.
     pub(super) segments: Vec<Option<Kept>>,
     /// Length and digest of the segments that were announced and are not complete.
     announced: VecDeque<(u64, Digest)>,
@@ -27,7 +27,8 @@ impl Receiver {
         Self { lane, offset, requested, segments: Vec::with_capacity(requested), announced, begun }
     }
 
-    /// Takes the next piece, whose content the caller appends to the lane. `None` if it does not fit the request.
+    /// Processes the next piece. The caller then appends its content to the lane. Returns `None` if the piece does not
+    /// match the request.
     pub(super) fn take(&mut self, piece: &wire::SegmentPiece) -> Option<()> {
         let (digests, []) = piece.digests.as_chunks() else { return None };
         self.announced.extend(piece.lengths.iter().copied().zip(digests.iter().copied().map(Digest)));

@@ -1,4 +1,5 @@
-//! Answers a reducer's request for its segments of many maps. A piece of the answer has as many segments as fit into it.
+//! Answers a reducer's request for its segments from many maps. The answer is a stream of pieces, each filled with as
+//! many segments as fit.
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use super::MapFiles;
 use crate::node::env::Env;
 use crate::node::rpc::CallError;
 
-/// Maximum segments in one request: more than a job with large inputs has maps.
+/// Maximum segments in one request. This exceeds the number of maps even of a job with large inputs.
 pub(super) const MAX_SEGMENTS: usize = 32_768;
 
 /// Answers a request for segments. `registration` is the worker's cluster and incarnation.
@@ -52,13 +53,13 @@ fn checked(request: Bytes, registration: (u64, u64)) -> Result<wire::FetchReques
     }
 }
 
-/// The rest of an answer.
+/// The pieces of an answer that are not sent yet.
 pub(super) struct Pieces {
     files: Arc<MapFiles>,
     job: u64,
     part: u32,
     maps: std::vec::IntoIter<wire::FinishedMap>,
-    /// The rest of the last segment.
+    /// The remainder of a segment that did not fit into the previous piece.
     rest: Option<Slice>,
 }
 

@@ -1,6 +1,5 @@
-//! Segments in the store: those that a draining worker or a `--phase map` job uploads, and those that reducers read from
-//! there. The segments of a map are one object, and their index is another. A worker reads each index once, and each
-//! segment with a call of its own.
+//! Segments in the store. Draining workers and `--phase map` jobs upload them, and reducers read them. The segments of a map
+//! form one object, and their index another. A worker reads each index once, and each segment with a separate call.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -35,7 +34,7 @@ const FIRST_READ: u64 = READ / MAX_READS as u64;
 /// Maximum index entries that a worker caches per job, at 32 bytes each. Beyond that, each reducer reads the index itself.
 const MAX_SLOTS: usize = 1 << 20;
 
-/// The place of a segment in its object.
+/// The byte range of a segment in its object, and the segment's digest.
 #[derive(Clone, Copy)]
 struct Slot {
     offset: u64,
@@ -50,7 +49,8 @@ impl Slot {
     }
 }
 
-/// The indexes of a job's maps in the store, by the name of their segments. All reducers on a worker share them.
+/// Cached indexes of a job's stored maps, by the name of the object with the segments. All of the job's reducers on a
+/// worker share them.
 #[derive(Default)]
 pub(in crate::node::worker) struct Indexes(Mutex<BTreeMap<String, Vec<Slot>>>);
 
@@ -112,7 +112,7 @@ impl<E: Env> Inner<E> {
         objects::put(&self.env, &name, Arc::new(segments)).await.map_err(failed)
     }
 
-    /// Fetches segments of the reducer's own job.
+    /// Fetches segments that maps of the reducer's own job have uploaded to the store.
     pub(super) async fn fetch_stored(
         &self,
         (cluster, task, indexes): (u64, &wire::Task, &Indexes),
@@ -172,7 +172,7 @@ impl<E: Env> Inner<E> {
         self.segments(lanes, named.into_iter()).await
     }
 
-    /// Reads the first bytes of a segment. [`MAX_READS`] of them take as much memory as one large read.
+    /// Reads the first bytes of a segment. [`MAX_READS`] such reads together take as much memory as one large read.
     async fn begin_stored(&self, name: &str, slot: Slot) -> Result<Begun, NotRead> {
         let name = Name::new(name).map_err(NotRead::Store)?;
         let first = self.read_stored(&name, slot.offset..slot.end, knob!(FIRST_READ, 16, 256)).await?;
