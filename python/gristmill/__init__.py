@@ -71,7 +71,7 @@ if TYPE_CHECKING:
 else:
 
     def __getattr__(name):
-        """Imports the client at its first use: it would slow the start of each interpreter of a job."""
+        """Imports the client on first use. An eager import would slow the startup of every interpreter in a job."""
         modules = ("_connectors.sink", "_client.errors", "_client.places", "_dataset.dataset", "_dataset.sources", "_dataset.result")
         for module in (*modules, "_dataset.write_options") if name in __all__ else ():
             found = getattr(importlib.import_module(f"gristmill.{module}"), name, None)

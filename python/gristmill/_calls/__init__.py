@@ -1,1 +1,1 @@
-"""Calls the functions of users: with retries, in other interpreters, and from the journal of a checkpoint."""
+"""Calls user functions: retries them, runs them in other interpreters, and reuses results from a checkpoint's journal."""

@@ -1,4 +1,4 @@
-"""An actor builds one function, calls it for the pieces of all tasks, and closes it."""
+"""An actor builds one function, calls it on pieces (runs of records) from all tasks, and closes it."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ if TYPE_CHECKING:
 
 # Saves an outcome in the journal under a key.
 Save = Callable[[bytes, Outcome], None]
-# The actors that earlier jobs have left in this interpreter, by the names of their classes.
+# Actors that earlier jobs left running in this interpreter, by class name.
 KEPT: dict[str, Actor] = {}
 
 
 def actor_of(function: Function, seeds: Mapping[str, int], number: int, count: int, instance: str | None) -> Actor:
-    """The actor that an earlier job has left for this `instance`, or else a new one."""
+    """Reuses the actor that an earlier job kept for this `instance`, or builds a new one."""
     kept = KEPT.pop(function.call.__qualname__, None) if instance else None
-    # A module that was edited has been imported again, and so has other classes.
+    # An edited module is imported again, so its classes are new objects and fail the `is` test.
     if kept and kept.instance == instance and kept.function.call is function.call:
         kept.function, kept.seeds, kept.has_changed = function, seeds, False
         if kept.concurrent:
@@ -46,7 +46,7 @@ def actor_of(function: Function, seeds: Mapping[str, int], number: int, count: i
 
 class Actor:
     def __init__(self, function: Function, seeds: Mapping[str, int], number: int, count: int, instance: str | None) -> None:
-        """It is actor `number` of the `count` that the function has on this machine. `Staff` explains `instance`."""
+        """This is actor `number` of the function's `count` actors on this machine. `Staff` explains `instance`."""
         self.function, self.seeds, self.instance = function, seeds, instance
         # The number of finished calls, and whether one has changed an object that several records share.
         self.ended, self.has_changed = 0, False
@@ -58,7 +58,7 @@ class Actor:
         self.call: UserFunction = self.run(self.build)
 
     def run(self, work: Callable[[], Record]) -> Record:
-        """Clients of asyncio must be created and closed in their event loop."""
+        """Runs `work`, in the event loop if the function is async: asyncio clients must be created and closed in their loop."""
         return self.concurrent.run(work) if self.concurrent and self.function.is_async else awaited(work())
 
     def build(self) -> Record:
@@ -66,7 +66,7 @@ class Actor:
         return self.function.call(*arguments[0], **arguments[1]) if arguments else self.function.call
 
     def release(self) -> None:
-        """Ends its work for a job. It stays for the next one if it is kept, and has no calls in flight."""
+        """Closes the actor at the end of a job. A kept actor with no calls in flight stays open for the next job."""
         concurrent = self.concurrent
         stays = self.instance and not (concurrent and concurrent.run(lambda: concurrent.pieces))
         if not (stays and KEPT.setdefault(self.function.call.__qualname__, self) is self):
@@ -99,7 +99,7 @@ class Actor:
         self.concurrent.begin(self.call, piece, ended, lambda all_: done(self.replies(len(all_), (one for own in all_ for one in own))))
 
     def begin_here(self, piece: Piece, save: Save) -> Callable[[bool], Reply | None]:
-        """For a task in the same interpreter. Returns a function that gives the next reply, and waits for it if asked to."""
+        """Like `begin`, for a task in this interpreter. The returned function polls for the next reply, or blocks if passed True."""
         found: list[Iterator[tuple[Reply, bool]]] = []
         is_done = threading.Event()
         self.begin(piece, save, lambda replies: found.append(replies) or is_done.set())  # type: ignore[func-returns-value]
@@ -120,7 +120,7 @@ class Actor:
     def outcomes(
         self, item: Item, scope: Scope, results: Iterator[Record], pack: Callable[[Record], bytes], save: Save
     ) -> Iterator[Outcome]:
-        """The results of a call in outcomes of bounded size. The journal gets them as one."""
+        """Splits the results of a call into outcomes of about `REPLY_BYTES`. The journal saves them as a single outcome."""
         whole: list[bytes] = []
         total, room, is_last = Scope(None), MAX_RESULT_BYTES if item.key else -1, False
         while not is_last:

@@ -1,6 +1,6 @@
-"""Sends a task's records to the actors of a function. Only a bounded number wait, so a slow function also slows the reading.
+"""Sends a task's records to the actors of a function. The window is bounded, so a slow function applies backpressure to reading.
 
-After a crash it offers each record alone, to find the one that is to blame.
+After a crash, the task resends the records one at a time to find the one that caused it.
 """
 
 from __future__ import annotations
@@ -28,28 +28,28 @@ from gristmill._task.writer import Record, Records, Writer
 if TYPE_CHECKING:
     from gristmill._calls.actor import Actor
 
-# The size of the window: pieces per actor, or with `concurrency` records per call in flight. Later calls go on during a retry, until
-# the window is full.
+# Window size: pieces per actor, or with `concurrency`, records per call in flight. While one call retries, later calls continue until the
+# window is full.
 PIECES, RECORDS = 4, 64
 # Maximum bytes of the window's records and expected results. A single piece may exceed it.
 MAX_BYTES = 64 << 20
 
 
 class Staff(NamedTuple):
-    """What all tasks of a plan know about its actors."""
+    """Actor configuration that all tasks of a plan share."""
 
     functions: list[Function]
     seeds: Mapping[str, int]
-    # On a cluster whose leader gives no shares: the maximum running tasks, which divide each `concurrency` evenly.
+    # Maximum running tasks on a cluster whose leader assigns no shares. These tasks split each `concurrency` evenly.
     most_tasks: int
     # With `in_process`: the one actor of each function, built at its first record. Otherwise None.
     here: dict[int, Actor] | None
-    # For each function that is kept, by its number: a digest of its class and arguments.
+    # Digest of the class and arguments of each function with `keep`, by function number.
     instances: Mapping[int, str]
 
 
 class Crash(Exception):
-    """The actor of a piece has ended."""
+    """The actor's interpreter died while it was processing a piece."""
 
 
 class Actors(Window):
@@ -57,18 +57,18 @@ class Actors(Window):
         super().__init__(task, out, next(n for n, one in enumerate(staff.functions) if one is function), kept, is_fresh)
         self.called, self.staff, told = function, staff, task.told
         self.label = f"{told.pass_ and (told.pass_['step'], told.pass_['source'])} {told.number}" if staff.seeds else ""
-        # The tasks of a cluster cannot know of each other, so each has its share.
+        # Tasks on a cluster cannot coordinate, so each gets a fixed share of the concurrency.
         own, units = (told.share or (1, min(max(told.maps, 1), staff.most_tasks))) if function.is_bounded else (1, 0)
         self.lane = (told.number, own) if units else ()
         self.limit = (function.concurrency or 0) * own // (units or 1) * function.is_concurrent
-        # Numbers of records so far, of records in the window, and of actors.
+        # Counts of records added so far, records in the window, and actors.
         self.added, self.records, self.actors = 0, 0, 1
         # Recent seconds and result bytes per record. The bytes are None until the first reply.
         self.seconds, self.begun = PIECE, 0.0
         self.result_bytes: float | None = None
-        # With `in_process`: the results of `Actor.begin_here`, by the numbers of their pieces.
+        # With `in_process`: the poll functions from `Actor.begin_here`, by piece number.
         self.begun_here: dict[int, Callable[[bool], Reply | None]] = {}
-        # The numbers of the pieces whose actors have ended.
+        # Numbers of the pieces whose actor crashed.
         self.crashed: set[int] = set()
 
     def write(self, records: Records) -> None:
@@ -110,7 +110,7 @@ class Actors(Window):
         self.begun_here[pending.number] = here[self.function].begin_here(piece, functools.partial(journal.save, self.task.streams, 0))
 
     def receive(self, pending: Pending, waits: bool) -> bool:
-        """Adds the next outcomes of a piece to it, and returns whether there were any."""
+        """Stores the next reply's outcomes in `pending`. Returns whether a reply arrived."""
         if self.staff.here is not None:
             reply = self.begun_here[pending.number](waits)
         else:
@@ -171,7 +171,7 @@ class Actors(Window):
         return pending.outcomes.popleft()
 
     def streamed(self, pending: Pending, outcome: Outcome) -> Iterator[Record]:
-        """The results of a call, from its first outcome on."""
+        """Yields the results of one call: those in `outcome`, then those in the call's remaining outcomes."""
         yield from self.results(outcome)
         while not outcome.is_last:
             try:

@@ -1,6 +1,6 @@
-"""Calls a function with its retries, its time limit and its skipping, for one record after the other.
+"""Calls a function on one record at a time, with retries, a timeout and skipping.
 
-Tasks and actors both use it. Messages of errors take their record from the local variable `record`, so keep that name.
+Tasks and actors both use this module. Error messages read the record from the local variable `record`, so keep that name.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ JITTER = random.Random()
 GRACE = 2.0
 # Maximum compressed bytes of a skipped record. A larger one is listed without its content.
 MAX_SKIPPED = 256 << 10
-# Prefix of the reason for a record that a function has skipped. No parser's reason has it.
+# Prefix of the skip reason when a function failed. It distinguishes these records from those that a parser rejected.
 BY_FUNCTION = "a function failed: "
 
 
@@ -60,7 +60,7 @@ def timed_out(function: Function) -> TimeoutError:
 
 
 def skip_of(function: Function, reason: str, file: str | None, record: Record) -> Skip:
-    """The entry of a skipped record, a batch of one, or a group: its text, a NUL, and a pickle for `_operators/skipped.py`."""
+    """Builds the skip entry for a record, a one-record batch or a group: its text, a NUL, and a pickle for `_operators/skipped.py`."""
     record = formatted(record, "list") if function.is_batched else record
     record, kept = record[0] if function.is_divisible else record, b""
     with contextlib.suppress(Exception):
@@ -73,7 +73,7 @@ def skip_of(function: Function, reason: str, file: str | None, record: Record) -
 
 class Attempts:
     def __init__(self, function: Function, call: UserFunction, scope: Scope, may_restart: bool) -> None:
-        """`call` is the function, or its instance. With `may_restart`, large results stream on, and a late error restarts the task."""
+        """`call` is the function or its instance. With `may_restart`, large results are streamed, and a late error restarts the task."""
         self.function, self.call, self.scope, self.may_restart = function, call, scope, may_restart
         self.results_of, self.is_flat = function.results_of, function.method in FLAT
         self.may_fail = bool(function.retries or function.skips)
@@ -81,7 +81,7 @@ class Attempts:
     def apply(self, records: Records, position: Position | None = None) -> Iterator[Record]:
         """The results for the records. Only the counters of a successful attempt count.
 
-        Give a `position` if no function has seen the records. A retry then decodes its record again, and needs no snapshot.
+        Pass `position` if no function has seen the records. A retry then decodes its record again, and needs no snapshot.
         """
         records = iter(records)
         for first in records:
@@ -126,7 +126,7 @@ class Attempts:
         return results if type(results) in (list, tuple) else self.held(iter(results), self.may_fail or bool(self.function.timeout))
 
     def held(self, results: Iterator[Record], must_end: bool) -> Records:
-        """Ends a call before its results go on, as one from the journal has ended. Only large results may stream on."""
+        """Buffers results until the call returns, to match a call replayed from the journal. Only large results may be streamed."""
         held = Held()
         for result in results:
             held.add(result)
@@ -144,7 +144,7 @@ class Attempts:
             raise Restart("actors", f"a call has failed after its first results were passed on: {reason_of(error)}") from None
 
     def recovered(self, error: BaseException, original: Record) -> Records:
-        """The results for a record whose first attempt has failed."""
+        """Retries a record whose first attempt failed. If all retries fail, skips the record or raises the last error."""
         for retry in range(self.function.retries):
             time.sleep(backoff(retry))
             before = self.scope.counts.copy()
@@ -170,7 +170,7 @@ def expire(*_: object) -> None:
 
 @contextlib.contextmanager
 def alarm(seconds: float) -> Iterator[None]:
-    """Only the main thread can be interrupted."""
+    """Raises `Expired` after `seconds`. Does nothing outside the main thread, because signals interrupt only that thread."""
     with contextlib.ExitStack() as stack:
         if threading.current_thread() is threading.main_thread():
             if process.is_supervised:

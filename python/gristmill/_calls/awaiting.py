@@ -1,4 +1,4 @@
-"""Awaits what a function returns, although the function is not `async` itself."""
+"""Awaits the result of a function that is not `async` itself but returns an awaitable."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def is_awaitable(made: object) -> bool:
 
 
 def awaited(made: Any, is_flat: bool = False) -> Any:
-    """An async generator becomes an iterator if `is_flat`, and else a list."""
+    """Awaits `made` if necessary. An async generator becomes an iterator if `is_flat`, and a list otherwise."""
     while is_awaitable(made):
         made = result_of(made)
     if type(made) is AsyncGeneratorType:
@@ -42,7 +42,7 @@ def items_of(generator: AsyncIterator[Any]) -> Iterator[Any]:
 
 @functools.lru_cache(maxsize=1)
 def event_loop() -> asyncio.AbstractEventLoop:
-    """One for all calls, because clients keep their connections in it. Importing asyncio would slow each other job."""
+    """All calls share one loop, because clients bind their connections to it. asyncio is imported lazily, so other jobs start faster."""
     import asyncio
     import atexit
 

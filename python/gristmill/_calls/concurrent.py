@@ -1,6 +1,6 @@
-"""Calls a function for many records at once, from an event loop in a thread of its own. A plain function runs in further threads.
+"""Calls a function on many records concurrently, from an event loop in a dedicated thread. Sync functions run in a thread pool.
 
-Retries and skipping are as in `attempts.py`. Messages of errors take their record from the local variable `record`.
+Retries and skipping work as in `attempts.py`. Error messages read the record from the local variable `record`.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from gristmill._task.tracebacks import reason_of
 from gristmill._task.writer import Record, Records, UserFunction
 
 T = TypeVar("T")
-# Maximum threads that still run a call after its timeout.
+# Spare threads for calls that keep running after their timeout.
 MAX_ABANDONED = 500
 # Maximum threads for calls on a cluster. The sandbox of a worker allows 512 processes and threads in all.
 MAX_THREADS = 480
@@ -41,9 +41,9 @@ TICK = 0.1
 
 
 class Ended(NamedTuple):
-    """A call with all of its attempts."""
+    """The final result of a call, after all its attempts."""
 
-    # Packed results. They are a list if they are small, and no error follows them.
+    # Packed results: a list if they are small and no error follows them, otherwise a lazy iterable.
     results: Iterable[bytes]
     scope: Scope
     has_changed: bool = False
@@ -53,7 +53,7 @@ class Lane:
     """Bounds the calls in flight. A retry goes first, so that it does not wait behind all later records."""
 
     def __init__(self, free: int, threads: Lane | None = None) -> None:
-        """Each call also needs its turn in `threads`, which several lanes share."""
+        """Each call also needs a slot in `threads`, which several lanes share."""
         self.free, self.threads = free, threads
         self.waiting: deque[Callable[[], object]] = deque()
 
@@ -106,7 +106,7 @@ class Calls(Generic[T]):
         self.finished: dict[int, T] = {}
 
     def add(self, n: int, item: Item, call: Ended) -> bool:
-        """Returns whether that was the last."""
+        """Records a finished call. Returns whether all calls of the piece have finished."""
         self.finished[n] = self.ended(item, call)
         return len(self.finished) == self.size
 
@@ -132,7 +132,7 @@ class Concurrent:
         self.thread.start()
 
     def use(self, function: Function) -> None:
-        """Takes the method and the options of a job."""
+        """Adopts the method and options of `function`. A kept actor calls this again for each job."""
         self.function, self.results_of, self.is_flat = function, function.results_of, function.method in FLAT
         self.lanes: dict[tuple[int, ...], Lane] = {}
         self.all_threads = Lane(MAX_THREADS)
@@ -158,7 +158,7 @@ class Concurrent:
         return made
 
     def cancel(self) -> None:
-        """Ends the calls of a job that has failed."""
+        """Cancels the calls in flight, which remain if a job has failed."""
 
         async def wait() -> None:
             self.is_cancelled = True
@@ -183,10 +183,10 @@ class Concurrent:
         return self.blocked
 
     def tick(self, timeout: float) -> None:
-        """Runs while there are pieces. If a call blocks the loop far beyond its time limit, the interpreter ends."""
+        """Watchdog that runs while pieces are pending. Exits the interpreter if a call blocks the loop far beyond its timeout."""
         self.blocked_by_now()
         if process.is_supervised and self.pieces:
-            # Several calls may block in the same turn of the loop.
+            # Several calls may block in the same loop iteration.
             faulthandler.dump_traceback_later(timeout * (1 + 3 * (len(self.tasks) > 1)) + GRACE, exit=True, file=self.nowhere)
         elif process.is_supervised:
             faulthandler.cancel_dump_traceback_later()
@@ -214,7 +214,7 @@ class Concurrent:
             if self.is_cancelled:
                 return
             lane.advance(1)
-            # A function may cancel all tasks, also those that have not begun.
+            # A function may cancel all asyncio tasks, including those that have not started.
             if calls.add(n, item, Ended(failing(asyncio.CancelledError()), Scope(None)) if task.cancelled() else task.result()):
                 before, self.since, self.pieces = self.since, perf_counter(), self.pieces - 1
                 profile.add(profile.name_of(call), "", self.since - before)

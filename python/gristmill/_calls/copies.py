@@ -23,7 +23,7 @@ from gristmill._program.modules import is_installed
 from gristmill._program.values import IMMUTABLE
 from gristmill._task.writer import Record
 
-# Prefixes of a stream of Arrow, and of a pickle from `NamingPickler`. No plain pickle begins with either.
+# Prefixes that mark an Arrow stream and a pickle from `NamingPickler`. No plain pickle starts with either.
 ARROW, WITH_NAMES = b"A", b"N"
 PICKLED_NAN = b"G" + struct.pack(">d", math.nan)
 # Maximum bytes of results in memory, and the estimated bytes of a small value.
@@ -72,7 +72,7 @@ def packed(value: Record, is_batch: bool = False) -> bytes:
     """Raises `Wrong` for a value that cannot be pickled."""
     try:
         if is_batch and type(value) is not list:
-            # The pickle of a slice would have all of its batch.
+            # Pickling a slice would include the whole underlying batch.
             return ARROW + bytes(arrow.serialised(arrow.compact(value)))
         data = classes.dumps(value)
     except Exception as error:
@@ -87,7 +87,7 @@ def with_names(value: Record, data: bytes) -> bytes:
 
 
 def packed_if_exact(value: Record, is_strict: bool, is_batch: bool = False) -> bytes | None:
-    """None if the value cannot be pickled, or if a function could tell the copy from it."""
+    """Packs a value. Returns None if it cannot be pickled, or if a function could distinguish the copy from the original."""
     try:
         if is_batch and type(value) is not list:
             return packed(value, True)
@@ -116,7 +116,7 @@ class Copied(NamedTuple):
 
 
 def snapshot(value: Record, is_strict: bool = False) -> Record:
-    """A copy for `restored`, which later changes do not reach. A value that cannot be pickled is returned as it is."""
+    """Copies a value for `restored`, isolated from later mutation. A value that cannot be pickled is returned uncopied."""
     kind = type(value)
     if kind is dict and IMMUTABLE.issuperset(map(type, value.values())):
         return value.copy()
@@ -151,7 +151,7 @@ class Held:
             self.file = self.file or tempfile.TemporaryFile(dir=process.temporary)
             self.sizes.append(self.file.write(packed(self.results)))
             self.results, self.room = [], HELD_BYTES
-        # The function may change it for its next result.
+        # Copy the result, because the function may mutate and reuse it.
         self.results.append(kept := snapshot(result, True))
         parts = kept.values() if type(kept) is dict else kept if type(kept) is tuple else (kept,)
         self.room -= SMALL + sum(len(part) if isinstance(part, (str, bytes)) else getattr(part, "nbytes", 0) for part in parts)
@@ -172,7 +172,7 @@ def parts_of(record: Record) -> list[object]:
 
 
 class Aliases:
-    """Finds the objects that a record shares with recent ones. If a function changes one, it matters whether it got a copy."""
+    """Finds objects that a record shares with recent records. A function that mutates one would behave differently on a copy."""
 
     def __init__(self) -> None:
         # The references keep Python from reusing these ids.
@@ -192,7 +192,7 @@ class Aliases:
 
 
 class Changes:
-    """Is true if these parts of the record have changed since it was created."""
+    """Truthy once any of the given parts of the record has been mutated since construction."""
 
     def __init__(self, record: Record, positions: Sequence[int]) -> None:
         parts = parts_of(record) if positions else []

@@ -1,4 +1,4 @@
-"""A function with options, and what each method of a Dataset does with a function."""
+"""A user function with its options, and how each Dataset method turns the function's return value into results."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ ResultsOf = Callable[[Record, Any], Records]
 
 
 class Function(NamedTuple):
-    """Plans store it, so a new field comes last, and has a default."""
+    """A user function with its options. Plans store this tuple, so a new field must come last and have a default."""
 
     # The method of the Dataset, and for `map_batches` the format.
     method: str
@@ -31,16 +31,16 @@ class Function(NamedTuple):
     # Whether it runs in actors from the start.
     needs_actors: bool = False
     concurrency: int | None = None
-    # Whether the user has chosen that concurrency, so that it holds for a whole cluster.
+    # Whether the user set `concurrency` explicitly. The limit then applies to the whole cluster.
     is_bounded: bool = False
     interpreters: int | None = None
     retries: int = 0
     timeout: float | None = None
     skips: bool = False
     version: str | None = None
-    # The name of its results, if they are a column.
+    # For `with_column`: the name of the column that receives the results.
     column: str | None = None
-    # Whether its instance stays for later jobs.
+    # Whether its instance is reused by later jobs.
     is_kept: bool = False
 
     @property
@@ -54,7 +54,7 @@ class Function(NamedTuple):
 
     @property
     def is_concurrent(self) -> bool:
-        """Whether an actor calls it from an event loop. Otherwise the thread that has built it makes one call after the other."""
+        """Whether an actor calls it from an event loop. Otherwise the thread that built it makes the calls sequentially."""
         return self.is_async or (self.concurrency or 0) > (self.interpreters or 1)
 
     @property
@@ -66,7 +66,7 @@ class Function(NamedTuple):
     def argument_of(self, record: Record) -> Any:
         if not self.is_batched:
             return as_pair(record)[1] if self.method == "map_values" else record
-        # Giving columns that the function does not read another format would cost time.
+        # Convert only the columns that the function reads, to save time.
         reads = fields_read(self.call) if type(record) is not list and self.format != "list" else None
         return formatted(record.select([name for name in record.schema.names if name in reads]) if reads else record, self.format)
 

@@ -1,7 +1,7 @@
-"""Calls functions in their task, and shares the records of slow ones with idle interpreters, the helpers.
+"""Calls functions within their task, and offloads records of slow functions to idle interpreters, called helpers.
 
-A helper stops at the first record whose results cannot be pickled, or at which a function without options raises. The task then
-repeats that call. With a checkpoint, both tasks and helpers save slow calls in the journal.
+A helper stops at the first record whose results cannot be pickled, or on which a function without options raises. The task then repeats
+that call. With a checkpoint, both tasks and helpers save slow calls in the journal.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ from gristmill._task.writer import Record, Records, UserFunction, Writer
 
 # The cost of sharing in seconds: per record, per result, and per byte of both. Only slower functions are shared.
 PER_RECORD, PER_RESULT, PER_BYTE = 1e-4, 5e-6, 2e-9
-# Multiples of the time to pickle a sample: the minimum time of a shared call, and the pause before the next sample.
+# In multiples of the time to pickle a sample: the minimum duration of a call worth sharing, and the pause before the next sample.
 PER_PACKING, PAUSE_PER_PACKING = 4, 50
-# Target seconds and maximum records of a stretch. The task decides between stretches whether to share.
+# Target seconds and maximum records of a stretch, the run of records between two decisions on whether to share.
 STRETCH, MAX_STRETCH = 0.005, 2048
-# A trial measures the functions. Its maximum records and results, and the maximum seconds between trials.
+# A trial times the functions. Maximum records and results per trial, and maximum seconds between trials.
 TRIAL_RECORDS, TRIAL_RESULTS, MAX_PAUSE = 64, 1000, 0.25
-# Seconds from which a single trial proves a function slow. A shorter first call may only have imported modules.
+# A single trial longer than this many seconds proves a function slow. A shorter first call may have spent its time on imports.
 CERTAIN = 0.5
 # Maximum pending pieces per helper, and maximum bytes of all their records.
 MAX_PIECES, MAX_BYTES = 16, 32 << 20
@@ -52,7 +52,7 @@ class Stage(NamedTuple):
     # The functions of the stage, and of the whole task.
     functions: Sequence[UserFunction]
     all_functions: Sequence[UserFunction]
-    # Whether its function has options, so that each call may cost money, and whether any function of the task has.
+    # Whether the stage's function has options, so that each call may cost money, and whether any function of the task has options.
     is_paid: bool
     is_task_paid: bool
     is_batched: bool
@@ -72,9 +72,9 @@ class Helpers(Window):
         self.seconds = self.bytes = self.packing = 0.0
         # The last record and the last result of a trial, and its results per record.
         self.sample: tuple[Record, Record, float] | None = None
-        # The number of helpers, which is 0 unless the task shares, and of offered pieces that no helper has taken.
+        # The number of helpers (0 unless the task is sharing), and the number of offered pieces that no helper has taken.
         self.helpers = self.waiting = 0
-        # Minimum seconds of a call that is saved, for the size of the last call.
+        # Minimum seconds that a call must take to be worth saving, estimated from the size of the last call.
         self.worth = 0.0 if stage.is_paid else KEPT
         # The state of the functions when they were first watched.
         self.state: Summary | None = None
@@ -120,7 +120,10 @@ class Helpers(Window):
         return self.results(outcome)
 
     def replay(self, own: journal.Journal, record: Record) -> bool:
-        """Writes a record's results from the journal, and returns whether it had any. The next record is looked up too."""
+        """Writes a record's results from the journal, and returns whether it found an entry.
+
+        Resets the stretch, so that the next record is looked up too.
+        """
         self.stretch, data = 1, packed_if_exact(record, False, self.stage.is_batched)
         key = data and self.key(data)
         if key in own.unused and self.has_called and not self.stage.is_paid:
@@ -133,7 +136,7 @@ class Helpers(Window):
         return bool(outcome)
 
     def call(self, record: Record, item: Item, state: Summary) -> tuple[Outcome, str | None]:
-        """Makes a call, and saves it. If it changes state or shared objects, also returns that as text for a message.
+        """Makes a call and saves it. Returns the outcome, and a message fragment if the call mutated state or shared objects.
 
         `state` is the state of the functions in the task that owns the record.
         """
@@ -167,7 +170,7 @@ class Helpers(Window):
         def pack(result: Record) -> bytes | None:
             data, (_, first) = packed_if_exact(result, is_strict), seen.get(id(result), (None, None))
             if first is not None and results[first] == data:
-                # The function has yielded one object twice. Pickles would turn it into two.
+                # The function yielded the same object twice. Separate pickles would turn it into two objects.
                 kept[:], results[first:] = [result, *map(unpacked, results[first + 1 :])], []
                 return None
             if is_strict and type(result) not in IMMUTABLE and type(result) is not tuple:
@@ -240,7 +243,7 @@ class Helpers(Window):
         self.slow_seconds, self.slow_trials = (self.slow_seconds + seconds, self.slow_trials + 1) if is_slow else (0.0, 0)
 
     def begin(self) -> None:
-        """After a trial, begins to share, or chooses the time of the next."""
+        """After a trial, starts sharing or schedules the next trial."""
         sample, self.sample, started = self.sample, None, perf_counter()
         if sample and self.slow_seconds > (2 * STRETCH if self.slow_trials > 1 else CERTAIN):
             helpers = self.ask(Site.HELPERS, 0, 1).interpreters
@@ -287,7 +290,7 @@ class Helpers(Window):
         self.slow_seconds, self.next_trial = 0.0, max(self.next_trial, perf_counter() + self.pause)
 
     def doubt(self, doubt: str) -> None:
-        """The results so far may be wrong. The task starts again, unless that would repeat calls that cost money."""
+        """Handles a sign that shared results may be wrong. Restarts the task without helpers, or only warns if calls cost money."""
         self.may_share, self.has_doubted = False, True
         if not self.stage.is_task_paid:
             self.abandon()
@@ -356,10 +359,10 @@ class Helpers(Window):
         return self.results(pending.outcomes.popleft()) if pending.outcomes else self.in_order(item, item is pending.items[-1])
 
     def in_order(self, item: Item, is_last: bool) -> Iterator[Record]:
-        """Makes a call that no helper has made. Helpers may already have made later calls."""
+        """Makes a call that the helpers left undone. They may already have made later calls."""
         changes, state = Changes(record := unpacked(item.data), item.shared), self.state
         yield from self.here((record,))
-        # A call that is saved replaces the summary, so a later check would miss what this one has changed.
+        # Saving a call replaces the state summary, so check now: a later check would miss this call's changes.
         doubt = SHARED if changes else (is_last or self.state is not state) and self.change_since(state)
         if doubt and not self.has_doubted:
             self.doubt(doubt)

@@ -1,7 +1,7 @@
-"""Keeps the outcomes of calls in a checkpoint, so that a stop loses only the calls that were running.
+"""Saves the outcomes of calls in a checkpoint, so that an interruption loses only the calls in flight.
 
-The program holds the entries of each task (code/src/python/calls/journal.rs). Their keys are digests of the function and the
-record, so an entry is never used for another call. Equal records have an entry each. Keys and values are a stored format.
+The program stores each task's entries (code/src/python/calls/journal.rs). A key is a digest of the function and the record, so an entry is
+never used for a different call. Equal records get one entry each. Keys and values are a persistent format.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class Journal:
 
     @functools.cached_property
     def unused(self) -> dict[bytes, list[bytes]]:
-        """The positions of the entries of earlier runs, by their keys."""
+        """Positions of the entries from earlier runs that have not been reused yet, by key."""
         found: dict[bytes, list[bytes]] = {}
         answer = self.streams.ask(Up.LOAD, self.function)
         for call, position in reversed(list(INDEXED.iter_unpack(answer[1:]))):
@@ -48,7 +48,7 @@ class Journal:
         return found
 
     def key(self, known: str | None, record: bytes) -> bytes:
-        """`known` is the call's input beside the record: the name of its file, and the seed of its random numbers."""
+        """`known` holds the call's other inputs: the record's file name and the random seed."""
         digest = hashlib.blake2b(marshal.dumps(known, 2), digest_size=16)
         digest.update(record)
         return self.function + digest.digest()

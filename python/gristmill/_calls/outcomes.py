@@ -1,6 +1,6 @@
-"""The messages of calls in other interpreters: pieces of records, and replies with outcomes. The journal stores outcomes too.
+"""Messages for calls in other interpreters: pieces of records, and replies with outcomes. The journal stores outcomes too.
 
-Each record has a pickle of its own within its piece: each attempt needs a new copy of it, and each saved call a key.
+Each record in a piece is pickled separately, because each attempt needs a fresh copy and each saved call needs a key.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class Item(NamedTuple):
     key: bytes
     # The positions of the objects that it shares with other records (`copies.Aliases`).
     shared: Sequence[int] = ()
-    # Its task and its index, which seed the random numbers of its call.
+    # The task and the record's index, which seed the call's random numbers.
     position: str = ""
 
 
@@ -84,9 +84,9 @@ def piece_of(data: bytes | memoryview) -> Piece:
 
 
 def gather(results: Iterator[Record], pack: Callable[[Record], bytes | None], most: int, into: list[bytes]) -> Iterator[Record] | None:
-    """Packs each result at once, because the function may change it for the next.
+    """Packs each result immediately, because the function may mutate and reuse it.
 
-    Returns the remaining results, if one cannot be packed or they exceed `most` bytes.
+    Returns the remaining results if one cannot be packed or if they exceed `most` bytes.
     """
     for result in results:
         if (data := pack(result)) is None:

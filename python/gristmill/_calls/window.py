@@ -1,7 +1,7 @@
-"""A window holds the records of a task while other interpreters call a function for them.
+"""A window holds a task's records while other interpreters call a function on them.
 
-The task offers them in pieces, and passes their results on in the order of the input. Batches, combining and the output stay with
-the task, so timing decides only who makes a call. `helpers` and `actors` say when a piece is offered, and what follows a failure.
+The task offers the records in pieces, and forwards the results in input order. Batching, combining and output stay in the task, so timing
+affects only which interpreter makes a call. `helpers` and `actors` decide when to offer a piece and how to handle failures.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class Pending:
         # The offset of each record in the task's input, and the progress at the first.
         self.offsets: list[int] = []
         self.progress: Progress = 0, 0.0
-        # With a cursor, the place of each record, by the identity of its item.
+        # With a cursor: the table row of each record, by `id` of its item.
         self.places: dict[int, Place] = {}
         # Actions between its records, such as the end of a frame, each with the index of the record that follows.
         self.events: list[tuple[int, Callable[[], None]]] = []
@@ -58,7 +58,7 @@ class Answered(NamedTuple):
 
 class Window(Writer):
     def __init__(self, task: Task, out: Writer, function: int, journal: Journal | None, is_fresh: bool) -> None:
-        """`function` is the number by which frames address it. `is_fresh` says that no two records share an object."""
+        """`function` is the number that identifies this window in frames. `is_fresh` means that no two records share an object."""
         self.task, self.out, self.function, self.journal = task, out, function, journal
         self.aliases, self.numbers = None if is_fresh else Aliases(), itertools.count()
         self.current = Pending(next(self.numbers))
@@ -143,7 +143,7 @@ class Window(Writer):
         return not (self.pending or self.current.items)
 
     def move_cursor(self, place: Place | None) -> Place | None:
-        """Returns the place that the cursor has had."""
+        """Moves the cursor to `place`, and returns its previous place."""
         if self.cursor:
             place, self.cursor.of_piece = self.cursor.of_piece, place
         return place

@@ -1,10 +1,9 @@
-"""Digests of a job's functions, by which a checkpoint tells whether a kept task is stale.
+"""Fingerprints a job's functions, so that a checkpoint can detect stale tasks.
 
-A walk follows a function's code, without line numbers, to all that it refers to. The burden of proof is on the walk:
-
-- Code of a library outside of `TRANSPARENT` makes it *opaque*. The function then also depends on the environment, on all
-  installed packages, on all source files that it could import, and on the data and classes of the job's main module.
-- A name of `REFLECTION`, or an object that cannot be examined, makes it depend on the functions of that module too.
+A walk follows a function's code, ignoring line numbers, to everything that it references. When in doubt, it adds dependencies:
+- Library code outside `TRANSPARENT` makes the walk *opaque*. The function then also depends on the environment, all installed packages, all
+  source files that it could import, and the data and classes of the job's main module.
+- A name in `REFLECTION`, or an object that cannot be inspected, also makes it depend on the functions of that module.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ from gristmill._program.bytecode import all_code, cells_of, is_imported, operand
 from gristmill._program.context import params
 from gristmill._program.modules import is_installed, is_own
 
-# Modules whose functions depend only on their arguments, on `settings`, and on what no checkpoint notices: the time and files.
+# Modules whose functions depend only on their arguments, on `settings`, and on the clock and files, which checkpoints never track.
 TRANSPARENT = set(
     """abc array base64 binascii bisect builtins bz2 calendar cmath codecs collections contextlib copy copyreg csv dataclasses
     datetime decimal difflib enum fractions functools future__ gristmill gzip hashlib heapq hmac html io ipaddress itertools json
@@ -39,13 +38,13 @@ REFLECTION = set(
     """__builtins__ __dict__ __doc__ __globals__ __import__ __main__ __subclasses__ _getframe currentframe eval exec f_globals
     get_type_hints getmembers globals import_module modules vars""".split()
 )
-# Attributes of classes that do not shape their behaviour.
+# Class attributes that do not affect behaviour.
 IGNORED = {"__dict__", "__doc__", "__firstlineno__", "__weakref__", "__slotnames__", "_abc_impl"}
 DESCRIPTORS = (types.MemberDescriptorType, types.GetSetDescriptorType, types.WrapperDescriptorType, types.MethodDescriptorType)
-# The flag of classes that were made at run time.
+# `Py_TPFLAGS_HEAPTYPE`: the class was created at run time.
 HEAP_TYPE = 1 << 9
 SCALARS = (float, bool, complex, type(None), type(...))
-# Most strings of a walk whose words are searched for the names of globals and folders.
+# Maximum strings per walk that are searched for names of globals and folders.
 MAX_STRINGS = 100_000
 
 
@@ -53,23 +52,23 @@ class Main(NamedTuple):
     """The job's file, or the script of a Dataset."""
 
     path: str | None
-    # The globals that the job's functions can reach; None for those that any of them names.
+    # The globals that the job's functions can reach. None means the globals that any of the functions references.
     namespace: dict[str, Any] | None
     # The folder of the shipped files.
     shipped: str | None = None
-    # The names of the job's temporary folders, which are in paths such as `__file__`, and differ in each run.
+    # Names of the job's temporary folders. They appear in paths such as `__file__`, and differ between runs.
     temporary: Sequence[str] = ()
-    # The bytes that stand for an object without `__reduce__`.
+    # Fallback serialiser for an object whose `__reduce_ex__` fails.
     pickled: Callable[[Any], bytes] = lambda _: b""
 
 
 def is_function(value: Any) -> bool:
-    """Also true for a module, which only gives access to others."""
+    """Modules count as functions, because they only give access to other objects."""
     return isinstance(getattr(value, "__wrapped__", value), (types.FunctionType, types.ModuleType))
 
 
 class Walk:
-    """Finds the dependencies of values. Each is a part: a name for the user, and a digest."""
+    """Finds the dependencies of values. Each dependency is a part: a user-facing name and a digest."""
 
     def __init__(self, main: Main) -> None:
         self.main = main
@@ -77,21 +76,21 @@ class Walk:
         self.waiting: dict[str, Any] = {}
         # The globals of the main module that were reached.
         self.globals: dict[str, Any] = {}
-        # All names in the code so far, its strings, and the top-level names of the modules that it has reached.
+        # Seen so far: the names in the code, its strings, and the top-level names of the modules reached.
         self.names: set[str] = set()
         self.strings: set[str] = set()
         self.modules: set[str] = set()
-        # The top-level names of those modules that are the user's.
+        # The subset of `modules` that the user wrote.
         self.own: set[str] = set()
         self.is_opaque = self.reflects = False
-        # Whether it has met code that a later step may call: a record may be an instance of a class, or hold a function.
+        # Whether the walk found code that a later step may call, because a record may be an instance of a class or hold a function.
         self.has_definitions = False
         self.hash = hashlib.blake2b(digest_size=16)
-        # The number of each object by its identity: within the current part, and within all. Objects are kept, so that no
-        # others get their identities.
+        # Sequence number of each object by `id`: within the current part, and across all parts. `objects` holds references, so that Python
+        # does not reuse the ids.
         self.seen: dict[int, int] = {}
         self.objects: dict[int, tuple[int, object]] = {}
-        # These numbers in the order of the walk, which show whether two variables are one object.
+        # The numbers from `objects` in visiting order. They show whether two variables refer to the same object.
         self.order: list[int] | None = []
 
     def depend(self, name: str, value: Any) -> None:
@@ -99,7 +98,7 @@ class Walk:
             self.waiting[name] = value
 
     def run(self) -> None:
-        """Examines all parts that wait, and those that they lead to."""
+        """Hashes all waiting parts and, transitively, their dependencies."""
         while self.waiting:
             for name in sorted(self.waiting):
                 self.hash, self.seen, self.parts[name] = hashlib.blake2b(digest_size=16), {}, ""
@@ -132,7 +131,7 @@ class Walk:
         self.depend(name, value)
 
     def widen(self, namespace: Mapping[str, Any], installed: Callable[[], str]) -> None:
-        """If the walk is opaque, adds all that the values might depend on."""
+        """If the walk is opaque or found reflection, adds everything that the values might depend on."""
         size = -1
         while (self.is_opaque or self.reflects) and size < len(self.parts):
             size, words = len(self.parts), set(source_files.WORD.findall(" ".join(self.strings)))
@@ -153,7 +152,7 @@ class Walk:
             for name, path in files:
                 if not (self.main.path and os.path.realpath(path) == os.path.realpath(self.main.path)):
                     self.depend(f"the file {name}", source_files.source_of(path).digest)
-                    # A module that is imported by its name may have read a file.
+                    # A dynamically imported module may have read a file.
                     if self.reflects and (top := name.partition(os.sep)[0].rpartition(".py")[0] or name.partition(os.sep)[0]) in words:
                         self.add_module(top)
             self.run()
@@ -189,7 +188,7 @@ class Walk:
                 self.add_object(value)
 
     def apart(self, item: Any) -> bytes:
-        """The digest of an item of a set, which does not depend on the items before it."""
+        """Hashes a set item separately, so that its digest does not depend on iteration order."""
         before = self.hash, self.seen, self.order
         self.hash, self.order = hashlib.blake2b(digest_size=16), None
         self.seen = self.seen if type(item) in (str, bytes, int) else dict(self.seen)
@@ -205,7 +204,7 @@ class Walk:
         elif type(value) in (dict, types.MappingProxyType):
             self.add("dict", tuple(value.items()))
         elif isinstance(value, (type, types.FunctionType)) and str(value.__module__).startswith("gristmill._"):
-            # Our own code goes by its name, so that saved calls outlive an upgrade.
+            # Hash our own code by name only, so that saved calls survive an upgrade.
             self.add("gristmill", value.__qualname__)
         elif isinstance(value, types.FunctionType):
             self.add_function(value)
@@ -225,7 +224,7 @@ class Walk:
         elif isinstance(value, DESCRIPTORS):
             self.add(value.__qualname__)
         elif value is os.environ or generators.name_of(value):
-            # The job has its own.
+            # The job has its own environment and shared generators, so hash only the type.
             self.add(type(value))
         else:
             self.add_instance(value)
@@ -235,7 +234,7 @@ class Walk:
         self.text(repr((names, code.co_argcount, code.co_posonlyargcount, code.co_kwonlyargcount, code.co_flags)))
         if "__firstlineno__" not in code.co_names:
             return self.add(code.co_code, code.co_consts, getattr(code, "co_exceptiontable", b""))
-        # From Python 3.13 on, the body of a class stores the number of its line.
+        # Since Python 3.13, a class body stores its line number. Leave it out of the hash.
         ops = [op for op in dis.get_instructions(code) if op.opname != "EXTENDED_ARG"]
         self.add(*((op.opname, op.argval) for op, next_ in zip(ops, ops[1:] + ops[-1:]) if next_.argval != "__firstlineno__"))
 
@@ -248,7 +247,7 @@ class Walk:
         attributes = [item for item in vars(cls).items() if item[0] not in IGNORED]
         if is_imported(getattr(sys.modules.get(cls.__module__), "__dict__", {})):
             self.add_module(cls.__module__)
-            # What libraries derive from the class's source may hold addresses.
+            # Dunder attributes that libraries generate for the class may contain memory addresses.
             attributes = [(name, value) for name, value in attributes if not name.startswith("__") or is_function(value)]
         self.add(type(cls), cls.__bases__, tuple(attributes))
 
@@ -260,19 +259,19 @@ class Walk:
             self.reflects = True
             return self.add(type(value).__qualname__, self.main.pickled(value))
         if isinstance(parts, str):
-            # A global of some module, such as a function with a cache.
+            # `__reduce__` returned the name of a module global, such as a cached function.
             self.add(parts, type(value), getattr(value, "__wrapped__", None))
             if is_installed(module := getattr(value, "__module__", None)):
                 self.add_module(module or "builtins")
         else:
             self.add(*parts[:3], *(tuple(items or ()) for items in parts[3:5]))
         if isinstance(value, enum.Enum) or not is_installed(type(value).__module__):
-            # A pickle need not have all attributes.
+            # A pickle may omit attributes.
             self.add(type(value), getattr(value, "__dict__", None))
 
     def add_function(self, function: types.FunctionType) -> None:
         namespace, code = function.__globals__, function.__code__
-        # From Python 3.14 on, a function computes the annotations, and may fail.
+        # Since Python 3.14, annotations are evaluated lazily and may raise, so hash the function that computes them.
         annotations = getattr(function, "__annotate__", None) if sys.version_info >= (3, 14) else function.__annotations__
         cells = tuple(cell.cell_contents for name, cell in cells_of(function) if name != "__classdict__")
         self.add(function.__name__, code, cells, function.__defaults__, function.__kwdefaults__, vars(function))
@@ -298,7 +297,7 @@ class Walk:
             self.depend("the parameters", dict(params))
 
     def add_module(self, name: str) -> None:
-        """A module of the user counts with all files of its package, and with all that these import."""
+        """A user module adds all files of its package as dependencies, and everything that they import."""
         top = name.partition(".")[0]
         if top in self.modules or (
             (name in TRANSPARENT or top.lstrip("_") in TRANSPARENT) and (top not in sys.modules or is_installed(top))
@@ -328,7 +327,7 @@ class Walk:
         if not is_loaded:
             self.has_definitions = True
             self.reflects |= not REFLECTION.isdisjoint(source.names)
-            # Its variables cannot be examined, so the files count that it may read them from.
+            # The module is not loaded, so its variables cannot be inspected. Depend on the files that it may read them from.
             for text in sorted(source.paths):
                 for file in filter(os.path.isfile, (text, os.path.join(os.path.dirname(path), text))):
                     self.depend(f"the file {text}", source_files.source_of(file).digest)
@@ -337,19 +336,19 @@ class Walk:
 
 
 class Function(NamedTuple):
-    """What a kind of task runs."""
+    """The code that one kind of task runs."""
 
-    # Its name for the user.
+    # The user-facing name.
     name: str
     code: Any
-    # The functions whose records it gets. They come earlier in the job.
+    # The upstream functions whose records it receives.
     sources: Sequence[str] = ()
     # Whether its records may be of classes that the job does not name.
     is_opaque: bool = False
 
 
 def of_values(*values: object, pickled: Callable[[Any], bytes] = lambda _: b"") -> str:
-    """A digest of values and of what they refer to, without all that a library might read. `Main` explains `pickled`."""
+    """Hashes values and everything that they reference, ignoring what library code might read. `Main` explains `pickled`."""
     walk = Walk(Main(None, {}, pickled=pickled))
     walk.depend("", values)
     walk.run()
@@ -369,14 +368,14 @@ def of_functions(functions: Mapping[str, Function], common: Mapping[str, Any], m
     named = {name: value for walk in walks.values() for name, value in walk.globals.items()}
     installed = functools.lru_cache(maxsize=1)(lambda: source_files.installed(main.shipped))
     digests: dict[str, str] = {}
-    # For each function, the digests of the code that its records may bring to later ones.
+    # For each function, digests of the code that its records may carry to later functions.
     brought: dict[str, set[str]] = {}
     for key, walk in walks.items():
         walk.widen(named if main.namespace is None else main.namespace, installed)
         earlier = set().union(*(brought[source] for source in functions[key].sources)) if key else set()
         digests[key] = source_files.digest(ascii((sorted(walk.parts.items()), walk.order, sorted(earlier))).encode())
         brought[key] = {digests[key]} if walk.has_definitions or walk.is_opaque or walk.reflects else earlier
-    # These are stored, and some are digests of secrets. So they are too short to tell much.
+    # These digests are stored and may cover secrets, so truncate them to reveal little.
     dependencies = {name: digest[:4] for walk in walks.values() for name, digest in walk.parts.items()}
     return {
         "fingerprints": {key: source_files.digest((digests[""] + digests[key]).encode()) for key in functions},

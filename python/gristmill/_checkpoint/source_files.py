@@ -1,4 +1,4 @@
-"""What code may depend on outside of the objects that it refers to: source files, installed packages and the environment."""
+"""Dependencies of code beyond the objects that it references: source files, installed packages and the environment."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ from typing import Callable, Container, Iterable, Iterator, NamedTuple
 
 from gristmill._program.modules import STANDARD, is_own
 
-# Most source files that are examined in the folders of `sys.path`.
+# Maximum source files examined in the folders of `sys.path`.
 MAX_FILES = 10_000
-# Variables of terminals, logins, schedulers, pods and CI, which differ from one run to the next. They count only if the code names
-# them. Those that give a job its share of the work, such as SLURM_ARRAY_TASK_ID, always count.
+# Variables of terminals, logins, schedulers, pods and CI, which differ between runs. They are dependencies only if the code names them.
+# Variables that assign a job its share of the work, such as SLURM_ARRAY_TASK_ID, are always dependencies.
 SESSION = re.compile(
     r"_|(OLD)?PWD|SHLVL|COLUMNS|LINES|DISPLAY|STY|WINDOW(ID)?|INVOCATION_ID|JOURNAL_STREAM|GPG_TTY|SYSTEMD_EXEC_PID"
     r"|(SSH|TMUX|TERM_SESSION|XDG_SESSION|DBUS|VSCODE|JPY|ITERM|KITTY|GNOME_TERMINAL|WT)(_.*)?"
     r"|HOSTNAME|HOST|(SLURMD?|SRUN|SBATCH|PBS|LSB|SGE)_(?!ARRAY_TASK_ID|ARRAY_?I|JOBINDEX|TASK_ID|PROCID|NTASKS).*"
     r"|(KUBERNETES|POD|GITHUB|RUNNER|CI)_(?!NODE_).*|.*_SERVICE_(HOST|PORT.*)|.*_PORT_\d+_(TCP|UDP).*|GRISTMILL_PROGRAM"
 )
-# The folders of this package among the installed ones.
+# Matches this package's own folders among the installed packages.
 OURS = re.compile(r"gristmill(-[^-]*\.dist-info)?")
 WORD = re.compile(r"[^\W\d]\w*")
 
@@ -33,14 +33,14 @@ def digest(data: bytes) -> str:
 
 
 class Source(NamedTuple):
-    """A Python file without its comments and its layout."""
+    """A summary of a Python file that ignores comments and formatting."""
 
     digest: str
     # The names of its variables and attributes, the words in its strings, and the modules that it imports.
     names: frozenset[str] = frozenset()
     words: frozenset[str] = frozenset()
     imports: frozenset[str] = frozenset()
-    # The strings that may name a file which it reads when it is imported.
+    # String literals that may name files which the module reads on import.
     paths: frozenset[str] = frozenset()
 
 
@@ -81,7 +81,7 @@ def strings_in(nodes: Iterable[ast.AST]) -> Iterator[str]:
 
 
 def is_generated(folder: str) -> bool:
-    """Whether a tool has made a folder, such as a virtual environment or a build's cache. It has none of the user's sources."""
+    """Whether a folder is generated, such as a virtual environment or a build cache, and so holds no user sources."""
     return folder.endswith("__pycache__") or any(os.path.exists(os.path.join(folder, mark)) for mark in ("pyvenv.cfg", "CACHEDIR.TAG"))
 
 
@@ -101,9 +101,9 @@ def entries_of(folder: str) -> list[os.DirEntry[str]]:
 
 
 def importable(words: Container[str]) -> Iterator[tuple[str, str]]:
-    """The name and the path of each of the user's files that an import by name could load.
+    """Yields the name and path of each user file that a dynamic import could load.
 
-    A folder without `__init__.py` may be a package too, or hold data. It counts if it was imported, or is one of the words.
+    A folder without `__init__.py` may be a namespace package or hold data. It is searched if it was imported or is named in `words`.
     """
     # The finders of `pip install -e`.
     editable = [getattr(module, "MAPPING", {}) for name, module in list(sys.modules.items()) if name.startswith("__editable__")]
@@ -122,7 +122,7 @@ def importable(words: Container[str]) -> Iterator[tuple[str, str]]:
 
 
 def installed(shipped: str | None) -> str:
-    """A digest of the sizes and times of all installed modules, except for ours and those below the folder of `shipped` files."""
+    """Hashes the sizes and modification times of all installed modules, except ours and those below the `shipped` folder."""
     roots = [root for root in map(os.path.abspath, sys.path) if not is_own(root + os.sep) and "/.harness" not in root]
     roots = [root for root in roots if root.endswith("-packages") or not (root + os.sep).startswith(STANDARD)]
     found, folders = [], [root for root in dict.fromkeys(roots) if not (shipped and root.startswith(shipped))]

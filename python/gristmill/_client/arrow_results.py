@@ -1,4 +1,4 @@
-"""The result of a job as batches of Arrow. Those that the job has stored are mapped into memory, and not copied."""
+"""Reads a job's result as Arrow batches. Stored batches are memory-mapped, not copied."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     import pandas as pd
     import pyarrow as pa
 
-# As in code/src/python/output/outlet.rs: the length and the kind of a frame, and the bytes that its start is aligned to.
+# A frame's header (length and kind) and its alignment in bytes, as in code/src/python/output/outlet.rs.
 HEAD, ALIGNMENT = struct.Struct("<Qc"), 64
 OF_COLUMN = b"gristmill.column"
 UNFIT = "a column has types that do not fit together; convert its values to one type, or use collect"
@@ -28,7 +28,7 @@ UNFIT = "a column has types that do not fit together; convert its values to one 
 class Results:
     def __init__(self, stored: Stored, columns: Sequence[str]) -> None:
         self.stored, self.columns = stored, list(columns)
-        # The metadata of the batches so far. As in a writer, a key has no value if they differ in it.
+        # Merged metadata of the batches so far. As in the writers, a key maps to None if batches disagree on its value.
         self.metadata: dict[bytes, bytes | None] = {}
 
     def pieces(self) -> Iterator[pa.RecordBatch | list[Any]]:
@@ -51,7 +51,7 @@ class Results:
                     yield batch.select(self.columns) if self.columns else batch
 
     def with_metadata(self, table: pa.Table) -> pa.Table:
-        """Call it after all pieces have been read. It does what `restored` in engine/src/row/parquet/metadata.rs does."""
+        """Attaches the merged metadata, like `restored` in engine/src/row/parquet/metadata.rs. Call it after reading all pieces."""
         import pyarrow
 
         def whole(field: pa.Field) -> pa.Field:
@@ -63,7 +63,7 @@ class Results:
         return pyarrow.Table.from_arrays(table.columns, schema=schema) if self.metadata else table
 
     def whole(self) -> pa.Table | list[Any]:
-        """All of it as a table if it has batches that fit together, and otherwise as a list of rows."""
+        """The whole result: a table if it has batches and their schemas can be unified, otherwise a list of rows."""
         pieces = list(self.pieces())
         pieces = list(filter(len, pieces)) or pieces[:1]
         if not all(type(piece) is list for piece in pieces):
@@ -81,7 +81,7 @@ class Results:
         return pyarrow.Table.from_batches([as_arrow(whole)]) if whole else pyarrow.table({name: [] for name in self.columns})
 
     def frame(self) -> pd.DataFrame:
-        """A frame can hold any values. So where common types would change those of a piece, it is made of rows."""
+        """Builds the data frame from rows if unifying the Arrow types would change values, because a frame can hold any value."""
         pieces = list(filter(len, self.pieces()))
         if not are_alike(pieces):
             return as_frame([row for piece in pieces for row in formatted(piece, "list")], self.columns or None)
@@ -92,7 +92,7 @@ class Results:
         return (as_arrow(piece, stacks) if type(piece) is list else piece for piece in self.pieces())
 
     def schema(self, stacks: bool = False) -> pa.Schema:
-        """The columns of all batches, or of those with rows if there are any. It reads only the rows that are no batches yet."""
+        """The unified schema of all non-empty batches, or of all batches if all are empty. Decodes only pieces stored as rows."""
         import pyarrow
 
         found = {(len(batch) > 0, batch.schema.serialize().to_pybytes()): batch.schema for batch in self.all_batches(stacks)}
@@ -103,7 +103,7 @@ class Results:
         return self.with_metadata(common).schema
 
     def reader(self, stacks: bool = False) -> pa.RecordBatchReader:
-        """All batches with one schema."""
+        """A reader that yields all batches cast to one schema."""
         import pyarrow
 
         schema = self.schema(stacks)
@@ -111,10 +111,10 @@ class Results:
         return pyarrow.RecordBatchReader.from_batches(schema, batches)
 
     def arriving(self, size: int, stacks: bool) -> Iterator[pa.RecordBatch]:
-        """Reads the pieces only once. Each batch has the columns of those before it, with types that hold all values so far."""
+        """Yields batches in a single pass. Each has all columns seen so far, with types widened to hold all values so far."""
         schema = None
         for kind, run in groupby(filter(len, self.pieces()), type):
-            # Timing decides where a list ends, but must not decide on types.
+            # List boundaries depend on timing. Regroup the rows, so that the inferred types do not.
             batches: Any = (as_arrow(rows, stacks) for rows in lists_of(chain.from_iterable(run), size)) if kind is list else run
             for batch in batches:
                 for own in [batch] if schema is None else widened(batch, schema):
@@ -129,7 +129,7 @@ class Results:
 
 
 def widened(batch: pa.RecordBatch, schema: pa.Schema) -> Iterable[pa.RecordBatch]:
-    """The rows of a batch, also with the columns of a schema, in types that hold the values of both."""
+    """Adds the columns of `schema` to a batch, and widens the types to hold the values of both."""
     if batch.schema.equals(schema):
         return [batch]
     if (both := arrow.concatenated([arrow.empty_batch(schema), batch])) is None:
@@ -138,7 +138,7 @@ def widened(batch: pa.RecordBatch, schema: pa.Schema) -> Iterable[pa.RecordBatch
 
 
 def are_alike(pieces: list[Any]) -> bool:
-    """Whether common types keep the values of these pieces. They would add fields to nested values, and digits to large numbers."""
+    """Whether unifying the types of these pieces preserves their values. It can add fields to nested values, and digits to decimals."""
     types: dict[str, set[str]] = {}
     batches = [piece for piece in pieces if type(piece) is not list]
     for field in (field for batch in batches for field in batch.schema if arrow.name_of(field.type) != "null"):

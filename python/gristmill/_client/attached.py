@@ -25,7 +25,7 @@ NUMBERS = itertools.count(1)
 
 @contextlib.contextmanager
 def attached(connection: socket.socket) -> Iterator[tuple[Server, str]]:
-    """The server for a job that has connected, and its folder with the shipped files."""
+    """Yields the server for a job that has connected, and the job's folder of shipped files."""
     folder = os.fsdecode(b"".join(iter(lambda: connection.recv(1) or b"\0", b"\0")))
     process.temporary, server = os.path.join(folder, ".tmp"), Server(Streams(connection.fileno(), connection.fileno()), True)
     context.EARLY.take()
@@ -45,7 +45,7 @@ def attached(connection: socket.socket) -> Iterator[tuple[Server, str]]:
         failed._caused_by = error.caused_by
         raise failed from error.__cause__
     except BaseException as error:
-        # The job has ended, unless the error comes from a connection that a function has opened.
+        # A closed connection means that the job has ended. If ours is still open, the error came from a function's own connection.
         if isinstance(error, ConnectionError) and not is_open(connection):
             return
         input_ = server.input
@@ -78,7 +78,7 @@ def of_plan(plan: Plan) -> Serve:
 def of_file(path: str, params: Mapping[str, str], variables: Mapping[str, str], has_checkpoint: bool) -> Serve:
     def run(connection: socket.socket) -> None:
         with attached(connection) as (server, folder), surroundings(folder, os.path.dirname(path), params, variables):
-            # The module stays, since the job's output may have its classes.
+            # The module stays loaded, because the job's output may contain instances of its classes.
             job = Job(path, path, f"_gristmill_job_{next(NUMBERS)}")
             defined = job.describe()
             if has_checkpoint:
@@ -91,7 +91,10 @@ def of_file(path: str, params: Mapping[str, str], variables: Mapping[str, str], 
 
 @contextlib.contextmanager
 def surroundings(folder: str, beside: str, params: Mapping[str, str], variables: Mapping[str, str]) -> Iterator[None]:
-    """Gives a job's file what it has in an interpreter of its own. Modules `beside` it come before their shipped copies."""
+    """Temporarily sets the folder, `sys.path`, parameters and environment of a job file.
+
+    Modules `beside` it shadow their shipped copies.
+    """
     before: Any = os.getcwd(), sys.path[:], dict(context.params), {name: os.environ.get(name) for name in variables}
     change(folder, [beside, folder, *sys.path], params, variables)
     try:

@@ -1,7 +1,7 @@
-"""The folders within a checkpoint. An action finds its own by what it computes, whichever others the program has run before.
+"""The folder layout of a checkpoint. An action finds its folder by what it computes, regardless of which actions ran before it.
 
-`_tasks/N` has the finished tasks of one job, and `_calls/NAME` the saved calls of all jobs whose main function has that name. A
-folder only says where to look: the fingerprints of tasks and calls decide what is used.
+`_tasks/N` holds the finished tasks of one job. `_calls/NAME` holds the saved calls of all jobs whose main function has that name. A folder
+only narrows the search: the fingerprints of tasks and calls decide what is reused.
 """
 
 from __future__ import annotations
@@ -16,16 +16,16 @@ from typing import NamedTuple
 from gristmill._client.cluster import Cluster
 from gristmill._client.errors import JobError
 
-# The file in which a folder of tasks names its job.
+# The file in a task folder that stores its job's `Identity`.
 JOB = "job"
-# The folders of tasks whose jobs this program has completed. Another job does not take them.
+# Task folders of the jobs that this process has completed. A different job does not reuse them.
 completed: set[str] = set()
-# How often it has completed the job of each Dataset.
+# How many times this process has completed each Dataset's job.
 completed_jobs: Counter[str] = Counter()
 
 
 class Identity(NamedTuple):
-    # A digest that stays when functions or inputs are edited, and one of all that the job computes.
+    # `outline` is a digest that survives edits to functions and inputs. `whole` is a digest of everything that the job computes.
     outline: str
     whole: str
 
@@ -37,11 +37,11 @@ def digest(*values: object) -> str:
 class Checkpoint:
     def __init__(self, folder: str, cluster: Cluster | None) -> None:
         self.folder, self.cluster, self.numbers = folder, cluster, itertools.count(1)
-        # The job of each folder of tasks, by its number.
+        # The job of each task folder, by folder number.
         self.jobs: dict[int, Identity] = {}
 
     def next_numbered(self) -> str | None:
-        """The folder in which a package with plans of version 5 has kept the next job, if there is one. The job goes on in it."""
+        """The numbered folder in which a release with plan version 5 saved the next job, or None. The job resumes in that folder."""
         folder = os.path.join(self.folder, str(next(self.numbers)))
         if not self.cluster:
             return folder if os.path.isdir(folder) else None
@@ -53,7 +53,7 @@ class Checkpoint:
         return os.path.join(self.folder, "_calls", digest(function))
 
     def tasks(self, job: Identity) -> str:
-        """The folder of the same job, or else the first of a job that this one may be an edit of, or else a new one."""
+        """Picks a task folder: that of the identical job, else the first with the same outline (a likely earlier edit), else a new one."""
         while os.path.isdir(path := self.path(number := len(self.jobs) + 1)):
             self.jobs[number] = Identity("", "")
             with contextlib.suppress(OSError, TypeError, ValueError), open(os.path.join(path, JOB)) as file:
@@ -62,7 +62,7 @@ class Checkpoint:
         similar = (n for n, other in self.jobs.items() if other.outline in (job.outline, "") and self.path(n) not in completed)
         path = self.path(number := next(itertools.chain(same, similar), number))
         self.jobs[number] = job
-        # If the folder cannot be written, the job says so.
+        # If the folder is not writable, the job reports the error.
         with contextlib.suppress(OSError):
             os.makedirs(path, exist_ok=True)
             with open(os.path.join(path, JOB), "w") as file:

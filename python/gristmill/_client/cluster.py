@@ -1,4 +1,4 @@
-"""A cluster, which a process of the program reaches over one connection (`src/cli/commands/cluster/session`)."""
+"""Talks to a cluster through a `gristmill` subprocess that holds one connection (`src/cli/commands/cluster/session`)."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from gristmill._client.errors import ClusterError, failure
 from gristmill._client.progress import Progress
 from gristmill._client.session import LOCK, Report, Session, current_folder
 
-# The parts that a stream computes ahead of its loop: for each slot, and at least.
+# Read-ahead of a stream, in parts: per worker slot, and the overall minimum.
 AHEAD, MIN_AHEAD = 2, 16
 
 
@@ -24,17 +24,20 @@ class Cluster:
     def __init__(self, flags: tuple[str, ...]) -> None:
         """`flags` name the cluster."""
         self.flags, self.variables = flags, dict(os.environ)
-        # The notes about what is shipped. Each job has the same.
+        # Shipping notes that were already printed. Every job would repeat them.
         self.told: set[str] = set()
-        # What detached jobs read.
+        # References that keep the inputs of detached jobs from being deleted.
         self.kept: list[object] = []
-        # Further sessions. Each follows one stream at a time.
+        # Extra sessions. Each serves one stream at a time.
         self.spares: list[Session] = []
         self.level: int | None = None
         self.begin()
 
     def connected(self) -> tuple[Session, str]:
-        """A new session, and its folder in the store. The session's process removes that, also if this interpreter is killed."""
+        """Opens a session, and returns it with its folder in the store.
+
+        The subprocess removes the folder even if this interpreter is killed.
+        """
         session = Session(self.variables)
         try:
             folder: str = session.ask({"cluster": {"connect": self.flags}}, Progress(False))
@@ -45,7 +48,7 @@ class Cluster:
         return session, folder
 
     def spare(self) -> Session:
-        """A session for a stream, so that its loop can run other actions."""
+        """An idle session for a stream, which leaves the main session free for actions inside the stream's loop."""
         self.spares = [session for session in self.spares if session.is_alive()]
         if all(session.is_lent for session in self.spares):
             self.spares.append(self.connected()[0])
@@ -66,12 +69,12 @@ class Cluster:
             return self.session.ask({"cluster": request}, progress or Progress(False))
 
     def revive(self) -> None:
-        """Begins another session in a forked child, or if the process was killed."""
+        """Opens a new session in a forked child, or if the subprocess was killed."""
         if not self.session.is_alive():
             self.begin()
 
     def path(self, purpose: str) -> str:
-        """A new folder in the store. Removes those that are no longer needed."""
+        """Returns a new folder path in the store, and removes the folders in `garbage`."""
         self.revive()
         garbage, self.garbage = self.garbage, []
         if garbage:
@@ -80,7 +83,7 @@ class Cluster:
         return f"{self.folder}/{purpose}-{self.folders}"
 
     def keep(self, stored: Sequence[object]) -> None:
-        """Lets these stored Datasets outlive the program, until the cluster finds them expired."""
+        """Lets these stored Datasets outlive this process, until the cluster expires them."""
         if stored:
             self.kept += stored
             self.ask("keep")
@@ -108,7 +111,10 @@ class Cluster:
         return None if self.level is None else self.level >= least
 
     def check_python(self, wanted: str, requires: Sequence[str]) -> None:
-        """Refuses a version that no pod has which could run the job. Other workers do not name their versions."""
+        """Raises if no eligible worker has the `wanted` Python version.
+
+        Only pods report versions, so other workers are assumed to have it.
+        """
         told, needed = self.ask("workers"), set(requires)
         able = [one["capabilities"] for one in told["workers"] if "python" in one["apps"] and needed <= set(one["capabilities"])]
         versions = [{word for word in words if re.fullmatch(r"python3\.\d+", word)} for words in able]
@@ -118,15 +124,15 @@ class Cluster:
             raise ClusterError(f"this program runs in {wanted}, but the workers have {theirs}; use that version, or give them this one")
 
     def run(self, arguments: list[str], progress: Progress) -> Report:
-        """Runs a job from the arguments of `submit python`, and returns its report. That of a detached job has only its id."""
+        """Runs a job from the arguments of `submit python`, and returns its report. A detached job's report has only the job id."""
         return self.checked(self.ask({"submit": [current_folder(), ["python", *arguments]]}, progress), progress)
 
     def request_to_stream(self, arguments: list[str], chunks: str) -> object:
-        """The request for a session that runs such a job, and delivers its records to the folder `chunks`."""
+        """Builds the session request that submits a job and delivers its records to the folder `chunks`."""
         return {"cluster": {"stream": [current_folder(), ["python", *arguments], max(AHEAD * self.slots(), MIN_AHEAD), chunks]}}
 
     def checked(self, report: Report, progress: Progress) -> Report:
-        """Prints the notes of a job that this program has submitted, and raises its error."""
+        """Prints the notes of a job that this process submitted, and raises its error if it failed."""
         for note in report["shipping"]:
             if note not in self.told:
                 progress.note(note)

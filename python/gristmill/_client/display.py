@@ -9,12 +9,12 @@ from typing import Any, Sequence
 
 from gristmill._codec.tables import as_row
 
-# Most characters of a cell.
+# Maximum characters per cell.
 WIDTH = 40
 
 
 def cell(value: Any, most: int = WIDTH) -> str:
-    """A value on one line, without characters that would steer a terminal."""
+    """Formats a value on one line, with control characters escaped."""
     text = "".join(c if c.isprintable() else repr(c)[1:-1] for c in str(value)[: most + 1])
     return text if len(text) <= most else text[: most - 1] + "…"
 
@@ -38,7 +38,7 @@ def as_text(cells: list[list[str]]) -> str:
 
 def as_html(cells: list[list[str]]) -> str:
     rows = ("".join(f"<{tag}>{html.escape(text)}</{tag}>" for text in row) for row, tag in zip(cells, ["th", *["td"] * len(cells)]))
-    # The classes keep MathJax from reading dollar signs.
+    # The CSS classes stop MathJax from treating dollar signs as math.
     return '<table class="tex2jax_ignore mathjax_ignore">' + "".join(f"<tr>{row}</tr>" for row in rows) + "</table>"
 
 

@@ -1,4 +1,4 @@
-"""The exceptions of jobs, as their caller gets them."""
+"""The exceptions that a failed job raises in its caller."""
 
 from __future__ import annotations
 
@@ -14,19 +14,19 @@ from gristmill._task import raised
 from gristmill._task.tracebacks import is_ours
 
 F = TypeVar("F", bound=Callable[..., Any])
-# Flags that messages of the program name, and that are arguments here.
+# Command-line flags in the program's messages, which are rewritten as Python arguments.
 FLAGS = re.compile(
     r"--(overwrite|append|replace-partitions|partition-by|network|skip-bad-records|memory|temp-dir|encoding|columns)\b( [A-Z]+\b)?"
 )
 CSV_OPTION = re.compile(r"(?:--input-format )?\bcsv,(quote=none|escape=backslash)")
 AS_OPTION = r'options="\1" (for run: input_format="csv,\1")'
 FRAME = re.compile(r'^  File "(.*)", line (\d+), in .*$(?!\n    )', re.MULTILINE)
-# Exceptions that end a loop or a program in silence. An action never raises them for its functions.
+# Exceptions that silently end a loop or a script. An action raises `TaskError` in their place.
 SILENT = (StopIteration, StopAsyncIteration, GeneratorExit, SystemExit)
 
 
 class JobError(Exception):
-    """A job has failed, and not by an ordinary exception of its functions. An action raises such an exception as it is.
+    """A job failed for a reason other than an ordinary exception in its functions. An action re-raises those exceptions unchanged.
 
     Args:
         message: What has failed, and what to do.
@@ -44,7 +44,7 @@ class JobError(Exception):
         super().__init__(message)
         self.code = code
         """The exit code that the command line has for this failure."""
-        # Whether it has failed because its records were stored between two functions.
+        # `Wrong.caused_by`: the `Action` attribute to turn off for a retry, or "".
         self._caused_by = ""
 
 
@@ -79,9 +79,9 @@ class DataError(JobError):
 
 
 class TaskError(JobError, RuntimeError):
-    """A function has crashed its interpreter, exceeded its memory or given an invalid value.
+    """A function crashed its interpreter, exceeded its memory limit or returned an invalid value.
 
-    It is also raised for `StopIteration` and `sys.exit` in a function, which would end your loop or script in silence.
+    It is also raised for `StopIteration` and `sys.exit` in a function, which would otherwise end your loop or script silently.
 
     Examples:
         >>> import sys
@@ -94,7 +94,7 @@ class TaskError(JobError, RuntimeError):
 
 
 class AccessError(JobError, PermissionError):
-    """A file may not be read or written.
+    """Permission to read or write a file was denied.
 
     Examples:
         >>> with gm.connect("production", python="python3"):
@@ -105,7 +105,7 @@ class AccessError(JobError, PermissionError):
 
 
 class OutputExistsError(JobError, FileExistsError):
-    """The output exists. `WriteOptions` has the ways to replace the output of an earlier job, or to add to it.
+    """The output already exists. See `WriteOptions` to replace the output of an earlier job, or to append to it.
 
     Examples:
         >>> gm.from_list([1]).write_text("examples")
@@ -147,7 +147,7 @@ KINDS: dict[str, type[JobError]] = {
 
 
 class TaskTraceback(Exception):
-    """The traceback of an exception in another interpreter, as its cause."""
+    """Carries the traceback from another interpreter. It is attached as the `__cause__` of the re-raised exception."""
 
 
 def with_record(error: BaseException, record: Any) -> BaseException:
@@ -158,12 +158,12 @@ def with_record(error: BaseException, record: Any) -> BaseException:
 
 
 def with_source(frame: re.Match[str]) -> str:
-    """Adds the line of a frame. Only this interpreter has those of a notebook."""
+    """Appends the source line to a traceback frame. Only this interpreter has the source of notebook cells."""
     return f"{frame[0]}\n    {linecache.getline(frame[1], int(frame[2])).strip()}".rstrip()
 
 
 def failure(told: Mapping[str, Any]) -> BaseException:
-    """The exception for a failure that the program has reported: its message, code and kind, and the exception of a function."""
+    """Builds the exception for a failure that the program reported with a message, code, kind and perhaps a function's exception."""
     message, exception = told["error"], json.loads(told.get("exception") or "{}")
     own = KINDS.get(told["kind"], JobError)(FLAGS.sub(as_argument, CSV_OPTION.sub(AS_OPTION, message)), told["code"])
     own._caused_by = exception.get("caused_by", "")
@@ -180,7 +180,10 @@ def as_argument(flag: re.Match[str]) -> str:
 
 
 def raise_as_elsewhere(error: BaseException, at: object = None, file: str | None = None) -> None:
-    """Makes an error of the user's functions in this interpreter what it would be in another. The caller raises it, unless this does."""
+    """Treats an error of a user function in this interpreter like one from a job.
+
+    Raises `TaskError`, or annotates `error` for the caller to re-raise.
+    """
     # Python turns a StopIteration that leaves a generator into a RuntimeError.
     if type(error) is RuntimeError and isinstance(error.__cause__, StopIteration):
         error = error.__cause__
@@ -193,7 +196,7 @@ def raise_as_elsewhere(error: BaseException, at: object = None, file: str | None
 
 
 class Calling:
-    """Surrounds calls of the user's functions in this interpreter."""
+    """Context manager that applies `raise_as_elsewhere` to calls of user functions in this interpreter."""
 
     def __enter__(self) -> None:
         pass
@@ -204,7 +207,7 @@ class Calling:
 
 
 def without_our_frames(function: F) -> F:
-    """For a function that runs jobs: the traceback of a failure has only the user's frames. That of a fault in this package stays whole."""
+    """Decorator that strips this package's frames from the traceback of a job failure. Bugs in this package keep their full traceback."""
 
     @functools.wraps(function)
     def run(*arguments: Any, **named: Any) -> Any:

@@ -1,4 +1,4 @@
-"""Paths as a shell's user means them: `~` is the home folder, and a relative path is relative to where it was given."""
+"""Resolves paths like a shell: `~` is the home folder, and a relative path uses the working directory at the time it was given."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def listed(paths: Paths) -> list[str]:
 
 
 def located(path: str, folder: str | None = None) -> str:
-    """The path on this machine of one that was given while `folder` was the current one."""
+    """Resolves a local path that was given while `folder` was the working directory."""
     path = os.path.expanduser(path)
     if "://" in path or os.path.isabs(path) or folder is None or folder == os.getcwd():
         return path
@@ -31,7 +31,7 @@ def located(path: str, folder: str | None = None) -> str:
 
 
 def check_text(arguments: Sequence[str]) -> None:
-    """Refuses arguments of the program that are not UTF-8."""
+    """Rejects command-line arguments that are not valid UTF-8."""
     for argument in arguments:
         if not argument.isascii() and re.search("[\ud800-\udfff]", argument):
             raise UsageError(f"{argument.rpartition('=')[2]!a} is not UTF-8; name its folder, or a glob with * for those bytes", 2)

@@ -22,7 +22,7 @@ NESTED = "a function of a job cannot start another job; collect that Dataset fir
 
 
 def flags(**values: object) -> list[str]:
-    """Flags of the command line from arguments. None and False give none, and a list gives one for each item."""
+    """Converts keyword arguments to command-line flags. None and False are omitted, and a list repeats the flag for each item."""
     lists = {name.replace("_", "-"): value if isinstance(value, (list, tuple)) else [value] for name, value in values.items()}
     given = ((name, value) for name, items in lists.items() for value in items if value is not None and value is not False)
     return [f"--{name}" if value is True else f"--{name}={value}" for name, value in given]
@@ -31,8 +31,8 @@ def flags(**values: object) -> list[str]:
 class Place:
     """Where jobs run. `local`, `in_process` and `connect` return one.
 
-    It holds for all later jobs. In a `with` statement, it holds only within the block: for that thread or task of asyncio, and for
-    the Datasets that are made there, whichever thread runs them.
+    A place applies to all later jobs. In a `with` statement, it applies only within the block: to that thread or asyncio task, and to the
+    Datasets created there, whichever thread runs them.
 
     Examples:
         >>> with gm.local(threads=1):
@@ -46,12 +46,13 @@ class Place:
         self._cluster, self._flags, self._shows_progress, self._is_attached = cluster, flags_, progress, is_attached
         self._checkpoint = Checkpoint(os.fsdecode(checkpoint) if cluster else absolute(checkpoint), cluster) if checkpoint else None
         self._was_entered = False
-        # On a cluster: whether writes return at once, and the capabilities of workers whose Python is not checked yet.
+        # On a cluster: whether writes return at once, and the required worker capabilities until `_checked` has verified the Python
+        # version.
         self._detaches = False
         self._unchecked: list[str] | None = None
 
     def __enter__(self) -> Place:
-        # Its creation has chosen it, and could not know of the `with`.
+        # Undo the global selection made at creation, when the `with` statement was not yet known.
         if not self._was_entered and self in PLACES:
             PLACES.remove(self)
         within = WITHIN.get()
@@ -68,7 +69,7 @@ class Place:
         WITHIN.set(within[: max((n for n, place in enumerate(within) if place is self), default=len(within))])
 
     def _checked(self) -> Cluster | None:
-        """The cluster, if its workers can run the functions of a Dataset. These work only in this version of Python."""
+        """Returns the cluster after checking its workers' Python version. Pickled functions run only in the version that pickled them."""
         if self._cluster and self._unchecked is not None:
             self._cluster.check_python(VERSION, self._unchecked)
             self._unchecked = None
@@ -82,7 +83,7 @@ class Place:
         is_serial: bool = False,
         stream: Stream | None = None,
     ) -> Report:
-        """Runs a job from the arguments of `run python` or `submit python`. Resident interpreters stay while `state` does.
+        """Runs a job from the arguments of `run python` or `submit python`. Resident interpreters are reused while `state` is unchanged.
 
         With a `stream`, it only starts the job, and the report is empty.
         """
@@ -112,7 +113,7 @@ def refuse_nesting() -> None:
         raise RuntimeError(NESTED)
     if process.is_supervised and not context.running:
         raise RuntimeError("a job file cannot start jobs; start a script that uses Datasets with python")
-    # The job of another thread has the lock.
+    # Another thread's job holds the lock while it runs, so `running` below can only be this thread's job.
     with LOCK:
         if context.running:
             raise RuntimeError(NESTED)
@@ -123,26 +124,26 @@ class Block(NamedTuple):
 
     place: Place
     thread: threading.Thread
-    # The threads that ran at its start.
+    # The threads that were alive when the block was entered.
     earlier: set[threading.Thread]
 
 
 OPEN: list[Block] = []
-# The places that were chosen for the whole program, and within the `with` statements of this thread or task. The last one counts.
+# Places selected globally, and places selected within the `with` statements of this thread or asyncio task. The last one wins.
 PLACES: list[Place] = []
 WITHIN: contextvars.ContextVar[tuple[Place, ...]] = contextvars.ContextVar("places", default=())
-# The last connection for each address. Later places use it too, with its caches and warm interpreters.
+# The latest connection for each address. Later places reuse it, with its caches and warm interpreters.
 CLUSTERS: dict[tuple[str, ...], Cluster] = {}
 
 
 def current(made_within: Iterable[Sequence[Place]] = ()) -> Place:
-    """The place for an action of this thread. `made_within` has the result of `within` for each part of its Dataset, the last first."""
+    """The place for an action in this thread. `made_within` holds the result of `within` for each flow of the Dataset, newest first."""
     thread, blocks = threading.current_thread(), list(OPEN)
     places: Sequence[Place] = WITHIN.get()
     if blocks and not places:
         places = next((own for own in made_within if any(block.place in own for block in blocks)), ())
     if not places and isinstance(thread, threading._DummyThread) and len({block.thread for block in blocks}) == 1:
-        # The thread belongs to a library such as DuckDB, which works for the thread of the statement.
+        # A native thread of a library such as DuckDB. It works on behalf of the thread that entered the `with` statement.
         places = [blocks[-1].place]
     if not places and any(thread not in block.earlier for block in blocks):
         warn("this thread does not get the place of the `with` statement that it was started in; write `with place:` in the thread too")

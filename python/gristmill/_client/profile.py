@@ -8,7 +8,7 @@ from typing import Mapping
 from gristmill._client import display
 from gristmill._client.session import Report
 
-# Most rows of each table that is shown.
+# Maximum rows shown per table.
 ROWS = 10
 
 
@@ -17,7 +17,7 @@ def by_size(seconds: Mapping[str, float]) -> dict[str, float]:
 
 
 class Profile:
-    """Where an action has spent its time, from 50 looks a second at each interpreter. Print it, or let Jupyter show it.
+    """Where an action spent its time, from sampling each interpreter 50 times a second. Print it, or let Jupyter show it.
 
     Examples:
         >>> counts = gm.from_list(["a", "b", "a"]).count_by_value()
@@ -30,7 +30,7 @@ class Profile:
         self.records: list[tuple[str, int]] = []
         """The name of each step, and the number of records that it has written."""
         self.hottest_keys: list[tuple[str, int]] = []
-        """The keys with the most values in the last step, after combining, as text with that number."""
+        """The keys with the most values in the last step, after combining, as pairs of the key's text and its number of values."""
 
     def _add(self, report: Report) -> None:
         for function, line, seconds in report["times"]:
@@ -42,7 +42,7 @@ class Profile:
 
     @property
     def seconds(self) -> dict[str, float]:
-        """The seconds in each of your functions, and in "reading", "shuffle", "writing" and the like, from the longest on.
+        """The seconds spent in each of your functions, and in phases such as "reading", "shuffle" and "writing", longest first.
 
         Examples:
             >>> import time

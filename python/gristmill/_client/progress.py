@@ -1,4 +1,4 @@
-"""Shows how far a job is, in one line of a terminal or of a notebook, and takes what its interpreters report."""
+"""Shows a job's progress on one line of a terminal or notebook, and handles the warnings, logs and timings from its interpreters."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any
 
 from gristmill._program import logs, user_warnings
 
-# A job that ends sooner shows nothing, in seconds.
+# Seconds before progress is first shown, so that short jobs show none.
 PATIENCE = 0.5
 
 
@@ -24,7 +24,7 @@ class Progress:
         self.is_wanted = is_wanted
         self.is_shown = is_wanted and (is_notebook() or bool(sys.stderr and sys.stderr.isatty()))
         self.begun = time.monotonic()
-        # The line that is shown, and its place in a notebook.
+        # The line currently shown, and its display handle in a notebook.
         self.line = ""
         self.display: Any = None
         # For the profile: functions, lines and seconds.
@@ -46,7 +46,7 @@ class Progress:
         print(f"gristmill: {text}", file=sys.stderr)
 
     def issue(self, data: str) -> None:
-        """Handles the data of a warning, of a record of `logging`, of the times of a task, or about the page of a job."""
+        """Handles one JSON message: a warning, a `logging` record, a task's timings, or the link to a job's page."""
         told = json.loads(data)
         if "times" in told and type(told) is dict:
             self.times += told["times"]

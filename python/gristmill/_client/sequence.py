@@ -16,19 +16,19 @@ from gristmill._codec.batches import lists_of
 from gristmill._codec.values import unpickled
 
 T = TypeVar("T")
-# The parts, their first records, and for each token the name and the pickle of its class.
+# The paths of the parts, the index of each part's first record, and each class's name and pickle by token.
 State = Tuple[List[str], List[int], Dict[str, Tuple[str, bytes]]]
-# Offsets that are written at a time, and the bytes of each.
+# Offsets written at a time, and bytes per offset.
 OFFSETS, WIDTH = 1 << 16, 8
 
 
 class StoredSequence(Sequence[T]):
-    """It holds no open file, and no object for each record. So forked processes share no position, and copy no pages."""
+    """Holds no open files and no per-record objects, so forked processes share no file position and trigger no copy-on-write."""
 
     def __init__(self, stored: Stored) -> None:
-        # Only the original has `_stored`, with which the files are removed.
+        # Only the original has `_stored`, not its unpickled copies. Freeing it deletes the files.
         self._stored, self._classes, self._parts = stored, stored.classes, list(stored.files())
-        # The number of the first record of each part, and the number of all.
+        # The index of each part's first record, followed by the total number of records.
         self._starts = [0, *accumulate(map(write_index, self._parts))]
 
     def __len__(self) -> int:
@@ -69,7 +69,10 @@ class StoredSequence(Sequence[T]):
 
 
 def class_of(name: str, data: bytes) -> type:
-    """A spawned process has imported the script. It can pickle records for its parent only if they have that script's classes."""
+    """Prefers the class in `__main__`.
+
+    A spawned process re-imports the script, and can pickle only that script's classes for its parent.
+    """
     own = getattr(sys.modules["__main__"], name, None)
     found: type = own if isinstance(own, type) else pickle.loads(data)
     return found

@@ -1,4 +1,4 @@
-"""The process of the program that runs this interpreter's jobs. Its other side is `src/cli/commands/session.rs`."""
+"""The `gristmill` subprocess that runs this interpreter's jobs. Its other side is `src/cli/commands/session.rs`."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from gristmill._client.progress import Progress
 from gristmill._program import context
 from gristmill._program.modules import own_modules
 
-# The report of a job, as JSON, and what runs its tasks in this interpreter.
+# A job's JSON report, and a callback that runs the job's tasks in this interpreter.
 Report = Mapping[str, Any]
 Serve = Callable[[socket.socket], None]
 
@@ -63,13 +63,13 @@ def program() -> str:
 
 
 def discard(path: str) -> None:
-    """Removes a file. A session that has ended has removed it already."""
+    """Removes a file if it still exists. A session removes its files when it ends."""
     with contextlib.suppress(FileNotFoundError):
         os.unlink(path)
 
 
 def current_folder() -> object:
-    """As serde reads a path that may not be UTF-8."""
+    """The working directory in serde's encoding of `OsString`, because the path may not be UTF-8."""
     return {"Unix": list(os.getcwdb())}
 
 
@@ -92,7 +92,7 @@ def noted(report: Report, progress: Progress) -> Report:
 
 class Session:
     def __init__(self, variables: Mapping[str, str] | None = None) -> None:
-        # In a session of its own, the process does not get the terminal's Ctrl-C, which cancels only the job.
+        # `start_new_session` shields the subprocess from the terminal's Ctrl-C, which should cancel only the job.
         command = [program(), "__session", tempfile.gettempdir()]
         self.process = subprocess.Popen(command, 0, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=variables, start_new_session=True)
         assert self.process.stdin and self.process.stdout
@@ -101,7 +101,7 @@ class Session:
         # Whether a job may still be running. Ctrl-C can come between any two statements.
         self.may_run = False
         self.variables = dict(os.environ if variables is None else variables)
-        # Whether it runs the job of an open stream, and so can take no other.
+        # Whether an open stream occupies this session, so that it cannot run another job.
         self.is_lent = False
         # The argument of the last `prepare`, the number of modules then, and the user's modules with their specs.
         self.prepared: object = None
@@ -128,7 +128,7 @@ class Session:
         return os.path.join(self.folder, f"{purpose}-{next(self.numbers)}")
 
     def prepare(self, given: object) -> None:
-        """Ends the interpreters if they were started for another `given` state, or a module of the user was reloaded since."""
+        """Restarts the interpreters if `given` differs from the state that they started with, or if a user module was reloaded."""
         is_reloaded = any(getattr(sys.modules.get(name), "__spec__", None) is not spec for name, spec in self.specs.items())
         if is_reloaded or given != self.prepared:
             self.send("restart")
@@ -182,7 +182,7 @@ class Session:
             discard(os.path.join(self.folder, name))
 
     def ask(self, request: object, progress: Progress, listener: socket.socket | None = None, serve: Serve | None = None) -> Any:
-        """Sends a request, and returns its report. An exception meanwhile cancels it."""
+        """Sends a request and returns its report. An exception while waiting cancels the request."""
         try:
             self.begin(request)
             while self.may_run:
@@ -223,7 +223,7 @@ class Session:
 
 
 _shared: Session | None = None
-# Further sessions: for jobs that start while a stream runs, and for jobs over buckets after the environment has changed.
+# Extra sessions: for jobs that start while a stream runs, and for jobs on buckets after the environment has changed.
 SPARES: list[Session] = []
 
 
@@ -237,8 +237,8 @@ def shared() -> Session:
 
 
 def session_for(arguments: Sequence[str]) -> Session:
-    """The session that runs a job with these arguments. Call it with the lock."""
-    # The credentials of buckets are variables, which may have changed since a session began.
+    """Picks the session for a job with these arguments. The caller must hold `LOCK`."""
+    # Bucket credentials come from environment variables, which may have changed since a session started.
     variables = dict(os.environ) if any("://" in argument for argument in arguments) else None
     for session in (shared(), *SPARES):
         if not session.is_lent and session.is_alive() and variables in (None, session.variables):

@@ -26,16 +26,16 @@ if TYPE_CHECKING:
 END, ESCAPE = b"\xf5", b"\xf6"
 # Records that are encoded at a time, and bytes that are decoded at a time.
 BATCH, BLOCK = 1000, 1 << 20
-# Bytes of a table from which it is not divided into parts. Tasks then divide it by its size.
+# A table above this many bytes is stored as one part, which tasks split by size.
 LARGE = 64 << 20
-# An item for each fork of this process and of its ancestors.
+# Its length counts the forks of this process and its ancestors.
 FORKS: list[None] = []
 os.register_at_fork(before=lambda: FORKS.append(None))
 
 
 @contextlib.contextmanager
 def meeting_classes() -> Iterator[dict[str, type]]:
-    """Collects the classes that are pickled meanwhile, and that other interpreters cannot import."""
+    """Collects the classes pickled inside the block that other interpreters cannot import."""
     before = classes.met
     met = classes.met = {}
     try:
@@ -45,7 +45,7 @@ def meeting_classes() -> Iterator[dict[str, type]]:
 
 
 class Stored:
-    """Pairs in a folder of this machine, of clusters, or both. The folders are removed with this object."""
+    """Pairs stored in a local folder, on clusters, or both. The folders are deleted when this object is freed."""
 
     def __init__(self, needed: dict[str, type], reports: dict[int, Report] | None = None) -> None:
         self.classes = needed
@@ -53,22 +53,22 @@ class Stored:
         self.reports = {} if reports is None else reports
         # Whether all records are known to consist of Python's plain types.
         self.is_plain = False
-        # Tells it from other stored records, and is the same in the next run of the program.
+        # Identifies these records. It is stable across runs of the user's script.
         self.origin = ""
         # See `_operators/limits.py`.
         self.has_events = False
-        # The folder in each store; that of this machine has the key None.
+        # The folder in each cluster's store. The local folder has the key None.
         self.folders: dict[Cluster | None, str] = {}
         # The size of each part, by its name.
         self.sizes: dict[str, int] = {}
         weakref.finalize(self, remove, self.folders, len(FORKS)).atexit = False
 
     def add(self, store: Cluster | None, folder: str) -> None:
-        """Takes the folder that the pairs were written to."""
+        """Registers the folder that the pairs were written to."""
         self.folders[store], self.sizes = folder, sizes_in(store, folder)
 
     def on(self, store: Cluster | None) -> str:
-        """The folder in a store, or on this machine for None. The pairs are copied there if they are elsewhere."""
+        """Returns the folder in a cluster's store, or the local folder for None. Copies the pairs there first if necessary."""
         if store not in self.folders:
             if store:
                 self.folders[store] = store.put(self.on(None))
@@ -124,7 +124,10 @@ def sizes_in(store: Cluster | None, folder: str) -> dict[str, int]:
 
 
 def remove(folders: dict[Cluster | None, str], forks: int) -> None:
-    """After a fork, the other process may still need the folders. They then go with the session."""
+    """Deletes the folders, unless the process has forked since: the other process may need them.
+
+    The session then deletes them at its end.
+    """
     for store, folder in folders.items() if len(FORKS) == forks else ():
         if store:
             store.garbage.append(folder)
@@ -138,7 +141,7 @@ def decoded(records: bytes) -> Any:
 
 
 def encoded(values: list[Any], stored: Stored) -> bytes:
-    """Records with the key None."""
+    """Encodes values as records with the key None."""
     if bytes in map(type, values) or not marshalled(values):
         items = [item for value in values for item in (None, value)]
         if not has_got_tags(items):
@@ -155,7 +158,7 @@ def escaped(record: bytes) -> bytes:
 
 
 def of_values(values: Sequence[Any], parts: int) -> Stored:
-    """Stores values in this many parts, or in one for each value."""
+    """Stores values in `parts` parts, or one part per value if there are fewer values."""
 
     def records(start: int, end: int) -> Iterator[bytes]:
         return (encoded(list(values[at : min(at + BATCH, end)]), stored) for at in range(start, end, BATCH))
@@ -166,7 +169,7 @@ def of_values(values: Sequence[Any], parts: int) -> Stored:
 
 
 def of_iterator(values: Iterator[Any], parts: int) -> Stored:
-    """Like `of_values`, with one value in memory at a time. They wait in a file, because their number decides on the parts."""
+    """Like `of_values`, with one value in memory at a time. Values are spooled to a file, because the split depends on their count."""
     stored, n = Stored({}), 0
     stored.is_plain = True
     with tempfile.TemporaryFile(dir=shared().folder) as file:
@@ -180,7 +183,7 @@ def of_iterator(values: Iterator[Any], parts: int) -> Stored:
 
 
 def alone(value: Any, stored: Stored) -> bytes:
-    """Like `encoded` for one value. The usual kinds take a quicker way."""
+    """Like `encoded` for one value, with a fast path for flat values of plain types."""
     cells = (*value, *value.values()) if type(value) is dict else value if type(value) in (tuple, list) else (value,)
     if UNCHANGED.issuperset(map(type, cells)):
         return b"N" + escaped(marshal.dumps(value, 2)) + END

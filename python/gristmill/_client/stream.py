@@ -15,7 +15,7 @@ from gristmill._client.progress import Progress
 from gristmill._client.session import Report, Session, report_in, shared
 from gristmill._client.stored import Stored
 
-# Milliseconds between two looks for the next chunk.
+# Milliseconds between polls for the next chunk.
 PERIOD = 5
 
 
@@ -34,7 +34,7 @@ class Stream(Stored):
         self.report: Report = {}
 
     def start(self, session: Session, request: object, progress: Progress, checked: Callable[[Report, Progress], Report]) -> None:
-        """Returns at the first chunk. So an action can still try again after an earlier failure.
+        """Starts the job and waits for its first chunk, so that the action can still retry after an early failure.
 
         `checked` prints the notes in the job's report, and raises its error.
         """
@@ -50,7 +50,7 @@ class Stream(Stored):
         except BaseException:
             self.close()
             raise
-        # The loop may print.
+        # Hide the progress line, because the user's loop may print.
         progress.is_shown = False
 
     @without_our_frames

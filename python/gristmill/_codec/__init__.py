@@ -1,1 +1,1 @@
-"""Records as bytes, and tables of other libraries as records. The other side is `code/src/python/codec`."""
+"""Encodes records as bytes, and converts tables of other libraries to records. The other side is `code/src/python/codec`."""

@@ -1,4 +1,4 @@
-"""Batches of Arrow: their types, their streams in the IPC format, and several of them as one table."""
+"""Helpers for Arrow batches: type checks, IPC serialisation and concatenation."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any, Iterable, Iterator
 if TYPE_CHECKING:
     import pyarrow as pa
 
-# Target bytes and most rows of a batch that is sent or stored.
+# Target bytes and maximum rows of a batch that is sent or stored.
 BYTES, ROWS = 2 << 20, 1 << 16
-# Bytes up to which a dictionary keeps values that no row has, as `SMALL` in engine/src/row/parquet/dictionary.rs.
+# A dictionary of up to this many bytes keeps its unused values, like `SMALL` in engine/src/row/parquet/dictionary.rs.
 SMALL_DICTIONARY = 64 << 10
 # As `OWN_ROWS` in engine/src/row/parquet/metadata.rs.
 OWN_ROWS = b"gristmill.own_rows"
@@ -36,7 +36,7 @@ def name_of(of: pa.DataType) -> str:
     )
 
 
-# The types whose values the program gives to functions as pyarrow would, unless they have nanoseconds or a time zone.
+# Types that the program converts to the same Python values as pyarrow, unless they have nanoseconds or a time zone other than UTC.
 SIMPLE = {"null", "bool", "int", "uint", "float", "double", "decimal", "date", "time", "timestamp", "duration", "struct", "dictionary"}
 SIMPLE |= {"string", "large_string", "string_view", "binary", "large_binary", "binary_view", "fixed_size_binary"}
 SIMPLE |= {"list", "large_list", "fixed_size_list", "map"}
@@ -90,7 +90,7 @@ def parsed(stream: pa.Buffer | memoryview | bytes) -> pa.RecordBatch:
 
 
 def metadata_of(schema: pa.Schema) -> dict[bytes, bytes]:
-    """The entries that the program takes: it holds them as text."""
+    """The metadata entries that are valid UTF-8, without `OWN_ROWS`. The program stores metadata as text."""
     own = (schema.metadata or {}).items()
     return {
         key: value for key, value in own if key != OWN_ROWS and (both := key + b" " + value).decode("utf-8", "replace").encode() == both
@@ -98,7 +98,7 @@ def metadata_of(schema: pa.Schema) -> dict[bytes, bytes]:
 
 
 def streams_of(batch: pa.RecordBatch) -> Iterator[pa.Buffer]:
-    """A batch in pieces for the program."""
+    """Splits a batch into IPC streams of about `BYTES` and at most `ROWS` rows, for the program."""
     batch = batch.replace_schema_metadata(
         {**metadata_of(batch.schema), **({} if all_types(batch.schema, is_simple) else {OWN_ROWS: b""})} or None
     )
@@ -110,7 +110,7 @@ def streams_of(batch: pa.RecordBatch) -> Iterator[pa.Buffer]:
 
 
 def compact(batch: pa.RecordBatch) -> pa.RecordBatch:
-    """A slice of a column of views keeps all of its text, and a slice of a dictionary all of its values."""
+    """Drops unreferenced data from a slice. A sliced view column retains all its text, and a sliced dictionary all its values."""
     import pyarrow
     import pyarrow.compute
 
@@ -128,12 +128,12 @@ def compact(batch: pa.RecordBatch) -> pa.RecordBatch:
 
 
 def combined(batches: list[pa.RecordBatch]) -> pa.RecordBatch | None:
-    """One batch with the rows of all. None if no types hold all their values."""
+    """Merges batches into one. Returns None if no common types can hold all their values."""
     table = concatenated(batches) if len(batches) > 1 else None
     try:
         whole, *more = batches if table is None else table.combine_chunks().to_batches()
     except ValueError:
-        # The indices of a dictionary cannot number the values of all batches.
+        # The merged dictionary would overflow its index type.
         return None
     return None if more else whole
 
@@ -153,7 +153,10 @@ def concatenated(batches: Iterable[pa.RecordBatch]) -> pa.Table | None:
 
 
 def with_plain_types(tables: list[pa.Table]) -> list[pa.Table]:
-    """As in a writer, a column whose type differs among the tables loses its dictionary, and its zone becomes UTC. pyarrow would refuse it."""
+    """Where a column's type differs between tables, decodes dictionaries and converts zones to UTC.
+
+    The writers do the same. pyarrow would refuse to concatenate such columns.
+    """
     import pyarrow
 
     types: dict[str, set[str]] = {}
@@ -171,9 +174,9 @@ def with_plain_types(tables: list[pa.Table]) -> list[pa.Table]:
 
 
 def with_common_decimals(tables: list[pa.Table]) -> list[pa.Table]:
-    """As in a writer, decimals that differ in their types, or stand beside integers, get 38 digits and the most places.
+    """Casts columns that mix decimal types, or decimals and integers, to 38 digits and the largest scale, as the writers do.
 
-    pyarrow would give them 256 bits, which few other libraries have, or too few digits for the integers.
+    pyarrow would pick 256 bits, which few other libraries support, or too few digits for the integers.
     """
     import pyarrow
 

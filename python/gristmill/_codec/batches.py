@@ -1,4 +1,4 @@
-"""Batches of records: lists or batches of Arrow on their way, and one of the `FORMATS` for a function."""
+"""Batches of records. They travel as lists or Arrow batches, and are converted to one of the `FORMATS` for a function."""
 
 from __future__ import annotations
 
@@ -12,19 +12,19 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 FORMATS = ("list", "pyarrow", "pandas", "polars", "numpy")
-# Bytes of columns from which a batch is full, whatever its size.
+# A batch is full above this many bytes, even if it has fewer than `size` rows.
 MAX_BYTES = 128 << 20
 
 
 class Rebatcher:
-    """Turns batches of Arrow into such of `size` rows."""
+    """Regroups Arrow batches into batches of `size` rows."""
 
     def __init__(self, size: int) -> None:
         self.size, self.rows, self.bytes = size, 0, 0
         self.pieces: list[pa.RecordBatch] = []
 
     def add(self, batch: pa.RecordBatch, may_widen: bool) -> Iterator[pa.RecordBatch]:
-        """The batches that are complete. Unless they `may_widen`, one ends where the columns change."""
+        """Adds a batch, and yields the batches that are now full. Unless `may_widen` is set, a schema change also ends a batch."""
         if self.pieces and not may_widen and not batch.schema.equals(self.pieces[0].schema):
             yield from self.take()
         while len(batch):
@@ -59,6 +59,6 @@ def formatted(batch: Any, format_: str) -> Any:
 
 
 class Empty(NamedTuple):
-    """A batch without rows. A function gets it only to show the columns of its result."""
+    """A batch without rows. A function is called on it only to discover the columns of its result."""
 
     batch: pa.RecordBatch

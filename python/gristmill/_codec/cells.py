@@ -1,4 +1,4 @@
-"""Python's values as the cells of a column that the program builds. docs/reference/formats.md has the table of types."""
+"""Converts Python values to cells of columns that the program builds. docs/reference/formats.md has the table of types."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def packable(value: Any) -> Any:
 
 
 def are_read_back(cells: Sequence[Any], depth: int = 0) -> bool:
-    """Whether one column of Arrow holds these cells, and gives them back just as they are."""
+    """Whether these cells survive a round trip through one Arrow column unchanged."""
     present = [cell for cell in cells if cell is not None]
     kind, *others = set(map(type, present)) or {str}
     if others or depth > MAX_DEPTH:
@@ -93,7 +93,7 @@ def are_same(cells: Sequence[Any], others: Sequence[Any]) -> bool:
 
 
 def without_references(cells: Sequence[Any]) -> bytes:
-    """A pickle that does not show which of the values are one object."""
+    """Pickles without the memo, so that object identity does not affect the bytes."""
     pickler = pickle.Pickler(file := io.BytesIO(), 4)
     pickler.fast = True
     pickler.dump(list(cells))
@@ -123,17 +123,17 @@ def as_array(value: Any) -> np.ndarray:
 
     if hasattr(value, "detach"):
         value = value.detach().cpu()
-        # NumPy lacks the short floats of PyTorch.
+        # NumPy lacks PyTorch's bfloat16 and float8.
         value = value.float() if "bfloat" in str(value.dtype) or "float8" in str(value.dtype) else value
     return numpy.asarray(value)
 
 
 class Numbers(NamedTuple):
-    """A column of arrays or scalars, which keep their type. As the arguments of `Batch::of_numbers` in engine/src/row/parquet/edit.rs."""
+    """A column of arrays or scalars that keep their dtype. Matches `Batch::of_numbers` in engine/src/row/parquet/edit.rs."""
 
     kind: str
     data: bytes
-    # For each dimension: its one length, or the length of each list.
+    # For each dimension: a fixed length, or the packed length of each list.
     levels: list[int | bytes]
     missing: bytes
 

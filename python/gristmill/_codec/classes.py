@@ -1,6 +1,6 @@
 """Pickles values whose classes no other interpreter can import: those of a script, a notebook or a function.
 
-A plan brings such classes along, each with a token. Values name their class by that token.
+A plan ships such classes, each with a token. Pickled values refer to their class by that token.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def register(classes: dict[str, type]) -> None:
 
 
 def token_of(cls: type) -> str | None:
-    """The token of a class, if it needs one. The same program gives the same tokens in each run, which checkpoints need."""
+    """The token of a class, or None if it needs none. Tokens are stable across runs of the same script, as checkpoints require."""
     if met is not None:
         if cls not in tokens and not is_importable(cls):
             name = f"{cls.__module__}.{cls.__qualname__}#"
@@ -44,7 +44,7 @@ def class_of(token: str) -> type:
     return by_token[token]
 
 
-# Stored values and the packages of all releases know it by this name.
+# Stored pickles and all released packages refer to the function by this module name.
 class_of.__module__ = "gristmill._worker.classes"
 
 

@@ -1,4 +1,4 @@
-"""Makes the rows of a Parquet file from a frame with its columns, which `input/columns.rs` writes."""
+"""Builds the rows of a Parquet file from a columnar frame, which `input/columns.rs` writes."""
 
 from __future__ import annotations
 
@@ -15,16 +15,16 @@ from typing import Any, Callable, Iterable, Iterator
 from gristmill._codec.tags import spans_of
 from gristmill._codec.types import EPOCH, UTC_EPOCH
 
-# Cells that are made at a time, so that they stay in the processor's cache.
+# Cells decoded at a time, so that they stay in the CPU cache.
 CELLS = 1024
-# Most columns of rows that a compiled function makes.
+# Maximum columns for which `maker` compiles a function.
 MAX_COMPILED = 64
-# Rounds no integer of 64 bits, whatever the script has made the default.
+# Has enough precision for any 64-bit integer, regardless of the script's default context.
 EXACT = Context(prec=19, Emin=MIN_EMIN, Emax=MAX_EMAX, clamp=0)
 
 
 def decimals(numbers: Any, places: int) -> Iterable[Decimal]:
-    """Each is made once, if the first ones repeat."""
+    """Scales integers to Decimals. If the first 256 repeat often, builds each distinct Decimal only once."""
     unit, distinct = Decimal((0, (1,), -places)), len(set(numbers[:256])) > 128
     own = numbers if distinct else list(set(numbers))
     made = map(EXACT.multiply, own, repeat(unit))
@@ -32,8 +32,11 @@ def decimals(numbers: Any, places: int) -> Iterable[Decimal]:
 
 
 def cells_of(form: str, data: Any) -> Any:
-    """The forms are a list, texts, floats, integers, ordinals of dates, microseconds without a zone or in UTC, and the digits of
-    Decimals, for which the form is their number of places."""
+    """Decodes a column.
+
+    `form` is "" for a list, "s" for strings, "f" for floats, "d" for date ordinals, and "l" or "z" for microseconds without a zone or in
+    UTC. For Decimals it is the number of places. Any other form means integers.
+    """
     if form in ("", "s"):
         return data.decode("utf-8", "surrogateescape").split("\0")[:-1] if form else data
     numbers: Any = array("d" if form == "f" else "q", data)
@@ -44,7 +47,7 @@ def cells_of(form: str, data: Any) -> Any:
 
 @functools.lru_cache(maxsize=MAX_COMPILED)
 def maker(width: int) -> Callable[..., list[dict[str, Any]]]:
-    """A function of tuples of cells and of each name. A display of a dictionary is three times as fast as `dict(zip(...))`."""
+    """Returns a function that builds rows from tuples of cells and the names. A dict literal is three times as fast as `dict(zip(...))`."""
     if not 0 < width <= MAX_COMPILED:
         return lambda rows, *names: [dict(zip(names, row)) for row in rows]
     names, cells = ([f"{letter}{n}" for n in range(width)] for letter in "nc")
@@ -81,5 +84,5 @@ def spans_in(data: bytes | memoryview) -> Iterator[tuple[int, int]]:
 
 
 def pickled_lists(content: memoryview) -> Iterator[list[Any]]:
-    """The rows of a frame that has them as rows."""
+    """Decodes a frame that holds pickled lists of rows."""
     return (pickle.loads(content[start : start + size]) for start, size in spans_in(content))

@@ -1,7 +1,7 @@
-"""Keys of other types than str, bytes, numbers, None and tuples: a plain key that sorts like each, and the way back.
+"""Maps keys of types other than str, bytes, numbers, None and tuples to plain keys with the same order, and back.
 
-Such a key is sent as (StopIteration, the plain key, the pickled original). Within a plain key, (..., type, content) stands
-for a value of another type, and (StopIteration, number, digits) for a Decimal just above that number. key/mod.rs reads them.
+Such a key is sent as (StopIteration, the plain key, the pickled original). Within a plain key, (..., type, content) stands for a value of
+another type, and (StopIteration, number, digits) for a Decimal just above that number. key/mod.rs reads them.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ MAX_DIGITS = 4000
 
 
 def sent(key: Any, sorts: bool = False) -> Any:
-    """The key in a form that can be sorted and sent. Unless it only `sorts`, its classes must have no equality of their own."""
+    """Encodes a key so that it can be sorted and sent. Rejects classes with a custom `__eq__`, unless the key only `sorts`."""
     if type(key) in PLAIN:
         return key
     changed: list[object] = []
@@ -43,7 +43,7 @@ def sent(key: Any, sorts: bool = False) -> Any:
     try:
         return StopIteration, plain, dumps(key)
     except Exception as error:
-        # A subclass that a function has defined still works as its base.
+        # A subclass defined inside a function cannot be pickled, but still works as its base type.
         if all(isinstance(one, (tuple, str, bytes, int, float)) for one in changed):
             return plain
         raise Wrong(f"a key cannot be pickled: {error}") from error
@@ -54,9 +54,9 @@ def restored(key: Any) -> Any:
 
 
 def sortable(key: Any, changed: list[object], classes: set[type]) -> Any:
-    """A plain key with the order and the equality of this one.
+    """Returns a plain key with the same order and equality as `key`.
 
-    Adds the values whose types are lost to `changed`, and the classes that may compare in their own way to `classes`.
+    Adds values whose types are lost to `changed`, and classes that may have custom comparisons to `classes`.
     """
     if type(key) in PLAIN:
         return key
@@ -83,17 +83,20 @@ def sortable(key: Any, changed: list[object], classes: set[type]) -> Any:
 
 @functools.lru_cache(maxsize=1024)
 def keeps_class(cls: Any) -> bool:
-    """Whether a subclass of a plain type comes back as it was. The strings of some parsers would bring their documents."""
+    """Whether a subclass of a plain type is restored with its class.
+
+    Library classes are not: some parsers' strings hold their whole document.
+    """
     return issubclass(cls, enum.Enum) or not is_installed(cls.__module__)
 
 
 @functools.lru_cache(maxsize=1024)
 def has_own(cls: Any, method: str) -> bool:
-    """Whether somebody has written a comparison for a class, which may then disagree with that of its fields."""
+    """Whether a class has a hand-written comparison method, which may disagree with comparing its fields."""
     function = getattr(cls, method)
     if not isinstance(function, types.FunctionType) or function.__module__ in ("uuid", "datetime", "decimal"):
         return False
-    # As `dataclasses` generates it.
+    # Ignore methods that `dataclasses` generated.
     return not (function.__code__.co_filename == "<string>" and {"__class__", "NotImplemented"} <= set(function.__code__.co_names))
 
 
@@ -115,7 +118,7 @@ def with_own_order(key: Any) -> type | None:
 
 
 def check_order(last: Any, key: Any, descends: bool | list[bool]) -> None:
-    """Refuses a sort in which two neighbouring keys are out of order by their own `__lt__`. Each item may have its direction."""
+    """Raises if two adjacent sorted keys are out of order by their custom `__lt__`. `descends` may give a direction for each item."""
     if isinstance(descends, list):
         differing = (items for items in zip(last, key, descends) if fields_of(items[0]) != fields_of(items[1]))
         return check_order(*next(differing, (0, 0, False)))
@@ -128,7 +131,7 @@ def check_order(last: Any, key: Any, descends: bool | list[bool]) -> None:
 
 
 def fields_of(key: Any) -> Any:
-    """What sorts a key, without the comparisons of its classes."""
+    """The values that a key is sorted by, stripped of their classes' custom comparisons."""
     if isinstance(key, tuple) or dataclasses.is_dataclass(key):
         return [fields_of(part) for part in (key if isinstance(key, tuple) else compared_fields(key))]
     return next((base.__repr__(key) for base in (str, bytes, int, float) if isinstance(key, base)), key)
@@ -139,7 +142,7 @@ def compared_fields(record: Any) -> list[Any]:
 
 
 def typed(key: Any, changed: list[object], classes: set[type]) -> tuple[Any, ...]:
-    """The name of a key's type, and what orders the keys of that type."""
+    """The name of a key's type, and the value that orders keys of that type."""
     if isinstance(key, enum.Enum):
         members = list(type(key))
         return type(key).__qualname__, members.index(key) if key in members else (sortable(key.value, changed, classes),)
@@ -168,7 +171,7 @@ def rank(plain: Any) -> tuple[Any, ...]:
 
 
 def of_decimal(key: Decimal) -> Any:
-    """An equal integer or float if there is one. Otherwise the greatest of these below it, with the Decimal's fraction."""
+    """Returns an equal integer or float if one exists. Otherwise encodes the greatest one below the Decimal, plus its fractional digits."""
     if not key.is_finite():
         return math.nan if key.is_nan() else float(key)
     places = -int(key.as_tuple().exponent)
@@ -181,7 +184,7 @@ def of_decimal(key: Decimal) -> Any:
     below: float = whole
     if abs(whole) < 2**53:
         below = float(key)
-        # A comparison of a Decimal with a float may be trapped.
+        # Comparing a Decimal with a float may trap, so convert explicitly.
         if Decimal.from_float(below) == key:
             return below
         if Decimal.from_float(below) > key:
@@ -197,7 +200,7 @@ def next_below(x: float) -> float:
 
 
 def frozen(record: Any) -> Any:
-    """A key that is equal for equal records, also if these have dictionaries, lists or sets."""
+    """Converts a record to a hashable key that is equal for equal records, even if they contain dictionaries, lists or sets."""
     if type(record) in PLAIN:
         return record
     is_taken_apart = isinstance(record, (dict, list, tuple, set)) or hasattr(type(record), "__dataclass_fields__")

@@ -20,7 +20,7 @@ from gristmill._program.values import IMMUTABLE
 
 # Maximum bytes of a file with values: 1 GiB, or the process's limit if lower.
 MAX_FILE = min(limit for limit in (1 << 30, resource.getrlimit(resource.RLIMIT_FSIZE)[0]) if limit > 0)
-# Bytes of a side of a join from which it is no list.
+# A join side above this many bytes stays a `LargeGroup`. A smaller one becomes a list.
 LARGE = 1 << 20
 LOST = (
     "a function has changed a value of a group above 4 MiB after its loop had moved on, and the next loop over the group does not see "
@@ -41,18 +41,20 @@ def are_immutable(values: list[Any]) -> bool:
 
 
 class LargeGroup(Sequence[Any]):
-    """The values of a group that may be too large for memory. They are in files, one frame of input after the other, and one
-    frame at a time is in memory. Only the methods and operators that it takes from lists, such as sort and +, bring all of
-    them into memory. A frame whose values a function has changed is stored again when it leaves memory."""
+    """The values of a group that may be too large for memory.
+
+    Input frames are appended to files, and one frame at a time is loaded. Only the methods and operators borrowed from `list`, such as
+    `sort` and `+`, load all values. If a function mutates a frame's values, the frame is written back on eviction.
+    """
 
     # Number of frames that were read back, which shows that a task makes progress.
     read = 0
 
     def __init__(self, may_change: bool) -> None:
         self.may_change = may_change
-        # The hash of the frame in memory as a pickle, if its values can change.
+        # Hash of the loaded frame's pickle, to detect mutation. None if its values cannot change.
         self.hash: int | None = None
-        # For each frame that has left memory, its first value with a hash of that. The function may still have it.
+        # The first value of each evicted frame, and its hash. The function may still hold that value and mutate it.
         self.samples: dict[int, tuple[list[Any], int]] = {}
         self.files: list[IO[bytes]] = []
         # The file, offset and length of each frame; the number of its values, once they were read.
@@ -83,7 +85,7 @@ class LargeGroup(Sequence[Any]):
         return place
 
     def keep_changes(self) -> None:
-        """Called before the frame in memory leaves it."""
+        """Writes the loaded frame back if its values were mutated. Called before the frame is evicted."""
         if self.last is None or self.hash is None:
             return
         data = pickle_of(self.values)
@@ -164,7 +166,7 @@ class LargeGroup(Sequence[Any]):
 
 
 def of_list(name: str) -> Callable[..., Any]:
-    """An operator of lists. Python looks for operators only in the class, not with __getattr__."""
+    """Delegates an operator to `list`. Python looks operators up on the class, and bypasses `__getattr__`."""
     return lambda self, *others: self.__getattr__(name)(*others)
 
 

@@ -1,6 +1,6 @@
-"""The tables and arrays of pandas, Polars, DuckDB and NumPy as batches of Arrow, and such batches in the forms of these libraries.
+"""Converts between Arrow batches and the tables and arrays of pandas, Polars, DuckDB and NumPy.
 
-Each library lacks some of Arrow's types. A column that comes back from one gets its type again, if that changes none of its values.
+Each library lacks some Arrow types. A column that comes back from a library regains its original type if that changes no value.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 def batches_of(table: Any, keeps_rows: bool, like: pa.Schema | None = None) -> Iterator[pa.RecordBatch] | None:
-    """A table as batches; one without rows gives a batch too. None if it has to become rows.
+    """Converts a table to batches, at least one even if it is empty. Returns None if the table must be converted to rows instead.
 
     With `keeps_rows`, the batches must give the same rows as `rows_of` gives for the table. `Whole` explains `like`.
     """
@@ -62,7 +62,7 @@ def with_first(batches: Iterator[pa.RecordBatch], schema: pa.Schema) -> Iterator
 
 
 def with_short_strings(batch: pa.RecordBatch) -> pa.RecordBatch:
-    """pandas and Polars give all text the type for more than 2 GiB."""
+    """Casts `large_string` columns to `string` if the batch is below 2 GiB. pandas and Polars export all text as `large_string`."""
     import pyarrow
 
     is_long = [of == pyarrow.large_string() for of in batch.schema.types]
@@ -102,7 +102,7 @@ def of_series(series: pd.Series, keeps_rows: bool, like: pa.DataType | None) -> 
     names = set(map(name_of, types_in(column.type)))
     if kinds and are_lists and not names <= {"list", "null", "bool", "int", "uint", "float", "double", "string"}:
         return None
-    # Each batch may have other categories, and their file has to number all of them.
+    # Use 32-bit indices: batches may have different categories, and the output file must index all of them.
     return (
         column.cast(pyarrow.dictionary(pyarrow.int32(), column.type.value_type, column.type.ordered)) if hasattr(series, "cat") else column
     )
@@ -125,7 +125,7 @@ def exactly(values: list[Any], of: pa.DataType) -> pa.Array | None:
 
 
 def layout_of(of: pa.DataType) -> object:
-    """What remains of a type without the choices of a library: the names of items, widths that no value needs, and units."""
+    """Normalises a type for comparison, ignoring what libraries change: item names, unneeded widths, and time units."""
     name = name_of(of)
     if name == "struct":
         return [(field.name, layout_of(field.type)) for field in of]
@@ -143,7 +143,7 @@ def is_ordered(of: pa.DataType) -> bool:
 
 
 def with_fields_of(like: pa.Schema, batch: pa.RecordBatch) -> pa.RecordBatch:
-    """Gives columns back the type and the metadata that they had in the schema `like`, if only a library has changed these."""
+    """Restores the type and metadata that each column had in `like`, if only the library conversion changed them."""
     import pyarrow
 
     def restored(field: pa.Field, array: pa.Array) -> tuple[pa.Field, pa.Array]:
@@ -155,7 +155,7 @@ def with_fields_of(like: pa.Schema, batch: pa.RecordBatch) -> pa.RecordBatch:
         if is_ordered(of) != is_ordered(field.type) and not is_null:
             return field, array
         try:
-            # pyarrow casts no list to a map.
+            # pyarrow cannot cast a list to a map.
             by_values = is_null or (of != field.type and "map" in map(name_of, types_in(of)))
             array = array_of(as_list(array), of) if by_values else array if of == field.type else array.cast(of)
         except (pyarrow.ArrowException, TypeError, ValueError):
@@ -167,7 +167,7 @@ def with_fields_of(like: pa.Schema, batch: pa.RecordBatch) -> pa.RecordBatch:
 
 
 def of_arrays(columns: Mapping[str, Any], like: pa.RecordBatch | None) -> pa.RecordBatch:
-    """A batch of these columns. `like` is the batch whose arrays a function has made them of, or None."""
+    """Builds a batch from columns. `like` is the batch that the function received as arrays, or None."""
     import pyarrow
 
     given = {} if like is None else dict(zip(like.schema.names, like.columns))
@@ -176,7 +176,7 @@ def of_arrays(columns: Mapping[str, Any], like: pa.RecordBatch | None) -> pa.Rec
 
 
 def of_array(name: str, values: Any, like: pa.Array | None = None) -> pa.Array:
-    """A column of a list, an array, a tensor or a Series. With the column `like`, it undoes what `as_arrays` has done to that."""
+    """Builds a column from a list, array, tensor or Series. Given the original column `like`, reverses the conversion by `as_arrays`."""
     import pyarrow
 
     if hasattr(values, "iloc") and not hasattr(values, "columns"):
@@ -211,7 +211,7 @@ def of_objects(name: str, values: list[Any], like: pa.Array | None) -> pa.Array:
 
 
 def of_numbers(array: np.ndarray, like: pa.Array) -> pa.Array:
-    """NumPy has no time zones, and NaN for missing floats."""
+    """Restores the time zone and nulls of `like`. NumPy has no time zones, and represents missing floats as NaN."""
     import numpy
     import pyarrow
 
@@ -226,7 +226,7 @@ def of_numbers(array: np.ndarray, like: pa.Array) -> pa.Array:
 
 
 def in_dictionary(column: pa.Array, like: pa.Array) -> pa.Array:
-    """The column with the categories of `like`, unless it has other values."""
+    """Dictionary-encodes the column with the categories of `like`. Returns it unchanged if it has other values."""
     import pyarrow
     import pyarrow.compute
 
@@ -239,7 +239,10 @@ def in_dictionary(column: pa.Array, like: pa.Array) -> pa.Array:
 
 
 def as_arrays(batch: pa.RecordBatch) -> dict[str, np.ndarray]:
-    """Lists of a fixed size are a further dimension. Values that NumPy would change stay objects, such as integers beside missing values."""
+    """Converts a batch to NumPy arrays.
+
+    Fixed-size lists become an extra dimension. Values that NumPy would alter, such as integers in a column with nulls, stay objects.
+    """
     import numpy
 
     def array(column: pa.Array) -> np.ndarray:
@@ -278,7 +281,7 @@ def is_changed_by_numpy(part: pa.Array) -> bool:
 
 
 def as_pandas(table: pa.Table | pa.RecordBatch) -> pd.DataFrame:
-    """Integers beside missing values stay integers, and nested values are those of rows."""
+    """Converts to a data frame. Integer columns with nulls stay integers, and nested values are the same Python objects as in rows."""
     import pandas
 
     def series(column: pa.Array | pa.ChunkedArray) -> pd.Series:
@@ -294,7 +297,7 @@ def as_pandas(table: pa.Table | pa.RecordBatch) -> pd.DataFrame:
 
 
 def as_polars(batch: pa.RecordBatch) -> pl.DataFrame:
-    """Polars keeps the order of categories only in an Enum."""
+    """Converts to a Polars frame. Ordered dictionaries become Enums, the only Polars type that keeps the order of categories."""
     import polars
     import pyarrow
 

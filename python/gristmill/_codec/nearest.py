@@ -1,4 +1,4 @@
-"""The nearest form of what Python or a library cannot hold, at any depth of a column: times with nanoseconds, and decimals of 256 bits."""
+"""Closest substitutes for values that Python or a library cannot represent, at any depth: nanosecond times and 256-bit decimals."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def time_of(nanoseconds: int) -> time:
 
 
 def with_leaves(of: pa.DataType, leaf: Callable[[pa.DataType], pa.DataType]) -> pa.DataType:
-    """The type `of`, with `leaf` applied to each type in it that is no list, struct or map."""
+    """Applies `leaf` to each type within `of` that is not a list, struct or map."""
     import pyarrow
 
     def own(field: pa.Field) -> pa.Field:
@@ -51,7 +51,7 @@ def has_nanoseconds(of: pa.DataType) -> bool:
 
 
 def as_list(column: pa.Array | pa.ChunkedArray) -> list[Any]:
-    """Like `to_pylist`, which would drop the nanoseconds of times."""
+    """Like `to_pylist`, but keeps the nanoseconds of times."""
     import pyarrow
 
     if not has_nanoseconds(column.type):
@@ -90,7 +90,7 @@ def with_integers(value: Any) -> Any:
 
 
 def with_short_decimals(name: str, column: pa.Array) -> pa.Array:
-    """Polars has no decimals of 256 bits, and panics at them."""
+    """Casts 256-bit decimals to 128 bits, because Polars panics on them."""
     import pyarrow
 
     try:

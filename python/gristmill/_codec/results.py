@@ -19,7 +19,7 @@ RECORDS = IMMUTABLE | {dict, list, tuple}
 
 
 def of_batch(format_: str, column: str | None, given: Any, made: Any) -> Iterable[Any]:
-    """`given` is the list or the batch of Arrow that the function has got in this format. With a `column`, it has returned only that."""
+    """`given` is the list or Arrow batch that the function received in `format_`. With `column`, `made` is only that column."""
     like = None if type(given) is list or format_ in ("list", "pyarrow") else given
     if column is not None:
         return (Whole(with_column(given, column, made)),)
@@ -55,7 +55,7 @@ def length_of(name: object, column: Any) -> int:
 
 
 def of_columns(columns: Mapping[Any, Any], like: pa.RecordBatch | None) -> Any:
-    """A table, or rows if Arrow cannot hold the columns. `like` is the batch whose arrays the function has got."""
+    """Builds a table, or rows if Arrow cannot hold the columns. `like` is the batch that the function received as arrays."""
     lengths = {name: length_of(name, column) for name, column in columns.items()}
     if len(set(lengths.values())) > 1:
         raise ValueError(f"the columns that the function has returned differ in their lengths: {shown(lengths)}")
@@ -66,7 +66,7 @@ def of_columns(columns: Mapping[Any, Any], like: pa.RecordBatch | None) -> Any:
 
 
 def values_of(column: Any) -> list[Any]:
-    """The rows of a matrix stay arrays."""
+    """Converts a column to a list. The rows of a matrix stay arrays."""
     if is_array(column):
         return list(array) if (array := as_array(column)).ndim > 1 else list(array.tolist())
     method = next((name for name in ("to_pylist", "to_list", "tolist") if hasattr(column, name)), None)

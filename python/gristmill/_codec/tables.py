@@ -18,26 +18,26 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 UINT64, EXACT_FLOATS = range(2**64), range(-(2**53), 2**53 + 1)
-# Common results of `flat_map` that are known to be no tables.
+# Common return types of `flat_map` functions that are known not to be tables.
 ITERABLES = {list, tuple, set, str, range, map, zip, GeneratorType}
-# A table has `columns`, and one of these: it is of pyarrow, pandas, Polars, or any library that exports to Arrow.
+# A table has `columns` and one of these attributes. They identify pyarrow, pandas, Polars, DuckDB and any library that exports to Arrow.
 METHODS = ("to_pylist", "iloc", "to_dicts", "sink_parquet", "__arrow_c_stream__", "fetchall")
 
 
 class Whole(NamedTuple):
-    """A table or a list among records, which stands for its rows or items."""
+    """Wraps a table or list in a stream of records, where it stands for its rows or items."""
 
     table: Any
-    # The schema of the batch that a function has made it of, if its library lacks some of those types.
+    # The schema of the function's input batch, if the table's library lacks some of its types.
     like: pa.Schema | None = None
 
 
-# Saved calls know it by this name.
+# Saved calls refer to the class by this module name.
 Whole.__module__ = "gristmill._worker.classes"
 
 
 def is_table(made: object) -> bool:
-    # The class is asked, because a table may have an attribute for each of its columns.
+    # Inspect the class, because an instance may have an attribute for each of its columns.
     cls = type(made)
     if hasattr(cls, "columns"):
         return any(hasattr(cls, name) for name in METHODS)
@@ -55,7 +55,7 @@ def distinct_names(names: Iterable[Any]) -> list[Any]:
 
 
 def settled(table: Any) -> Any:
-    """A table with the same rows that is not lazy, and has no index."""
+    """Collects a lazy table, or removes the index of a data frame. The rows stay the same."""
     if hasattr(type(table), "iloc"):
         return without_index(table)
     return table.collect() if hasattr(type(table), "sink_parquet") and not hasattr(type(table), "to_dicts") else table
@@ -91,7 +91,7 @@ def without_index(frame: pd.DataFrame) -> pd.DataFrame:
 
 
 def rows_of_frame(frame: pd.DataFrame) -> list[dict[Any, Any]]:
-    """All that pandas takes for missing is None."""
+    """Every value that pandas considers missing becomes None."""
     rows: list[dict[Any, Any]] = frame.to_dict("records")
     for row, column in zip(*frame.isna().to_numpy().nonzero()):
         rows[row][frame.columns[column]] = None
@@ -99,7 +99,7 @@ def rows_of_frame(frame: pd.DataFrame) -> list[dict[Any, Any]]:
 
 
 def records_of(given: Any) -> Any:
-    """The rows of a table, or the same value if it is none."""
+    """The rows of a table. Any other value is returned unchanged."""
     if is_table(given):
         return rows_of(given)
     if hasattr(type(given), "iloc") and any(name is not None for name in given.index.names):
@@ -108,7 +108,7 @@ def records_of(given: Any) -> Any:
 
 
 def items_of(made: Any) -> Any:
-    """What `flat_map` goes through. A table would give its columns, or their names."""
+    """The items that `flat_map` emits. A table gives its rows, whereas iterating it would give its columns or their names."""
     return made if type(made) in ITERABLES or not is_table(made) else rows_of(made)
 
 
@@ -128,7 +128,7 @@ def columns_of(rows: Sequence[dict[Any, Any]], names: Sequence[Any] | None = Non
 
 
 def as_dicts(records: list[Any]) -> list[dict[Any, Any]]:
-    """Records that are no dictionaries are the column `value`."""
+    """Wraps each record that is not a dictionary as a row with the single column `value`."""
     return [record if isinstance(record, dict) else {"value": record} for record in records]
 
 
@@ -141,7 +141,7 @@ def as_arrow(rows: list[Any], stacks: bool = False) -> pa.RecordBatch:
 
 
 def arrow_column(name: str, values: list[Any], stacks: bool = False) -> pa.Array:
-    """Prevents what pyarrow does in silence: it converts all times to the type of the first, and drops nanoseconds."""
+    """Builds a column without pyarrow's silent conversions, which cast all times to the type of the first and drop nanoseconds."""
     import pyarrow
 
     kinds = set(map(type, values)) - {type(None)}
@@ -192,7 +192,7 @@ def as_frame(rows: list[dict[Any, Any]], names: Sequence[str] | None) -> pd.Data
 
 
 def pandas_column(values: list[Any]) -> Any:
-    """Prevents pandas from turning integers into floats, which it does beside a missing value or a float."""
+    """Prevents pandas from turning integers into floats, as it does in a column that also has a missing value or a float."""
     import pandas
 
     kinds, integers = set(map(type, values)), [value for value in values if type(value) is int]
@@ -200,7 +200,7 @@ def pandas_column(values: list[Any]) -> Any:
     if kinds == {int, type(None)}:
         fitting = [dtype for dtype, range_ in (("Int64", INT64), ("UInt64", UINT64)) if all(end in range_ for end in ends)]
         if fitting:
-            # Through a list, older versions of pandas convert to floats first.
+            # Given a plain list, older versions of pandas convert to floats first.
             return pandas.array(pandas.Series(values, dtype=object), dtype=fitting[0])
     return values if len(kinds) == 1 or all(end in EXACT_FLOATS for end in ends) else pandas.Series(values, dtype=object)
 

@@ -1,6 +1,6 @@
-"""Dates, times and Decimals in marshal's format, which lacks them. Each is (..., a letter, a number or a text), as tags.rs reads it.
+"""Encodes dates, times and Decimals for marshal, which lacks them, as (..., a letter, a number or string). tags.rs reads this form.
 
-All functions take many values at once, and go through their containers column by column, so that Python's own loops do the work.
+All functions take many values at once and process containers column by column, so that the loops run in C.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ from gristmill._codec.types import EPOCH, UTC_EPOCH, tagged
 from gristmill._program.values import PLAIN
 
 CONTAINERS: set[type] = {tuple, list, dict}
-# How a tagged value begins.
+# The marshalled prefix of a tagged value.
 TAGGED = b"(\x03\0\0\0.s\x01\0\0\0"
-# Values with more levels, or with more items for each of them, get no tags. Frames put up to 4 levels around values.
+# Maximum nesting depth, and average items per value on each level, for tagging. Frames add up to 4 levels around values.
 MAX_DEPTH, MAX_ITEMS = 6, 64
-# Most characters and bytes of all values. marshal repeats a text that many of them share.
+# Maximum total length of all strings and bytes. marshal writes a shared string once per reference.
 MAX_TEXT = 32 << 20
-# Most characters of a Decimal, so that it has at most 38 places.
+# Bound on the characters of a Decimal, so that it has at most 38 places.
 MAX_DIGITS = 39
 MICROSECOND, FIRST_DAY = timedelta(microseconds=1), EPOCH.toordinal()
 
@@ -35,9 +35,10 @@ class Untaggable(Exception):
 
 
 def with_tags(values: list[Any], containers: set[type] = CONTAINERS, room: int = 0) -> list[Any] | None:
-    """The values in types that marshal preserves; the same list if they have only such. None if they have others, or are large.
+    """Tags values so that marshal preserves them.
 
-    They may have `room` items on each level, by default `MAX_ITEMS` for each value.
+    Returns the same list if none needs a tag, and None if they are too large or have unsupported types. `room` limits the items on each
+    level, by default to `MAX_ITEMS` per value.
     """
 
     def of_type(values: Values, depth: int) -> Values:
@@ -67,7 +68,7 @@ def with_tags(values: list[Any], containers: set[type] = CONTAINERS, room: int =
 
 
 def contents_of(kind: type, values: list[Any]) -> tuple[bytes, Iterable[Any]]:
-    """The letter and the contents of values that come back just as they are."""
+    """The tag letter and encoded contents of values of one type. Raises `Untaggable` unless they round-trip exactly."""
     if kind is Decimal:
         return b"m", digits_of(values)
     if kind is date:
@@ -87,7 +88,7 @@ def contents_of(kind: type, values: list[Any]) -> tuple[bytes, Iterable[Any]]:
 def digits_of(values: list[Decimal]) -> list[str]:
     texts = list(map(str, values))
     letters = "".join(texts).encode().translate(None, b"-.0123456789")
-    # A negative exponent comes back from the places of a number.
+    # Expand negative exponents to fixed-point notation, from which the same Decimal is restored.
     if letters and not letters.strip(b"Ee") and min(map(Decimal.adjusted, values)) > -MAX_DIGITS:
         texts, letters = list(map(format, values, repeat("f"))), b""
     if letters or max(map(len, texts)) >= MAX_DIGITS:
@@ -131,7 +132,7 @@ def without_tags(values: Values, depth: int = 0) -> Values:
 
 
 def loads(payload: bytes, width: int = 1) -> list[Any]:
-    """The list in a frame. It may have records of `width` items, one after the other."""
+    """Decodes the list in a frame. It may hold flattened records of `width` items each."""
     items: list[Any] = marshal.loads(payload)
     for n in range(width) if TAGGED in payload else ():
         items[n::width] = without_tags(items[n::width])
@@ -150,7 +151,7 @@ def by_label(values: Values, labels: list[Any], convert: Callable[[Values], Valu
 
 
 def by_column(containers: Values, convert: Callable[[Values], Values]) -> Values:
-    """Converts the items of containers of one type: those at each position together, if they look like records."""
+    """Converts the items of containers of one type. If the containers look like records, converts each position as one column."""
     kind, lengths = type(containers[0]), set(map(len, containers))
     items = list(chain.from_iterable(map(dict.values, containers) if kind is dict else containers))
     width = len(containers[0]) if len(lengths) == 1 and kind is not list and len(containers) > 2 else 1

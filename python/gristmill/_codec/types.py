@@ -1,4 +1,4 @@
-"""Values of types that JSON and Parquet lack: what each of them stands for. docs/reference/formats.md has the table."""
+"""Converts values of types that JSON and Parquet lack to supported equivalents. docs/reference/formats.md has the table."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ UTC_EPOCH = EPOCH.replace(tzinfo=timezone.utc)
 
 
 class Unknown(TypeError):
-    """No type of the table stands for a value."""
+    """A value has no supported equivalent."""
 
 
 def is_uuid(value: object) -> bool:
-    # Importing the module takes milliseconds, and no value can have its class before.
+    # Importing `uuid` takes milliseconds, and no UUID can exist until it is imported.
     return isinstance(value, getattr(sys.modules.get("uuid"), "UUID", ()))
 
 
@@ -39,7 +39,7 @@ def is_record(value: object) -> bool:
 
 
 def simpler(value: Any) -> Any:
-    """What a value stands for, unless it is a date, a time, a Decimal or a UUID. Its items are not converted."""
+    """The built-in equivalent of a value other than a date, time, Decimal or UUID. Nested items are not converted."""
     if is_missing(value):
         return None
     if isinstance(value, enum.Enum):
@@ -82,7 +82,7 @@ def built_in(value: Any) -> Any:
 
 
 def numpy_times(value: Any) -> Any:
-    """Times of NumPy as those of Python. Its own tolist gives integers for nanoseconds."""
+    """Converts NumPy times to Python times. NumPy's `tolist` returns integers for nanosecond precision."""
     if not value.dtype.name.endswith("[ns]"):
         return value.tolist()
     micros = value.astype(value.dtype.name.replace("[ns]", "[us]"))
@@ -92,7 +92,7 @@ def numpy_times(value: Any) -> Any:
 
 
 def nanos(span: timedelta, value: object) -> int:
-    """The nanoseconds of a span, with those that the types of pandas add to `value`."""
+    """A span in nanoseconds, including the extra nanoseconds of `value` if it is a pandas type."""
     whole = (span.days * 86400 + span.seconds) * 1_000_000 + span.microseconds
     return whole * 1000 + int(getattr(value, "nanosecond", 0) or getattr(value, "nanoseconds", 0))
 
@@ -118,7 +118,7 @@ def tagged(value: Any) -> tuple[bytes, Any] | None:
 
 
 def as_json(value: Any) -> Any:
-    """A value that the module json cannot write, in a form that it can."""
+    """Converts a value that `json` cannot serialise to one that it can."""
     if isinstance(value, (bytes, bytearray)):
         return value.decode("utf-8", "surrogateescape")
     if isinstance(value, (date, time)) and not is_missing(value):

@@ -16,7 +16,7 @@ MAX_BYTES = 32 << 20
 
 
 class Bounded:
-    """A file that keeps nothing, and fails beyond `MAX_BYTES`."""
+    """A file-like object that discards its data, and raises after `MAX_BYTES`."""
 
     room = MAX_BYTES
 
@@ -40,12 +40,12 @@ class Probe(pickle.Pickler):
 def marshalled(value: Any) -> bytes | None:
     """A value in marshal's format, if it has only plain types, tuples, lists and dictionaries, and is not too large."""
     try:
-        # Only protocol 4 writes as it goes, and only protocol 3 lacks opcodes for sets, whose order marshal changes.
+        # Probe twice: only protocol 4 writes incrementally, and only protocol 3 rejects sets, whose order marshal changes.
         Probe(4).dump(value)
         Probe(3).dump(value)
         return marshal.dumps(value, 2)
     except (ValueError, RecursionError, KeyError, pickle.PicklingError):
-        # The KeyError is CPython's own: in fast mode, `save_frozenset` counts a level of nesting that it never leaves.
+        # CPython itself raises the KeyError: in fast mode, `save_frozenset` enters a nesting level and never leaves it.
         return None
 
 
@@ -62,14 +62,14 @@ def unpacked(pieces: Iterable[Any]) -> Iterator[Any]:
 
 
 def unpickled(values: list[Any]) -> list[Any]:
-    """The values of pairs, among which bytes stand for a pickled list of the real value."""
+    """Decodes the values of pairs. A `bytes` value is the pickle of a one-item list that holds the real value."""
     if bytes not in map(type, values):
         return values
     return [pickle.loads(value)[0] if type(value) is bytes else value for value in values]
 
 
 def copies(value: Any, n: int) -> Iterator[Any]:
-    """A value for each of n calls of a function, which may change it. The last one is the value itself."""
+    """Returns n independent copies, for n calls that may mutate the value. The last is the original."""
     if n > 1 and type(value) not in IMMUTABLE:
         packed = dumps(value)
         return itertools.chain(map(pickle.loads, itertools.repeat(packed, n - 1)), (value,))

@@ -13,9 +13,9 @@ from gristmill._program.failures import BoundToTask
 from gristmill._task.frames import Up
 from gristmill._task.writer import Records
 
-# The first byte of a record that has its file's bytes.
+# Marker byte of a record that holds its file's content inline.
 CONTENT = 0
-# The bytes that a small read fetches.
+# Buffer size in bytes, and so the amount that a small read fetches.
 BUFFER = 512 << 10
 # Takes an offset and a length. It may return fewer bytes.
 ReadAt = Callable[[int, int], bytes]
@@ -72,7 +72,7 @@ class OpenFile(io.BufferedReader):
 
 
 class OpenFiles(Each):
-    # `resizes` ends the stage, so that no helper and no journal takes a file's record for its content.
+    # `resizes` ends the stage, so that helpers and the journal never mistake a file's record for its content.
     needs_file = resizes = True
     label = "open"
 
@@ -89,7 +89,7 @@ class OpenFiles(Each):
         name, streams = self.task.scope.file or "", self.task.streams
 
         def read_at(offset: int, length: int) -> bytes:
-            # A later task has other files with the same numbers.
+            # Later tasks reuse these file numbers.
             if self.has_ended or streams.owner != os.getpid():
                 raise ValueError(f"{name} can be read only in the process of its task, while that runs")
             if content[0] == CONTENT:

@@ -16,9 +16,9 @@ if TYPE_CHECKING:
     import pyarrow.dataset as ds
     from pyarrow.fs import FileSystem
 
-# Below `MIN_TASKS` files, Parquet is divided by row groups. Above `MAX_TASKS` files, several share a task.
+# With fewer than `MIN_TASKS` files, Parquet is split by row group. With more than `MAX_TASKS`, several files share a task.
 MIN_TASKS, MAX_TASKS = 32, 1024
-# Most rows that are decoded at a time, and for Parquet their target bytes.
+# Maximum rows decoded at a time, and their target bytes for Parquet.
 ROWS, BYTES = 32_768, 2 << 20
 
 
@@ -28,7 +28,7 @@ def leaves_of(dataset: ds.Dataset) -> list[ds.Dataset]:
 
 
 def file_systems_of(fragments: Sequence[list[ds.FileFragment]]) -> list[FileSystem]:
-    """The file system of each leaf. Fragments in memory have none, and pyarrow 27 crashes if their dataset is asked for it."""
+    """The file system of each leaf. In-memory fragments have none, and pyarrow 27 crashes on reading it from their dataset."""
     return [next(filter(None, (fragment.filesystem for fragment in own)), None) for own in fragments]
 
 
@@ -50,7 +50,7 @@ def divided(fragment: ds.FileFragment, most: int) -> list[ds.FileFragment]:
 
 
 class Pickler(pickle.Pickler):
-    """Replaces a fragment's file system by its number. That of Delta Lake lists all files of its table."""
+    """Pickles a fragment's file system as a number. Delta Lake's file system would include the list of all files in the table."""
 
     def __init__(self, file: io.BytesIO, number: int) -> None:
         import pyarrow.fs
@@ -91,7 +91,7 @@ class Scan(Operator):
         for _, data in pairs:
             fragment = Unpickler(data, self.file_systems).load()
             position.has_files, scope.file = position.has_files or scope.file not in (None, fragment.path), fragment.path
-            # Without threads and read-ahead, a slow function holds the scan back.
+            # Disable threads and read-ahead, so that a slow function applies backpressure to the scan.
             for batch in fragment.to_batches(
                 schema=self.schema,
                 columns=[] if getattr(self.out, "end", None) == "count" else self.chosen.names,

@@ -1,6 +1,6 @@
 """A user's `Sink`, and the operator that gives it the batches of a task.
 
-Receipts are the job's output. So the commit of that output decides which attempts count.
+The receipts are the job's output, so committing that output decides which task attempts are published.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ GRACE = 10
 
 
 class Sink(abc.ABC):
-    """A destination for `Dataset.write_to` that gets each record exactly once, or none of them.
+    """A destination for `Dataset.write_to` that receives either every record exactly once or no records.
 
-    A task may run several times, also at the same time. So `write` only stages its records under a new name, and `commit` publishes
-    those that count.
+    A task may run several times, even concurrently. So `write` only stages its records under a new name, and `commit` publishes one
+    successful attempt of each task.
 
     Examples:
         >>> class Total(gm.Sink):
@@ -40,7 +40,7 @@ class Sink(abc.ABC):
 
     @abc.abstractmethod
     def write(self, batches: Iterator[Any]) -> Any:
-        """Stages the records of one attempt at a task, and returns a receipt, which must be picklable. Tasks have a copy of the sink.
+        """Stages the records of one task attempt, and returns a picklable receipt. Each task has its own copy of the sink.
 
         Args:
             batches: At least one. It must take all of them. If the task fails meanwhile, the iterator raises an exception.
@@ -66,7 +66,7 @@ class Sink(abc.ABC):
         """
 
     def abort(self) -> None:  # noqa: B027
-        """Drops all that was staged. Your program calls it in place of `commit` if the job fails, or is interrupted.
+        """Drops everything that was staged. Your program calls it instead of `commit` if the job fails or is interrupted.
 
         Examples:
             >>> def abort(self):
@@ -75,7 +75,7 @@ class Sink(abc.ABC):
 
 
 class TaskFailed(BaseException):
-    """Tells `write` that no further batch will come. Its own `except Exception` does not catch it."""
+    """Raised inside `write` when no further batch will come. It bypasses the sink's `except Exception`."""
 
 
 class Returned(NamedTuple):
@@ -84,7 +84,7 @@ class Returned(NamedTuple):
 
 
 class Write(Batches):
-    """A chain pushes records, but `write` pulls them. So it has a thread, which takes turns with that of the task."""
+    """Runs `Sink.write` in a thread that alternates with the task's thread, because a chain pushes records but `write` pulls them."""
 
     is_external = True
 
@@ -95,7 +95,7 @@ class Write(Batches):
     def begin(self) -> None:
         super().begin()
         self.thread = threading.Thread(target=contextvars.copy_context().run, args=(self.run,), daemon=True)
-        # To the thread: a batch, None at the end, or `TaskFailed`. From it: None to ask for the next of these.
+        # `offers` carries a batch, None at the end, or `TaskFailed` to the thread. `answers` carries None to request the next offer.
         self.offers: queue.SimpleQueue[Record] = queue.SimpleQueue()
         self.answers: queue.SimpleQueue[Returned | None] = queue.SimpleQueue()
 
@@ -104,7 +104,7 @@ class Write(Batches):
             if isinstance(receipt := self.sink.write(self.batches()), CoroutineType):
                 import asyncio
 
-                # It blocks its event loop while it waits for a batch, so it cannot share that of `awaited`.
+                # `write` blocks its event loop while it waits for a batch, so it cannot share the loop of `awaited`.
                 receipt = asyncio.run(receipt)
             self.answers.put(Returned(receipt))
         except BaseException as error:
@@ -120,7 +120,7 @@ class Write(Batches):
             yield batch
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
-        """The sink may keep its batches."""
+        """Copies a borrowed batch, because the sink may keep it."""
         super().write_table(arrow.parsed(arrow.serialised(batch)) if is_borrowed else batch)
 
     def call(self, batch: Record) -> None:

@@ -30,12 +30,12 @@ class Actions(Base[T]):
 
     @without_our_frames
     def __iter__(self) -> Iterator[T]:
-        """The records. They are computed at once, and read from disk one after the other."""
+        """Computes all records first, then reads them from disk one at a time."""
         return self._results()
 
     @without_our_frames
     def collect(self) -> list[T]:
-        """All records as a list. To read one after the other from disk instead, loop over the Dataset.
+        """All records as a list. To read them from disk one at a time instead, loop over the Dataset.
 
         Examples:
             >>> gm.from_list(range(3)).collect()
@@ -125,7 +125,7 @@ class Actions(Base[T]):
 
     @without_our_frames
     def min(self, key: Callable[[T], Any] | Names = None) -> T:
-        """The least record, or the first of several. A NaN wins.
+        """The smallest record, or the first of several equal ones. A NaN counts as the smallest.
 
         Args:
             key: As for `top`.
@@ -142,7 +142,7 @@ class Actions(Base[T]):
 
     @without_our_frames
     def max(self, key: Callable[[T], Any] | Names = None) -> T:
-        """The greatest record, or the first of several. A NaN wins.
+        """The greatest record, or the first of several equal ones. A NaN counts as the greatest.
 
         Args:
             key: As for `top`.
@@ -214,7 +214,7 @@ class Actions(Base[T]):
     def schema(self) -> Any:
         """The columns of `to_arrow` with their types, as a schema of pyarrow.
 
-        If they come from Parquet files, it reads no rows. Otherwise it computes all records; `limit(100).schema()` looks at only some.
+        If the columns come from Parquet files, no rows are read. Otherwise all records are computed; `limit(100).schema()` uses only 100.
 
         Examples:
             >>> gm.from_list([{"item": "rye", "sold": 9}]).schema()
@@ -240,7 +240,7 @@ class Actions(Base[T]):
 
     @without_our_frames
     def to_pandas(self, columns: Sequence[str] | None = None) -> Any:
-        """All records as a data frame of pandas, in memory. Integers beside `None` stay integers.
+        """All records as a pandas data frame, in memory. Integer columns that contain `None` stay integers.
 
         Args:
             columns: As for `write_parquet`.
@@ -258,7 +258,7 @@ class Actions(Base[T]):
 
     @without_our_frames
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
-        """Lets DuckDB, Polars and pyarrow read the rows of `to_arrow`, one batch after the other. Each call is an action."""
+        """Lets DuckDB, Polars and pyarrow read the rows of `to_arrow` batch by batch. Each call runs an action."""
         return self._batches(None).reader().__arrow_c_stream__(requested_schema)
 
 

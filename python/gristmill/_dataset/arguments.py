@@ -36,7 +36,7 @@ def known_format(format_: str) -> str:
 
 
 def names_in(given: Sequence[Any], method: str) -> list[str]:
-    """The names of columns, also from a list that is the only argument."""
+    """Validates column names, given as separate arguments or as a single list."""
     names = given[0] if len(given) == 1 and isinstance(given[0], (list, tuple)) and method != "with_column" else given
     if not (names and all(isinstance(name, str) for name in names)):
         raise TypeError(f"{method} takes the names of columns, not {list(names)!r}")

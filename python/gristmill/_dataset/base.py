@@ -32,7 +32,7 @@ class Base(Generic[T]):
     def _run(
         self, action: Action, *sink: Operator, output: list[str] | None = None, take: int | None = None, flow: Flow | None = None
     ) -> Stored:
-        """Runs its own flow, or another that is made of it."""
+        """Runs this Dataset's flow, or a `flow` derived from it."""
         stored = action.run(flow or self._flow, sink, output, take)
         self._report(action)
         return stored

@@ -24,13 +24,13 @@ from gristmill._program.values import shown
 
 # A list, or a batch of Arrow.
 Records = Any
-# Most smaller inputs that are tried, and most records that a report lists.
+# Maximum shrinking attempts, and maximum records listed in a report.
 MAX_SHRINKS, MAX_SHOWN = 200, 10
-# Most rows of a table that a function is tested with.
+# Maximum rows of a table that a function is tested with.
 MAX_ROWS = 1 << 20
-# Up to this many records, each is a split.
+# With at most this many records, each record gets its own split.
 FEW = 8
-# The differences that rounding may cause, by the bytes of a float.
+# Rounding tolerance, by float size in bytes.
 TOLERANCES = {2: 3e-2, 4: 3e-4, 8: 1e-9}
 PER_RECORD = ("map", "filter", "flat_map", "map_values", "map_batches", "with_column")
 BY_KEY = ("reduce_by_key", "aggregate_by_key")
@@ -52,7 +52,7 @@ class Function:
         return self.of(from_list(records, parts=1))
 
     def in_splits(self, records: Records) -> Records:
-        """Each split gets a new copy of the function. They double in length, so that a few give both short and long ones."""
+        """Runs each split with a fresh copy of the function. Split lengths double, so that a few splits cover both short and long ones."""
         starts = range(len(records) + 1) if len(records) <= FEW else [2**n - 1 for n in range(len(records).bit_length() + 1)]
         return [made for start, end in zip(starts, starts[1:]) for made in self.whole(records[start:end])]
 
@@ -65,7 +65,7 @@ class Function:
 
 @dataclass
 class Probe:
-    """A way to run some kinds of functions that must give what one task gives."""
+    """An alternative way to run functions of these `methods`. Its result must match that of a single task."""
 
     methods: tuple[str, ...]
     run: Callable[[Function, Records], Records]
@@ -98,7 +98,7 @@ APART = Probe(
 
 
 def check(last: Flow, limit: int, allows_splits: bool) -> None:
-    # Each run must make its calls.
+    # Disable the checkpoint, so that each run really calls the functions.
     place = copy.copy(places.current())
     place._checkpoint = None
     # Counters, and what the functions print, would be repeated in each run.
@@ -108,7 +108,7 @@ def check(last: Flow, limit: int, allows_splits: bool) -> None:
             raise UsageError("the input has no records to check the Dataset with", 2)
         sample = rebuilt(last, {flow: from_list(records, parts=1)._flow for flow, records in taken.items()})._flow
         inputs: list[tuple[Function, Records]] = []
-        # This comes first: a random function would fail the probes of others too, and state in a module shows only in the first runs.
+        # Probe determinism first: a random function would fail the other probes too, and module state shows only in the first runs.
         for function in functions(sample):
             try:
                 own: Records = first_batch(function.before, MAX_ROWS) if has_tables(function.after) else Dataset(function.before).collect()
@@ -131,7 +131,7 @@ def check(last: Flow, limit: int, allows_splits: bool) -> None:
 
 
 def samples(last: Flow, limit: int) -> dict[Flow, Records]:
-    """The first records of each input. A sample has no file, so it is taken after all that needs the name of one."""
+    """The first records of each input. Sampled records have no file name, so the sample is taken after all operators that need one."""
     needed = {last}
     as_tables: set[Flow] = set()
     taken: dict[Flow, Records] = {}
@@ -174,7 +174,7 @@ def functions(last: Flow) -> Iterator[Function]:
 
 
 def rebuilt(last: Flow, replaced: Mapping[Flow, Flow]) -> Dataset[Any]:
-    """A copy of a graph, without its caches and with other flows in place of some."""
+    """Copies a graph without its caches, substituting the flows in `replaced`."""
     copies = dict(replaced)
     for flow in (flow for flow in flows_of(last) if flow not in replaced):
         parents = tuple(copies[parent] for parent in flow.parents())
@@ -205,7 +205,7 @@ def compare(function: Function, probe: Probe, records: Records, last: Flow) -> N
         if not size:
             break
         fewer, found = without(records, at, size), None
-        # A function that fails only on the smaller input shows another problem.
+        # An exception on only the smaller input is a different problem, so ignore it.
         with contextlib.suppress(Exception):
             found = differences(fewer) if len(fewer) else None
         records, two, at = (fewer, found, at) if found else (records, two, at + size)
@@ -248,9 +248,9 @@ def content(value: Any) -> Any:
     if hasattr(value, "__array__"):
         return value.__array__().tolist()
     try:
-        # What pickle would store. An object without `__eq__` equals only itself.
+        # Compare the pickled state, because an object without `__eq__` equals only itself.
         made = value.__reduce_ex__(2)
     except TypeError:
-        # Pickle has its own way for functions and patterns.
+        # Pickle handles functions and regex patterns without `__reduce_ex__`.
         return value
     return made if isinstance(made, str) else [list(part) if isinstance(part, Iterator) else part for part in made[1:]]

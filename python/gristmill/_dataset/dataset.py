@@ -1,4 +1,4 @@
-"""`Dataset`: its transformations extend a graph. Its base classes have the actions, which run that as a job."""
+"""`Dataset`, whose transformations extend a graph. Its base classes define the actions, which run the graph as a job."""
 
 from __future__ import annotations
 
@@ -42,10 +42,10 @@ Other = Union[type, Callable[[Any], Coroutine[Any, Any, Any]], Callable[[Any], A
 
 
 class Dataset(Actions[T], Iteration[T], Writers[T]):
-    """Records that are computed when an action needs them. The `read_` functions and `from_list` make one.
+    """Records that are computed when an action needs them. The `read_` functions and `from_list` create one.
 
-    Transformations return a new Dataset and run nothing. They keep the order of records, except those by key, the joins and `distinct`.
-    The order of these is the same in each run over the same input, but no particular one.
+    Transformations return a new Dataset and run nothing. They preserve the order of records, except for those by key, the joins and
+    `distinct`. These produce an unspecified order that is the same in each run over the same input.
 
     A pair is a tuple of a key and a value. After an action, `counters`, `bad_records` and `profile` describe that action.
 
@@ -172,7 +172,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     @overload
     def flat_map(self, f: Other, **options: Unpack[Options]) -> Dataset[Any]: ...
     def flat_map(self, f: Any, **options: Unpack[Options]) -> Dataset[Any]:
-        """All that `f` returns or yields for each record.
+        """All items that `f` returns or yields for each record.
 
         Args:
             f: A function or a class, as for `map`. It returns a list or another iterable, or is a generator.
@@ -193,7 +193,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     @overload
     def map_values(self: Dataset[tuple[K, V]], f: type, **options: Unpack[Options]) -> Dataset[tuple[K, Any]]: ...
     def map_values(self, f: Any, **options: Unpack[Options]) -> Dataset[Any]:
-        """Each pair with the result of `f` for its value.
+        """Each pair with its value replaced by the result of `f`.
 
         Args:
             f: A function or a class, as for `map`.
@@ -246,7 +246,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         size: int | None = None,
         **options: Unpack[Options],
     ) -> Dataset[dict[str, Any]]:
-        """The rows with a column that `f` computes. It comes last, or replaces the column of that name. The others keep their types.
+        """The rows with a column that `f` computes. It is appended, or replaces the column of that name. Other columns keep their types.
 
         Args:
             name: The name of the column.
@@ -271,7 +271,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         return self._then(Call(paid) if paid else columns.WithColumn(f, name), given, required(options))
 
     def select(self, *names: str | Sequence[str]) -> Dataset[dict[str, Any]]:
-        """The rows with only these columns, in this order. Of Parquet files that it follows directly, no others are read.
+        """The rows with only these columns, in this order. Directly after `read_parquet`, the other columns are not read at all.
 
         Args:
             *names: The columns, or a list of them.
@@ -299,7 +299,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         return self._then(columns.Drop(names_in(names, "drop"), strict))
 
     def rename(self, names: Mapping[str, str], *, strict: bool = True) -> Dataset[dict[str, Any]]:
-        """The rows with other names for some columns. These keep their positions.
+        """The rows with some columns renamed. The columns keep their positions.
 
         Args:
             names: The new names by the old ones.
@@ -329,9 +329,9 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         return self._then(each.Sample(fraction, chosen(seed)))
 
     def shard(self, n: int, index: int) -> Dataset[T]:
-        """One of `n` shares that together have each record once, as for the ranks of a training. Later functions get only that share.
+        """One of `n` disjoint shards that together cover all records, as for distributed training. Later functions get only that shard.
 
-        All programs must make the same Dataset before it, so give a seed to each `sample` and `shuffle` there.
+        All processes must build the same Dataset before this call, so pass a seed to each earlier `sample` and `shuffle`.
 
         Args:
             n: The number of shares. Their sizes differ by at most one record for each task.
@@ -395,10 +395,10 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         return Grouped(Flow(self._flow, (by_columns(key, "groups"),)))
 
     def group_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, list[V]]]:
-        """Each key with the list of its values, in their order.
+        """Each key with the list of its values, in input order.
 
-        Above 4 MiB the values stay on disk, and each loop over them gets new copies with the changes so far. For sums and the like, `sum_by_key` and
-        `reduce_by_key` shuffle less.
+        Above 4 MiB, a key's values stay on disk, and each loop over them loads fresh copies that include earlier changes. For sums and
+        similar results, `sum_by_key` and `reduce_by_key` shuffle less data.
 
         Examples:
             >>> sorted(gm.from_list([("ann", 5), ("bo", 2), ("ann", 1)]).group_by_key())
@@ -419,7 +419,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         return self._by_key("reduce_by_key", combine.Combine(f), partial(groups.reduce_group, f), Given(f, "reduce_by_key"))
 
     def aggregate_by_key(self: Dataset[tuple[K, V]], zero: U, add: Callable[[U, V], U], merge: Callable[[U, U], U]) -> Dataset[tuple[K, U]]:
-        """Each key with its values gathered in a result of another type. Both functions may change their first argument.
+        """Each key with its values aggregated into a result of another type. Both functions may mutate their first argument.
 
         Args:
             zero: The result without values. Each task begins with a copy of it for each key.
@@ -471,7 +471,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         return chosen._then(each.MapValues(operator.itemgetter(1)))
 
     def min_by_key(self: Dataset[tuple[K, V]], key: Callable[[V], Any] | None = None) -> Dataset[tuple[K, V]]:
-        """Each key with the least of its values, or the first of several. A NaN wins.
+        """Each key with its smallest value, or the first of several equal ones. A NaN counts as the smallest.
 
         Args:
             key: Gives what is compared for a value. By default that is the value itself.
@@ -483,7 +483,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         return self._extreme_by_key("min_by_key", "<", ordering.least, key)
 
     def max_by_key(self: Dataset[tuple[K, V]], key: Callable[[V], Any] | None = None) -> Dataset[tuple[K, V]]:
-        """Each key with the greatest of its values, or the first of several. A NaN wins.
+        """Each key with its greatest value, or the first of several equal ones. A NaN counts as the greatest.
 
         Args:
             key: Gives what is compared for a value. By default that is the value itself.
@@ -536,7 +536,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         return Dataset(Flow(Step("distinct", (keyed_,), descends=False, keeps_first=True), (VALUES,)))
 
     def sort_by(self, key: Callable[[T], Any] | Names = None, *, reverse: bool | Sequence[bool] = False) -> Dataset[T]:
-        """The records in order. Those with equal keys keep their order, and NaN is the greatest number.
+        """The records in sorted order. The sort is stable, and NaN is the greatest number.
 
         Args:
             key: A function, a column, or a list of columns. By default the whole record. Columns are faster than a function.
@@ -596,7 +596,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
 
     @functools.cached_property
     def _pairs(self) -> Flow:
-        """One flow for all joins, so that it is computed once."""
+        """All joins share this flow, so that it is computed once."""
         return Flow(self._flow, (PAIRED,))
 
     def _join(self, other: Dataset[Any], how: str, on: Names, options: JoinOptions) -> Dataset[Any]:
@@ -610,10 +610,10 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     @overload
     def join(self, other: Dataset[Any], on: Names = ..., **options: Unpack[JoinOptions]) -> Dataset[dict[str, Any]]: ...
     def join(self, other: Dataset[Any], on: Names = None, **options: Unpack[JoinOptions]) -> Dataset[Any]:
-        """The inner join of two Datasets: a record for each combination of a left and a right one with the same key.
+        """The inner join of two Datasets: one record for each combination of a left and a right record with the same key.
 
-        With `on`, it joins rows, and gives flat rows with the columns of both. A key of `None` has no match. Without it, it joins pairs, and
-        gives `(key, (left, right))`. There `None` matches `None`. If one side has at most 64 MiB, it is held in memory and nothing is sorted.
+        With `on`, it joins rows into flat rows with the columns of both, and a `None` key matches nothing. Without `on`, it joins pairs
+        into `(key, (left, right))`, and `None` matches `None`. If one side has at most 64 MiB, it is held in memory and nothing is sorted.
 
         Args:
             other: The right side.
@@ -635,7 +635,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     @overload
     def left_join(self, other: Dataset[Any], on: Names = ..., **options: Unpack[JoinOptions]) -> Dataset[dict[str, Any]]: ...
     def left_join(self, other: Dataset[Any], on: Names = None, **options: Unpack[JoinOptions]) -> Dataset[Any]:
-        """Like `join`, and also the records of this Dataset without a match, with `None` for the other value or in all other columns.
+        """Like `join`, but also keeps the unmatched records of this Dataset, with `None` for the other side's value or columns.
 
         Args:
             other: The right side.
@@ -653,7 +653,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     @overload
     def right_join(self, other: Dataset[Any], on: Names = ..., **options: Unpack[JoinOptions]) -> Dataset[dict[str, Any]]: ...
     def right_join(self, other: Dataset[Any], on: Names = None, **options: Unpack[JoinOptions]) -> Dataset[Any]:
-        """Like `join`, and also the records of the other Dataset without a match, as in `left_join`.
+        """Like `join`, but also keeps the unmatched records of the other Dataset, filled with `None` as in `left_join`.
 
         Args:
             other: The right side.
@@ -671,7 +671,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     @overload
     def full_join(self, other: Dataset[Any], on: Names = ..., **options: Unpack[JoinOptions]) -> Dataset[dict[str, Any]]: ...
     def full_join(self, other: Dataset[Any], on: Names = None, **options: Unpack[JoinOptions]) -> Dataset[Any]:
-        """Like `join`, and also the records of both Datasets without a match, as in `left_join`.
+        """Like `join`, but also keeps the unmatched records of both Datasets, filled with `None` as in `left_join`.
 
         Args:
             other: The right side.
@@ -685,7 +685,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         return self._join(other, "full", on, options)
 
     def cache(self) -> Dataset[T]:
-        """Marks this Dataset, and returns it. The first action that needs its records stores them, and later ones read them.
+        """Marks this Dataset for caching, and returns it. The first action that needs its records stores them, and later actions read them.
 
         The records are files in `TMPDIR`, or in a cluster's store. They are deleted when no Dataset needs them any more.
 
@@ -699,7 +699,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
 
 
 class Grouped:
-    """The rows of a Dataset by their keys. `Dataset.group_by` makes one.
+    """The rows of a Dataset, grouped by key. `Dataset.group_by` creates one.
 
     Examples:
         >>> gm.from_list([{"city": "Oslo"}, {"city": "Oslo"}]).group_by("city").map_groups(lambda rows: [len(rows)]).collect()
@@ -712,7 +712,7 @@ class Grouped:
     def map_groups(
         self, f: Callable[[Any], Any] | type, *, format: Tabular | Literal["list"] = "list", **options: Unpack[Options]
     ) -> Dataset[Any]:
-        """The records that `f` returns for each group, in the order of the keys. A group has its rows in their order, and must fit into memory.
+        """The records that `f` returns for each group, in key order. Each group keeps the order of its rows, and must fit in memory.
 
         Args:
             f: As for `map_batches`, with a group for a batch. With `on_error="skip"`, a group is skipped as a whole.

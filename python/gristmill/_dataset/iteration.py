@@ -27,9 +27,9 @@ class Iteration(Base[T]):
         self._report(action)
 
     def stream(self) -> Generator[T, None, None]:
-        """The records in their order, while the job runs. It starts with the loop, pauses if that falls behind, and stops when that ends.
+        """Yields the records in order while the job runs. The job starts with the loop, pauses if the loop falls behind, and stops with it.
 
-        If the job fails, the loop gets its exception after some records. In process, all records are computed first.
+        If the job fails, the loop gets its exception after some records. With `in_process`, all records are computed first.
 
         Examples:
             >>> for square in gm.from_list(range(10**9)).map(lambda n: n * n).stream():
@@ -44,7 +44,7 @@ class Iteration(Base[T]):
     def iter_batches(
         self, size: int = 8192, *, format: Tabular | Literal["list"] = "pyarrow", drop_last: bool = False, stream: bool = False
     ) -> Iterator[Any]:
-        """The records in batches. By default they are computed at once, and read from disk one batch after the other.
+        """The records in batches. By default all are computed first, and then read from disk one batch at a time.
 
         Args:
             size: The records in each batch but the last. A table also ends at 128 MiB.
@@ -70,9 +70,9 @@ class Iteration(Base[T]):
 
     @without_our_frames
     def to_sequence(self) -> Sequence[T]:
-        """All records as a sequence on disk. A `DataLoader` of PyTorch takes it, with any sampler, and with forked or spawned workers.
+        """All records as a sequence on disk. A PyTorch `DataLoader` accepts it, with any sampler, and with forked or spawned workers.
 
-        Its pickle has no records. It works in other processes of this machine, as long as the original exists.
+        Pickling it does not copy the records. A copy works in other processes on this machine, as long as the original exists.
 
         Examples:
             >>> squares = gm.from_list(range(100)).map(lambda n: n * n).to_sequence()

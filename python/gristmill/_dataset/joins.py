@@ -20,9 +20,9 @@ class JoinOptions(TypedDict, total=False):
     left_on: str | Sequence[str]
     """In place of `on`: the key columns of the left side."""
     right_on: str | Sequence[str]
-    """Those of the right side, in the same order. The result has both, unless they have one name."""
+    """The key columns of the right side, in the same order. The result has the keys of both sides, unless they have the same name."""
     suffix: str
-    """Follows the name of a right column if the left row has that name too. By default "_right"."""
+    """Appended to the name of a right column if the left row has that name too. By default "_right"."""
 
 
 def by_name(how: str, on: Names, options: JoinOptions) -> JoinRows:

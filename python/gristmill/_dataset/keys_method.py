@@ -1,7 +1,7 @@
-"""Lets a Dataset have the method `keys` without being taken for a mapping.
+"""Lets a Dataset have a method `keys` without being mistaken for a mapping.
 
-`dict(pairs)` and `update(pairs)` read their argument as a mapping if it has an attribute `keys`, and else as pairs. They ask from
-within a call, whereas `pairs.keys()` asks with an instruction of its own. Only the latter finds the method.
+`dict(pairs)` and `update(pairs)` treat their argument as a mapping if it has an attribute `keys`, and otherwise as pairs. Their lookup
+happens inside a call instruction, whereas `pairs.keys()` uses an attribute-load instruction. Only the latter finds the method.
 """
 
 from __future__ import annotations

@@ -10,11 +10,11 @@ from gristmill._calls.function import Function
 from gristmill._client.places import capabilities
 from gristmill._plan.captures import is_async
 
-# Calls of an async function that are in flight on each machine by default.
+# Default number of calls in flight per machine for an async function.
 CONCURRENCY = 16
-# The least and the highest value of each option.
+# Minimum and maximum of each option.
 BOUNDS = {"concurrency": (1, 10_000), "interpreters": (1, 256), "retries": (0, 100)}
-# Most calls in flight of a function that is not async. Each has a thread.
+# Maximum calls in flight per interpreter for a sync function. Each call takes a thread.
 MAX_THREADS = 1000
 MAX_TIMEOUT = 86_400
 
@@ -33,31 +33,37 @@ class Options(TypedDict, total=False):
     """
 
     args: Sequence[Any]
-    """For a class: the arguments with which each of its interpreters builds it."""
+    """For a class: the positional arguments with which each interpreter constructs it."""
     kwargs: Mapping[str, Any]
-    """The same by name."""
+    """For a class: the keyword arguments with which each interpreter constructs it."""
     keep: bool
-    """For a class: whether its instances stay for later actions, as long as its code and arguments are the same."""
+    """For a class: whether later actions reuse its instances, as long as its code and arguments are the same."""
     interpreters: int | None
-    """Most interpreters that hold the function, on each machine. By default one for each thread, or with `concurrency` one."""
+    """Maximum interpreters per machine that run the function. By default one per thread, or a single one with `concurrency`."""
     concurrency: int | None
-    """Most calls in flight in the whole job. They run in threads, unless the function is async."""
+    """Maximum calls in flight in the whole job. They run in threads, unless the function is async."""
     pool: str | None
-    """On a cluster: the pool of workers that calls the function, instead of that of `connect`. It gets a step of its own."""
+    """On a cluster: the worker pool that runs the function, overriding the pool of `connect`. The function gets its own step."""
     require: str | Sequence[str]
     """Like `pool`, for capabilities that these workers must have, such as "gpu"."""
     retries: int
-    """How often a record is tried again after an exception, a timeout or a crash."""
+    """How many times a record is retried after an exception, a timeout or a crash."""
     timeout: float | None
     """Seconds after which a call fails with a TimeoutError."""
     on_error: Literal["raise", "skip"]
-    """What happens to a record that has failed for the last time."""
+    """Whether a record that still fails after all retries fails the job ("raise") or is skipped ("skip")."""
     version: str | None
-    """Vouches for the function: a checkpoint reuses its calls as long as its name, its arguments and this text stay the same."""
+    """A version label.
+
+    A checkpoint reuses the function's calls, even after code edits, while its name, arguments and label are unchanged.
+    """
 
 
 def is_built(function: Any, options: Options) -> bool:
-    """Whether a class stands for its instance. Others, such as `int` or `itemgetter`, make something of each record."""
+    """Whether `function` is a class to instantiate once and then call.
+
+    Other classes, such as `int` or `itemgetter`, are called per record.
+    """
     is_class = isinstance(function, type) and any("__call__" in vars(base) for base in function.__mro__)
     has_arguments = "args" in options or "kwargs" in options
     if has_arguments and not is_class:
@@ -95,7 +101,7 @@ def required(options: Options) -> tuple[str, ...]:
 
 
 def function_of(method: str, function: Any, options: Options, format_: str = "list", column: str | None = None) -> Function | None:
-    """None for a plain function without options."""
+    """Validates the options and wraps them with the function. Returns None for a plain function without options."""
     checked(options)
     arguments = (tuple(options.get("args", ())), dict(options.get("kwargs", {}))) if is_built(function, options) else None
     if options.get("keep") and not arguments:

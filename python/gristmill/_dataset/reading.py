@@ -1,4 +1,4 @@
-"""The arguments of readers that choose rows and give types, as `Read` in code/src/python/plan/route.rs takes them."""
+"""Converts the readers' filter and type arguments to the form of `Read` in code/src/python/plan/route.rs."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ Filters = Union[Sequence[Condition], Sequence[Sequence[Condition]], None]
 Types = Union[Mapping[str, Union[type, Tuple[type, str]]], None]
 
 OPERATORS = ("=", "==", "!=", "<", "<=", ">", ">=", "in", "not in")
-# Most bytes of the filters as JSON. The plan of a job is one argument of a command.
+# Maximum bytes of the filters as JSON, because a job's plan is passed as one command-line argument.
 MAX_BYTES = 64 << 10
 KINDS = (str, int, float, Decimal, bool, date, time, datetime)
 # The letters that mean the same in the formats of `strptime` and of the crate chrono.
 LETTERS = "aAbBdDeFGHIjmMpRSTuUVwWyY%"
-# What the others become. `FRACTION` and `ZONE_NAME` in code/src/python/codec/cells.rs explain the control characters.
+# chrono's equivalents of the other directives. `FRACTION` and `ZONE_NAME` in code/src/python/codec/cells.rs explain the control characters.
 DIRECTIVES = {".%f": "%.f", "%f": "\1", "%Z": "\2", "%z": "%#z", "%c": "%a %b %d %T %Y", "%x": "%D", "%X": "%T"}
 
 

@@ -1,4 +1,4 @@
-"""What a write returns: its `Result`, which for a detached job is known only later."""
+"""The `Result` that a write returns. For a detached job, it is fetched on first use."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ class Result:
 
 
 class Detached(Result):
-    """The result of a job that may still run. All but `job` waits for its end."""
+    """The result of a job that may still be running. Every attribute except `job` blocks until the job ends."""
 
     def __init__(self, place: places.Place, job: str) -> None:
         vars(self).update(job=job, _place=place)

@@ -1,4 +1,4 @@
-"""The functions that make a Dataset: of files, of a list, and of the output of a job file."""
+"""The functions that create a Dataset from files, from a list, or from the output of a job file."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ if TYPE_CHECKING:
     import pyarrow.dataset as ds
 
 T = TypeVar("T")
-# Most numbers of a range for each task, unless that would give more than this many tasks.
+# Maximum numbers of a range per task, unless that would need more than `MAX_RANGES` tasks.
 RANGE, MAX_RANGES = 1 << 20, 256
 
 
 def read_text(paths: Paths, *, format: str | None = None, encoding: str | None = None) -> Dataset[str]:
-    """The lines of files, without their ends. Compressed files are recognised.
+    """The lines of files, without line endings. Compressed files are detected automatically.
 
     Args:
         paths: A file, a folder, a glob or the URL of a bucket, or a list of these. Names that begin with `_` or `.` are left out.
@@ -54,12 +54,12 @@ def read_files(paths: Paths) -> Dataset[dict[str, Any]]:
         >>> gm.read_files("examples/books").map(lambda file: (file["path"], len(file["bytes"]))).first()
         ('examples/books/the-bakers.txt', 563)
     """
-    # The program knows such an input by this name (`Hidden::of_input`).
+    # The program recognises this kind of input by the name "raw-files" (`Hidden::of_input`).
     return files("raw-files", paths, "whole", is_raw=True)._then(each.WithPath())
 
 
 def open_files(paths: Paths) -> Dataset[BinaryIO]:
-    """Each file, opened for reading its bytes exactly as they are stored. It may have any size, can seek, and has its path as `name`.
+    """Each file as a seekable binary file object that reads the bytes exactly as stored. It may have any size, and `name` is its path.
 
     An open file cannot leave its task. So read it with a plain function of `map` or `flat_map`, before any class, shuffle, cache or limit.
 
@@ -77,7 +77,7 @@ def open_files(paths: Paths) -> Dataset[BinaryIO]:
 
 
 def read_skipped(output: Path) -> Dataset[dict[str, Any]]:
-    """What `Result.skipped` has, from the folder that a job has written. Of a table, it has the records of all its jobs.
+    """Reads the records of `Result.skipped` from a job's output folder. For a table, these are the skipped records of all its jobs.
 
     Args:
         output: The folder. It must be your own, because its records are unpickled.
@@ -134,7 +134,7 @@ def read_csv(
     options: str | None = None,
     encoding: str | None = None,
 ) -> Dataset[dict[str, Any]]:
-    """The rows of CSV files as dictionaries, with the names of each file's header. Cells are text, unless `types` names their column.
+    """The rows of CSV files as dictionaries, keyed by each file's header. Cells are text, unless `types` names their column.
 
     Args:
         paths: As for `read_text`.
@@ -206,19 +206,19 @@ def read_dataset(
     scanner, leaves = dataset.scanner(columns=column_names(columns) or None, filter=filter_), fragments.leaves_of(dataset)
     if not all(isinstance(leaf, pyarrow.dataset.FileSystemDataset) for leaf in leaves):
         return from_list(scanner.to_reader())
-    # It refuses a dataset with a filter of its own, which the fragments would not apply.
+    # Raises for a dataset with its own filter, which the fragments would not apply.
     dataset.get_fragments()
     # A leaf of a union may lack the columns of the filter.
     found = [list(leaf.get_fragments(filter_ if leaf.schema == dataset.schema else None)) for leaf in leaves]
     scan = fragments.Scan(fragments.file_systems_of(found), dataset.schema, scanner.projected_schema, filter_)
     with LOCK:
         listed_ = stored.of_values(list(fragments.records_of(found)), fragments.MAX_TASKS)
-    # `cache` would take the inner flow for one that is stored already.
+    # Wrap the flow, because `cache` would mistake the inner one for already stored records.
     return Dataset(Flow(Flow(listed_, (scan,), is_table=True)))
 
 
 def from_list(records: Iterable[T], *, parts: int = 8) -> Dataset[T]:
-    """A Dataset of records that your program has. They are copied to disk at once, those of a generator one after the other.
+    """A Dataset of records from your program. They are copied to disk immediately. A generator is consumed one record at a time.
 
     Args:
         records: Any iterable, or a table of pyarrow, pandas, Polars or DuckDB, whose rows become dictionaries.

@@ -31,11 +31,17 @@ class WriteOptions(TypedDict, total=False):
     replace_partitions: bool
     """Like `append`, but the partitions that the job writes replace those of the output. The others stay."""
     only_new: bool | Dataset[Any] | Sequence[Dataset[Any]]
-    """With `append`: whether to read only the files that the output has not had yet. A job with several sources names those that grow."""
+    """With `append`: whether to read only files that no earlier job added to the output.
+
+    With several sources, pass the Datasets that grow.
+    """
     max_file_rows: int | None
-    """The rows after which another file begins. Not for `write_text`."""
+    """Maximum rows per file. Not for `write_text`."""
     max_file_size: int | str | None
-    """The size at which another file begins, in bytes or as in "128MiB". For CSV and JSON it counts before compression."""
+    """The size at which a new file starts, in bytes or as in "128MiB".
+
+    CSV and JSON are measured before compression. Not for `write_text`.
+    """
 
 
 def flags_of(options: WriteOptions, format_: str | None, is_partitioned: bool) -> dict[str, object]:

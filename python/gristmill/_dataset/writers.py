@@ -73,7 +73,7 @@ class Writers(Base[T]):
         compress: Codec | None = None,
         **options: Unpack[WriteOptions],
     ) -> Result:
-        r"""Writes a line for each record to a new folder: for a pair its key, a tab and its value.
+        r"""Writes a line for each record to a new folder. A pair is written as its key, a tab and its value.
 
         Args:
             path: As for `write_parquet`.
@@ -187,7 +187,7 @@ class Writers(Base[T]):
 
     @without_our_frames
     def write_to(self, sink: Sink, *, size: int = 8192, format: Tabular | Literal["list"] = "list", schema: Any = None) -> Any:
-        """Writes the records to a database or another destination, all of them once or none. Returns the result of the sink's `commit`.
+        """Writes the records to a database or another destination, exactly once or not at all. Returns the result of the sink's `commit`.
 
         Args:
             sink: An instance of your subclass of `Sink`.
@@ -213,12 +213,12 @@ class Writers(Base[T]):
         except BaseException:
             awaited(sink.abort())  # type: ignore[func-returns-value]
             raise
-        # If it fails, it may still have published the records. So no `abort` follows.
+        # A failed commit may still have published the records, so do not call `abort`.
         return awaited(sink.commit(receipts))
 
     @without_our_frames
     def foreach(self, f: Callable[[T], object] | type, **options: Unpack[Options]) -> None:
-        """Calls `f` for each record, for its effect. It does so at least once: a task that runs again repeats its calls.
+        """Calls `f` on each record for its side effects, at least once: a task that runs again repeats its calls.
 
         Args:
             f: A function or a class, as for `map`. Its results are dropped.

@@ -47,7 +47,7 @@ def described(function: Any, id_: tuple[str, int, int], where: str, reads_splits
 
 
 def vary(job: Job, variation: dict[str, Any]) -> None:
-    """Replaces the combine and reduce functions of the varied step, or of all steps if it names no function."""
+    """Wraps the combine and reduce functions of the varied step, or of all steps if the variation names no function."""
     combining, order = variation["combining"], variation["order"]
     if not job.graph:
         job.combine, job.reduce = varied_combine(job.combine, combining, order), varied_reduce(job.reduce, order)

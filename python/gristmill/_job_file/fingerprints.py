@@ -53,7 +53,7 @@ def effects_of(job: Job, path: str) -> types.FunctionType:
 
 
 def functions_of(job: Job) -> Iterator[tuple[str, Function]]:
-    """The key STEP/SOURCE is for the map of a source, and STEP/reduce for the rest of the step."""
+    """Yields the job's functions by key: STEP/SOURCE for the map of a source, and STEP/reduce for the rest of the step."""
     if not job.graph:
         yield "0/0", Function("the map function", (job.map, job.map_batch, job.combine, job.partition, job.shuffle, bool(job.reduce)))
         yield "0/reduce", Function("the reduce function", job.reduce, ["0/0"])
@@ -61,7 +61,7 @@ def functions_of(job: Job) -> Iterator[tuple[str, Function]]:
     results: dict[str, list[str]] = {}
     for n, step in enumerate(job.graph.steps):
         maps = [f"{n}/{number}" for number in range(len(step.inputs or ()))]
-        # A later round gets the records of the step's own functions.
+        # In a repeated step, later rounds read the output of the step's own functions.
         rounds = step.repeat and (step.map, step.reduce, step.join)
         for key, name in zip(maps, step.inputs or ()):
             map_ = step.map.get(name) if isinstance(step.map, dict) else step.map
@@ -76,7 +76,7 @@ def of_file(job: Job, path: str) -> dict[str, dict[str, str]]:
     """See `of_functions`. The file is in the folder of the shipped files."""
     folder, namespace = os.path.dirname(path), vars(job.module)
     shipped = [file for file in source_files.files_below(folder) if file != path and "/.harness/" not in file and os.path.isfile(file)]
-    # Importing a module may change others.
+    # Importing a module may modify other modules.
     imported = [file for name, file in sorted(own_modules()) if sys.modules[name] is not job.module] if process.is_supervised else []
     common = {
         "the top-level statements": (effects_of(job, path), namespace.get("setup"), job.batch_format),

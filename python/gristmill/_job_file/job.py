@@ -24,7 +24,7 @@ class Job:
     """The functions of a file. Older names of functions are accepted too."""
 
     def __init__(self, path: str, file: str, stem: str = "") -> None:
-        """`file` is its name in tracebacks, and `stem` that of its module."""
+        """`file` is the file name shown in tracebacks, and `stem` is the module name."""
         name = self.name = os.path.basename(path)
         self.file = file
         stem = stem or (name[:-3] if name.endswith(".py") else name).replace(".", "_")
@@ -38,7 +38,7 @@ class Job:
         except (AttributeError, NameError, TypeError) as error:
             if not is_of_annotation(error, source, file):
                 raise
-            # Earlier releases have loaded all files in this way.
+            # Earlier releases loaded all files with postponed annotations.
             module = self.module = executed(source, path, file, stem, __future__.annotations.compiler_flag)
             self.notes.append(f"{name} has an annotation that Python rejects ({error}); add `from __future__ import annotations`")
         self.batch_format = module.__dict__.get("batch_format", "list")
@@ -75,7 +75,7 @@ class Job:
         return bool(self.batch_format == "pyarrow")
 
     def describe(self) -> dict[str, Any]:
-        """What the program needs to know of the file."""
+        """The description of the file that is sent to the program."""
         return {"notes": self.notes, "graph": self.graph and self.graph.describe(), "arrow": self.takes_arrow()}
 
     def functions_of(self, told: Description) -> tuple[steps.Functions, str]:
@@ -135,7 +135,7 @@ def is_of_annotation(error: Exception, source: bytes, file: str) -> bool:
 def reduce_mistakes(source: bytes, reduce: object) -> Iterator[str]:
     """Mistakes about reduce that change the output of a job without an error."""
     with warnings.catch_warnings():
-        # The compiler has printed them.
+        # The compiler has already printed these warnings.
         warnings.simplefilter("ignore")
         statements = ast.parse(source).body
     for function in statements:
@@ -152,7 +152,7 @@ def gives_value(node: ast.AST) -> bool:
 
 
 def with_two(function: Callable[..., Any], other: Callable[[Any, Any, Any], Any]) -> Callable[..., Any]:
-    """The function with two arguments. If it takes only one, as in older files, `other` calls it."""
+    """Adapts a function to take (key, value). If it takes only one argument, as in older files, `other` makes the call."""
     try:
         parameters = steps.signature_of(function).parameters.values()
     except (TypeError, ValueError):

@@ -19,7 +19,7 @@ from gristmill._task.writer import Record, Records, UserFunction
 
 
 class Setting(NamedTuple):
-    # The name of the job's file for the user, and in tracebacks.
+    # The job file's name as shown to the user, and as it appears in tracebacks.
     name: str
     file: str
     # Whether the function may give records in place of pairs, and whether tables then stay whole.
@@ -74,7 +74,7 @@ class Map(Calling):
 
 
 class MapAndShuffle(Map):
-    """For older files, which group all pairs of a frame with their own shuffle_function."""
+    """For older files whose `shuffle_function` groups all pairs of a frame."""
 
     takes = "frames"
 
@@ -96,7 +96,7 @@ class MapBatch(Calling):
     def __init__(self, function: UserFunction, setting: Setting, key: str, takes_arrow: bool, skips: bool) -> None:
         super().__init__(function, setting)
         self.key, self.takes_arrow, self.skips = key, takes_arrow, skips
-        # Only the task knows the offsets of bad records.
+        # Disable helpers when skipping: only the task knows the offsets of bad records.
         self.functions = () if skips else self.functions
 
     def apply(self, frames: Records) -> Records:
@@ -109,7 +109,7 @@ class MapBatch(Calling):
         return function(self.key, as_arrow(values) if self.takes_arrow and type(values) is list else values)
 
     def halving(self, values: Record, first: int) -> Records:
-        """Maps records, from number `first` of the frame on."""
+        """Maps a batch, and bisects it on failure to skip the bad records. `first` is the index of its first record in the frame."""
         counts = dict(self.task.scope.counts)
         try:
             made = self.call(restored(snapshot(values)))
@@ -127,7 +127,7 @@ class MapBatch(Calling):
 
 
 class Flush(Operator):
-    """Sends the output after each frame, because the function may use the same objects for its next."""
+    """Sends the output after each frame, because the function may reuse the same objects for the next frame."""
 
     def write(self, pairs: Records) -> None:
         self.out.write(pairs)
@@ -138,7 +138,7 @@ class Flush(Operator):
 
 
 class Reduce(Calling):
-    """Each record has the arguments of a call. They begin with the key, which a value without one gets."""
+    """Each record is the argument tuple of one call, starting with the key. A result without a key gets that key."""
 
     def apply(self, calls: Records) -> Iterator[Record]:
         function, position, takes_records = self.function, self.task.position, self.setting.takes_records

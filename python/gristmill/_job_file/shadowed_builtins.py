@@ -1,4 +1,4 @@
-"""A job's functions `map` and `reduce` hide Python's functions of these names. This keeps both usable."""
+"""A job's `map` and `reduce` shadow Python's functions of the same names. This module keeps both usable."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ HIDDEN: dict[str, Callable[..., Any]] = {"map": map, "reduce": functools.reduce}
 
 
 def reveal(namespace: dict[str, Any]) -> None:
-    """Lets a call such as `map(int, cells)` in a loaded file reach Python's function. The job's never gets a function as key."""
+    """Routes calls such as `map(int, cells)` to Python's function. This is safe because the job's function never gets a callable key."""
     steps = namespace.get("steps")
     for name, usual in HIDDEN.items():
         own = namespace.get(name)

@@ -1,7 +1,6 @@
-"""The steps of a job's file: `step` and `until`, with which the file defines them, and the functions of each pass.
+"""The steps of a job file: `step` and `until`, which define them, and the functions of each pass.
 
-This file checks what only Python can see, such as the parameters of functions. The program that runs the passes checks
-names and limits.
+This module checks what only Python can see, such as function signatures. The program that runs the passes checks names and limits.
 """
 
 from __future__ import annotations
@@ -123,7 +122,7 @@ def names(given: Any) -> list[str]:
 
 
 def signature_of(function: Callable[..., Any]) -> inspect.Signature:
-    """From Python 3.14 on, annotations are evaluated when they are asked for, and may have names that do not exist."""
+    """Like `inspect.signature`, but does not evaluate annotations. Since Python 3.14 they are lazy, and may use undefined names."""
     if sys.version_info >= (3, 14):
         import annotationlib
 
@@ -214,8 +213,10 @@ class Graph:
         return {"inputs": inputs, "steps": [described(one) for one in self.steps]}
 
     def of_pass(self, pass_: Pass) -> tuple[Functions, str | None]:
-        """The functions of a pass, and the key with which records of the job's inputs are mapped, unless that is the name
-        of their file. The reduce function of a join takes the key and a sequence with the values of each source."""
+        """Returns the functions of a pass, and the key passed to `map` with input records, or None to use the file name.
+
+        The reduce function of a join takes the key and a sequence with the values of each source.
+        """
         one, work = self.steps[pass_["step"]], pass_["work"]
         if work == "write":
             return Functions(), None

@@ -1,4 +1,4 @@
-"""What all operators have. In a plan, an operator is its name and its arguments; each task starts a copy of its own."""
+"""Base classes of operators. A plan stores an operator as its name and arguments, and each task starts its own copy."""
 
 from __future__ import annotations
 
@@ -16,29 +16,29 @@ T = TypeVar("T", bound="Operator")
 class Operator(Writer):
     """One step of a chain: takes records, and writes its results to the next step. The planner reads only the attributes below."""
 
-    # The input of a chain that begins with it: the "records" of files, "pairs", or "frames" for one list of records per frame.
+    # The input of a chain that starts with this operator: "records" of files, "pairs", or "frames" for one list of records per frame.
     takes = "pairs"
     # Whether it is a `Beginning`.
     is_beginning = False
-    # Whether it may give tables. Whether it only chooses rows or changes their columns, and so can follow an `Open`.
+    # Whether it may emit tables. Whether it only filters rows or changes their columns, and so can follow an `Open`.
     gives_tables = takes_views = False
-    # Whether it makes other records of rows. It may be the last after an `Open`, if the columns that it reads are proven.
+    # Whether it maps rows to arbitrary records. It may be the last operator after an `Open` if the columns that it reads are proven.
     maps_rows = False
-    # For a `Beginning`: whether its records may be objects of JSON, of which the program can leave out fields.
+    # For a `Beginning`: whether its records may be JSON objects, from which the program can drop unused fields.
     gives_json = False
-    # For those that take views: whether it calls a function, and whether it ends its task after some rows.
+    # For operators that take views: whether it calls a function, and whether it ends its task after a number of rows.
     calls = stops = False
     # The preferred number of rows in a table, if it takes tables.
     batch_rows: int | None = None
     # For the last step of a chain: where its results go, as the JSON of `End` in code/src/python/plan/route.rs.
     end: object = None
-    # Whether it draws random numbers that are seeded by its task, and whether its results depend on the borders of tasks.
+    # Whether it draws random numbers seeded by its task, and whether its results depend on task boundaries.
     draws = shows_tasks = False
     # Whether it may skip records, and whether its keys are only sorted, never compared for equality.
     skips = sorts = False
     # Whether it needs the name of each record's file.
     needs_file = False
-    # Whether it reads or writes something outside of the job. A checkpoint then never keeps its task.
+    # Whether it reads or writes outside the job. A checkpoint then never saves its task.
     is_external = False
     # Its function with options, each call of which may cost money.
     paid: Function | None = None
@@ -68,11 +68,11 @@ class Operator(Writer):
         return operator
 
     def needs(self, later: set[str] | None) -> set[str] | None:
-        """The columns that its rows must have, so that its results have the `later` ones. None stands for all."""
+        """The input columns that it needs in order to output the `later` columns. None means all columns."""
         return later
 
     def is_proven(self) -> bool:
-        """Whether it is certain that no function of its own changes or keeps a row."""
+        """Whether its functions provably neither mutate nor retain a row."""
         return True
 
     def begin(self) -> None:

@@ -1,4 +1,4 @@
-"""The operators of `map_batches` and `map_groups`, and those that find the schema of rows or give them that of a writer."""
+"""The operators of `map_batches` and `map_groups`, and those that infer a schema or cast rows to a writer's schema."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ from gristmill._task.writer import Record, Records, Table, UserFunction
 if TYPE_CHECKING:
     import pyarrow as pa
 
-# Stands among sorted records where a key begins.
+# Marks the start of a new key among sorted records.
 NEXT_KEY = object()
-# Most bytes of a group. The offsets of Arrow's text and lists have 31 bits.
+# Maximum bytes of a group, because Arrow's string and list offsets have 31 bits.
 MAX_GROUP = 2**31 - 1
 
 
@@ -37,12 +37,12 @@ class Batches(Operator):
         self.size, self.takes_tables, self.batch_rows, self.stacks = size, takes_tables, size, stacks
         self.batch: list[Record] = []
         self.tables = Rebatcher(size)
-        # A batch without rows, as long as there have been no others.
+        # The first empty batch. It supplies the columns if the task gets no rows.
         self.empty: Table = None
         self.has_called = False
 
     def begin(self) -> None:
-        # A chain is built from its end, so the first of these operators counts the progress.
+        # Chains are built back to front, so the first batcher assigns this last, and is the one that reports progress.
         self.task.position.batcher = self
 
     def write(self, records: Records) -> None:
@@ -87,7 +87,7 @@ class Batches(Operator):
             file, scope.file, self.has_called, size = scope.file, "" if position.has_files else scope.file, True, len(batch)
             self.call(batch)
             position.batched += size * (position.batcher is self)
-            # The function may use the same objects for its next batch.
+            # The function may reuse the same objects for its next batch.
             self.out.hold(0)
             scope.file = file
 
@@ -108,7 +108,7 @@ class Batches(Operator):
 
 
 class Marked(Beginning):
-    """Passes on the values of a sort that marks its keys."""
+    """Forwards the values of a sort that marks key boundaries, with `NEXT_KEY` at each boundary."""
 
     def apply(self, pairs: Records) -> Records:
         return (NEXT_KEY if key else value for key, value in pairs)
@@ -180,7 +180,7 @@ class MapBatches(Each):
 
 
 def columns_for(function: Function, empty: Table, scope: Scope) -> list[Whole]:
-    """The table without rows that a function makes of a batch without rows, unless it fails or gives something else."""
+    """Calls a function on an empty batch to discover its output columns. Returns [] if the call fails or returns no table."""
     counts = dict(scope.counts)
     try:
         (made,) = function.results_of(empty, awaited(function.call(function.argument_of(empty)), True))
@@ -192,7 +192,7 @@ def columns_for(function: Function, empty: Table, scope: Scope) -> list[Whole]:
 
 
 class Unpack(Operator):
-    """Passes on what each `Whole` stands for."""
+    """Unwraps each `Whole` into batches or records."""
 
     gives_tables = True
 
@@ -214,7 +214,7 @@ class Unpack(Operator):
 
 
 class Examples(Batches):
-    """Passes on one row for each schema that its records have."""
+    """Forwards one sample row for each distinct schema."""
 
     shows_tasks = False
 
@@ -234,7 +234,7 @@ class Examples(Batches):
 
 
 class Cast(Batches):
-    """Gives records a schema. `columns` names the items of tuples."""
+    """Casts records to a schema. `columns` names the items of tuples."""
 
     def __init__(self, schema: pa.Schema, columns: Sequence[str]) -> None:
         super().__init__(8192, True)
@@ -256,7 +256,7 @@ class Cast(Batches):
 
 
 def of_values(field: pa.Field, values: list[Any]) -> pa.Array:
-    """Given a type, pyarrow cuts off the fractions of floats. So it first finds their own type, if they have one."""
+    """Infers the values' own type first and then casts, because pyarrow silently truncates floats when given the target type."""
     try:
         array = arrow_column(field.name, values)
     except (TypeError, ValueError):

@@ -1,4 +1,4 @@
-"""Joins the operators of a task to a chain. Those that call functions get a window, through which other interpreters take part."""
+"""Links a task's operators into a chain. Those that call functions get a window, which offloads calls to other interpreters."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class Call(Each):
         return dict(columns) if self.function.column is None else {**columns, self.function.column: []}
 
     def needs(self, later: set[str] | None) -> set[str] | None:
-        """Skipped records and saved calls have whole rows."""
+        """Needs all columns, because skipped records and saved calls contain whole rows."""
         return None
 
     def is_proven(self) -> bool:
@@ -67,7 +67,7 @@ class Chain(NamedTuple):
 
 
 class Work(NamedTuple):
-    """All that a job file or a plan says about a task."""
+    """Everything that a job file or a plan specifies for a task."""
 
     chain: Chain
     grouping: Grouping = Grouping()
@@ -93,7 +93,7 @@ def fused(operators: Sequence[Each], records: Records) -> Records:
 
 
 def chained(chain: Chain, task: Task, out: Writer) -> Writer:
-    """The first link of the chain that ends with `out`."""
+    """Builds the chain that writes to `out`, and returns its first link."""
     operators, staff = chain.operators, chain.staff
     each = {n: one for n, one in enumerate(operators) if isinstance(one, Each)}
     calling = [n for n, one in each.items() if one.functions]
@@ -126,7 +126,7 @@ def chained(chain: Chain, task: Task, out: Writer) -> Writer:
             is_first=first <= calling[0],
             is_last=positions[-1] + 1 == len(operators),
         )
-        # A task that needs only some records would call the function for too many.
+        # With a limit, helpers would call the function on records that are not needed.
         out = Helpers(task, next_, stage, task.told.shares and not (task.limit or (staff and staff.seeds)), journal, is_fresh)
         out.keeps_tables = started[0].keeps_tables
     return out

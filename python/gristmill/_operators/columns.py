@@ -1,4 +1,4 @@
-"""The operators that add, choose and rename the columns of rows. Messages of errors take their record from the local variable `record`."""
+"""The operators that add, select and rename columns. Error messages read the record from the local variable `record`."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ class Projection(Operator):
     def apply(self, records: Records) -> Iterator[Record]:
         cursor = self.cursor if self.cursor and self.cursor.is_narrow else None
         for record in records:
-            # A narrow row lacks the columns that no function reads. `Open` has checked those of its table.
+            # A narrow row lacks the columns that no function reads, so it is not checked here. `Open` has checked its table's columns.
             yield self.arranged(record if type(record) is dict else fields_of(record), not (cursor and cursor.place()[0]))
 
     def write_view(self, view: View) -> None:

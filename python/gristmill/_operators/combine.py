@@ -1,4 +1,4 @@
-"""Combines records within a task, two at a time. Messages of errors take their record from the local variable `record`."""
+"""Combines records within a task, two at a time. Error messages read the record from the local variable `record`."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def with_value(n: int, key: UserFunction | None, best: list[Any], value: Any) ->
 
 
 def with_best(n: int, best: list[Any], more: list[Any]) -> list[Any]:
-    """Joins two lists of (sort key, value). Cuts the result to its n best only when it has grown long, to sort less often."""
+    """Merges two lists of (sort key, value). Trims to the n best only once the list has grown long, to sort less often."""
     best += more
     return first_of(n, best) if len(best) > 2 * n + 8 else best
 
@@ -91,7 +91,7 @@ def best_values(n: int, best: list[Any]) -> list[Any]:
 
 
 class Summary(Operator):
-    """Writes one record for a task with records: the state that `step(state, records)` has left, from an empty list."""
+    """Folds a task's records with `step(state, records)`, starting from an empty list. Writes the items of the final state."""
 
     shows_tasks = True
 

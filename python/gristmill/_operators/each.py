@@ -1,6 +1,6 @@
-"""The operators of Datasets that work on one record at a time. Messages of errors take their record from the local variable `record`.
+"""Dataset operators that process one record at a time. Error messages read the record from the local variable `record`.
 
-Unlike Python's map and filter, a generator does not take a StopIteration of the function for the end of the records.
+They are generators, because Python's `map` and `filter` would mistake a function's StopIteration for the end of the records.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ MAX_SEEN = 200_000
 
 
 class Read(Beginning):
-    """Takes the records of files, which must be Parquet or must not be."""
+    """Takes the records of files. `is_parquet` says whether the files must be Parquet or must not be."""
 
     takes = "records"
 
@@ -46,7 +46,7 @@ class Values(Beginning):
 
 
 class Sorted(Beginning):
-    """Passes on the values of sorted pairs. A pair still has its key if the key's class may define another order, which is checked."""
+    """Forwards the values of sorted pairs. A pair still has its key if the key's class may define `__lt__`, and that order is verified."""
 
     gives_tables = True
 
@@ -70,7 +70,7 @@ class Calling(Each):
 
 
 class OfRows(Calling):
-    """Its results are the records that it gets, perhaps with a key or a further column."""
+    """Outputs its input records, possibly with an added key or column."""
 
     takes_views = calls = True
 
@@ -134,7 +134,7 @@ class Keyed(OfRows):
 
 
 class Unseen(Operator):
-    """Leaves out the pairs whose keys the task has had. Puts each key into a tuple, because None is that of a batch without rows."""
+    """Drops pairs whose key this task has already seen. Wraps each key in a tuple, because the key None marks an empty batch."""
 
     takes_views = calls = True
 
@@ -245,12 +245,12 @@ class Unkeyed(Each):
 
 
 class AsLines(Each):
-    """Gives pairs that become the lines of a text: with a tab for a pair."""
+    """Converts records to pairs for text output. A record that is already a pair is written with a tab."""
 
     def apply(self, records: Records) -> Iterator[Record]:
         for record in records:
             is_pair = type(record) is tuple and len(record) == 2
-            # A line of a job leaves None out, with its tab.
+            # The line writer would omit a None field and its tab, so use "" instead.
             yield tuple("" if field is None else field for field in record) if is_pair else (None, record)
 
 

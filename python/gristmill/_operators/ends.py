@@ -1,4 +1,4 @@
-"""The operators that end the chain of a Dataset with pairs, and that tables and views pass as they are."""
+"""The operators that end a Dataset's chain. They turn records into pairs, and forward tables and views unchanged."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ class End(Each):
         if set(batch.schema.names).issuperset([*self.columns, *self.keys]):
             self.out.write_table(batch)
         else:
-            # Its rows report the missing column.
+            # Fall back to rows, which raise the error for the missing column.
             self.write(batch.to_pylist())
 
     def write_view(self, view: View) -> None:
@@ -102,7 +102,7 @@ class ByColumns(End):
 
 
 def as_tuples(key: Any) -> Any:
-    """As `write` in tags.rs turns nested values into a key."""
+    """Converts nested values to a key, like `write` in tags.rs."""
     if isinstance(key, dict):
         return tuple((name, as_tuples(key[name])) for name in sorted(key))
     return tuple(map(as_tuples, key)) if isinstance(key, (list, tuple)) else key

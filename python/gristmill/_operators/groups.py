@@ -13,7 +13,7 @@ from gristmill._task.writer import Record, Records, UserFunction
 
 
 class Reduce(Calling):
-    """Its function makes a pair of a key and its values."""
+    """Calls a function that turns a key and its values into a pair."""
 
     resizes, aliases = True, False
 
@@ -48,13 +48,13 @@ class Join(Each):
 
 
 def joined(records: Records, how: str, task: Task) -> Iterator[tuple[Any, Any, Any]]:
-    """The key, a left and a right value for each result of a join. Each has values of its own, which a function may change."""
+    """Yields (key, left, right) for each join result. Values are copied as needed, so that a function may mutate them."""
     pass_ = task.told.pass_
     return probes(records, pass_["source"]) if pass_ and pass_["work"] == "probe" else nested_loops(records, how)
 
 
 def nested_loops(groups: Records, how: str) -> Iterator[tuple[Any, Any, Any]]:
-    """For a join whose sources are sorted."""
+    """Joins the groups of two sorted sources."""
     for key, (lefts, rights) in groups:
         rights = rights or ([None] if how in ("left", "full") else [])
         is_shared = len(lefts) > 1
@@ -64,7 +64,7 @@ def nested_loops(groups: Records, how: str) -> Iterator[tuple[Any, Any, Any]]:
 
 
 def probes(found: Iterable[tuple[Any, Any, list[Any]]], source: int) -> Iterator[tuple[Any, Any, Any]]:
-    """For a join that reads this source, from each key and value with its matches in the other one."""
+    """Joins each key and value of the probing `source` with its matches from the other side."""
     for key, value, matches in found:
         if len(matches) == 1 and type(matches[0]) is not bytes:
             yield (key, matches[0], value) if source else (key, value, matches[0])

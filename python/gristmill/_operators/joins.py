@@ -1,4 +1,4 @@
-"""The operators of a join by the names of columns. The program finds the matches: see code/src/python/input/join."""
+"""The operators of a join on column names. The program finds the matches: see code/src/python/input/join."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from gristmill._task.writer import Record, Records
 
 
 class Side(ByColumns):
-    """Ends a side. The program cannot see the fields of a row that is pickled, so new names also get a pair without a key."""
+    """Ends one side of a join. The program cannot see the fields of a pickled row, so new column names are also sent in a keyless pair."""
 
     def __init__(self, keys: list[str]) -> None:
         super().__init__({"side": keys}, (), keys)

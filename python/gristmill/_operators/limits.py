@@ -1,7 +1,7 @@
-"""The operators of `take` and `limit`. What lies beyond their records must not fail, count or be skipped.
+"""The operators of `take` and `limit`. Records beyond the limit must not cause failures, counter updates or skips.
 
-Tasks run side by side, so most cannot know how many of their records are needed. Such a task writes its counters, skipped records and
-failure as `Event`s between its records. A second job then replays these in order, up to the last record that is needed.
+Tasks run in parallel, so most cannot know how many of their records are needed. Such a task writes its counters, skipped records and
+failure as `Event`s between its records. A second job then replays the events in order, up to the last record that is needed.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from gristmill._task.task import Enough
 from gristmill._task.views import View
 from gristmill._task.writer import Record, Records
 
-# A job raises this counter if it has written an `Event` between its records.
+# A job increments this counter if it has written an `Event` between its records.
 HAS_EVENTS = "gristmill:events among records"
 
 
@@ -26,7 +26,7 @@ class Event(NamedTuple):
 
 
 class Head(Operator):
-    """Passes on the first n records of a task, or fewer if earlier tasks have had some. Without `may_defer` it writes no events."""
+    """Forwards a task's first n records, or fewer if earlier tasks already produced some. Writes events only with `may_defer`."""
 
     label, takes_views, stops = "limit", True, True
 
@@ -85,7 +85,7 @@ class Head(Operator):
 
 
 class Replay(Operator):
-    """Counts, skips or fails at each `Event`, and passes the other records on."""
+    """Applies the counters, skips and failure of each `Event`, and forwards the other records."""
 
     skips = takes_views = True
 

@@ -1,11 +1,11 @@
-"""Minima, maxima and the greatest records. Python's own depend on where a NaN stands, and so would on the tasks."""
+"""Minimum, maximum and top n. Python's built-ins depend on the position of a NaN, so their results would depend on task boundaries."""
 
 from __future__ import annotations
 
 from operator import itemgetter
 from typing import Any, Callable, Iterable, Sequence
 
-# Number of candidates beyond the wanted ones from which `largest` drops the worst.
+# `largest` trims its candidates once it holds 2n plus this many.
 SPARE = 256
 
 
@@ -34,7 +34,7 @@ def comparable(value: Any, nan: Extreme) -> Any:
 
 
 def least(a: Any, b: Any) -> Any:
-    """Unlike with min, a NaN wins wherever it stands."""
+    """Unlike `min`, returns a NaN regardless of its position."""
     return b if b < a or (not a < b and comparable(b, LEAST) < comparable(a, LEAST)) else a
 
 
@@ -43,7 +43,7 @@ def greatest(a: Any, b: Any) -> Any:
 
 
 def largest(n: int, key: Callable[[Any], Any] | None, best: list[tuple[Any, Any]], records: Iterable[Any]) -> list[tuple[Any, Any]]:
-    """Adds records to the n best pairs of a key and a record. As in `sort_by`, NaN is the greatest number."""
+    """Merges records into `best`, the top n (key, record) pairs. As in `sort_by`, NaN is the greatest number."""
     bound, is_full = (comparable(best[-1][0], GREATEST), True) if best and len(best) == n else (None, False)
     for record in records:
         own = key(record) if key else record

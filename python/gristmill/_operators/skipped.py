@@ -12,7 +12,7 @@ from gristmill._calls.attempts import BY_FUNCTION
 from gristmill._operators.base import Each
 from gristmill._task.writer import Records
 
-# What the list names as the input of a record that does not come from a file.
+# The input name that the list shows for a record that comes from no file.
 NO_FILE = "the result of a step"
 
 
@@ -22,7 +22,7 @@ class Skipped(Each):
     def apply(self, lines: Records) -> Iterator[dict[str, Any]]:
         for line in lines:
             text = codecs.decode(line["record"], "unicode_escape").encode("latin-1")
-            # A record that cannot be read is whatever the input had, and must never be unpickled.
+            # Unpickle only records that a function skipped. An unreadable record holds raw input, which must never be unpickled.
             if line["reason"].startswith(BY_FUNCTION):
                 file, record = pickle.loads(zlib.decompress(base64.b64decode(text.rpartition(b"\0")[2])))
                 yield {"record": record, "file": file, "error": line["reason"][len(BY_FUNCTION) :]}

@@ -29,7 +29,7 @@ ADDED = NUMBERS | {Decimal, timedelta}
 
 
 def as_number(value: Any) -> Any:
-    """Truth values and the scalars of NumPy as Python's numbers: their own sums saturate, wrap or round."""
+    """Converts booleans and NumPy scalars to Python numbers, because their own addition saturates, wraps or rounds."""
     if type(value) in ADDED:
         return value
     is_scalar = getattr(value, "shape", None) == () and getattr(getattr(value, "dtype", None), "kind", "O") in "biuf"
@@ -38,7 +38,7 @@ def as_number(value: Any) -> Any:
 
 
 def check_summand(value: Any) -> None:
-    """`+` joins sequences, which Python's `sum` refuses to add."""
+    """Rejects numeric text, which `+` would concatenate and Python's `sum` would refuse."""
     if isinstance(value, (str, bytes)) and is_number(value):
         raise TypeError(f"sum_by_key would join text such as {shown(value)}; convert it first, as in map_values(float)")
 
@@ -109,7 +109,7 @@ class Numbers(Pairs):
         super().send()
 
     def folded(self, pairs: Records) -> list[tuple[Any, Any]]:
-        """The pairs that the program folds. The others are combined here."""
+        """Returns the pairs that the program can fold, and combines the others in Python."""
         folded: list[Any] = []
         tuples: list[Any] = []
         others: list[Any] = []
@@ -134,7 +134,7 @@ class Numbers(Pairs):
         self.streams.write(Up.NUMBERS, self.head, payload)
 
     def hold(self, length: int) -> None:
-        """Numbers and keys cannot change, so they wait for a full frame."""
+        """Does nothing: numbers and keys are immutable, so they can stay buffered until a frame is full."""
 
     def flush(self) -> None:
         self.send()
@@ -167,7 +167,7 @@ def sum_group(key: Any, values: Sequence[Any]) -> tuple[Any, Any]:
 
 
 def extreme_sum(values: Sequence[Any]) -> float:
-    """The sum of numbers with infinities, NaN or integers that no float holds, or with partial sums beyond the range of floats."""
+    """Sums numbers that `math.fsum` cannot: infinities, NaN, integers that no float holds exactly, and partial sums that overflow."""
     special = [x for x in values if type(x) is float and not math.isfinite(x)]
     total = sum(special or map(Fraction, values))
     try:

@@ -1,8 +1,8 @@
-"""Lets operators that choose rows or change columns work on views, so that the other columns keep their types.
+"""Lets operators that filter rows or change columns work on views, so that untouched columns keep their types.
 
-`with_views` puts an `Open` before each run of such operators. If the run has functions, `Open` gives them rows, and a `Close` after
-them makes a view of the rows that arrive. Records that come from no table pass both unchanged. A run may also end in a map that provably
-reads only some columns. A `Release` then follows that.
+`with_views` puts an `Open` before each run of such operators. If the run has functions, `Open` feeds them rows, and a `Close` after them
+rebuilds a view from the rows that arrive. Records that come from no table pass through both unchanged. A run may also end in a map that
+provably reads only some columns. A `Release` then follows that map.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from gristmill._task.writer import Record, Records, Table
 
 # Maximum bytes of the batches whose rows wait for other interpreters.
 MAX_OPEN_BYTES = 64 << 20
-# Bytes of new cells at which a view is passed on.
+# Flush threshold of a view, in bytes of new cells.
 VIEW_BYTES = 2 << 20
 
 
@@ -36,7 +36,7 @@ def columns_read(run: Sequence[Operator]) -> list[str] | None:
 
 
 def with_narrow_map(chain: Sequence[Operator]) -> Sequence[Operator]:
-    """Gives the first map of a task only the columns that it reads, if these are proven. Rows of JSON can only be chosen before it."""
+    """Gives a task's first map only the columns that it provably reads. For JSON, earlier operators may only filter rows."""
     run = list(takewhile(lambda one: one.takes_views, chain[1:]))
     own = chain[1 : len(run) + 2]
     if not (own and own[-1].maps_rows and all(one.is_proven() for one in run)) or (reads := columns_read(own)) is None:
@@ -55,7 +55,7 @@ def with_views(chain: Sequence[Operator]) -> Iterator[Operator]:
         taker = rest[len(run)] if len(run) < len(rest) else WithKeys(any(one.sorts for one in run))
         if not (run and taker.takes_tables):
             continue
-        # Rows go up to the last function, or to a limit after it, which must stop the function at the very row.
+        # Use rows up to the last function, or up to a later limit, which must stop the function at the exact row.
         has_functions, is_keyed = any(one.calls for one in run), isinstance(taker, WithKeys)
         of_rows = run[: max(n + 1 for n, one in enumerate(run) if one.calls or one.stops)] if has_functions else []
         yield Open(columns_read(of_rows), has_functions or taker.keeps_rows)
@@ -70,7 +70,7 @@ class Open(Beginning):
     takes_tables = True
 
     def __init__(self, reads: list[str] | None, keeps_rows: bool, keeps_tables: bool = True) -> None:
-        """`reads` are the columns that the functions need, unless they may need any."""
+        """`reads` lists the columns that the functions need, or is None if they may need any."""
         self.reads, self.keeps_rows, self.keeps_tables = reads, keeps_rows, keeps_tables
         self.label = f"columns {', '.join(reads)}" if reads else ""
 
@@ -135,9 +135,9 @@ class Close(Operator):
     def __init__(self, are_read_only: bool, is_keyed: bool) -> None:
         """`are_read_only` says that the functions provably only read fields. With `is_keyed`, each row comes after its key."""
         self.are_read_only, self.is_keyed = are_read_only, is_keyed
-        # The tables whose rows may still arrive, each with the columns that these should have.
+        # Tables whose rows may still arrive, each with the columns expected in those rows.
         self.opened: deque[View] = deque()
-        # The records of the first of them that are not passed on yet, their numbers in it, and the bytes of their new cells.
+        # Buffered records of the first open table, their row numbers in it, and the bytes of their new cells.
         self.records: list[Record] = []
         self.numbers: list[int] = []
         self.bytes = 0
@@ -181,7 +181,7 @@ class Close(Operator):
             self.send()
 
     def finish_before(self, source: object) -> None:
-        """No further row of earlier tables will arrive."""
+        """Flushes and closes all tables before `source`, because no more of their rows will arrive."""
         while self.opened and self.opened[0].source is not source:
             self.send()
             view = self.opened.popleft()
@@ -202,7 +202,7 @@ class Close(Operator):
         self.out.write_view(View(view.source, numbers, columns, keys))
 
     def columns_of(self, rows: list[Row], numbers: list[int], view: View) -> Columns | None:
-        """A function may have changed its row. A column stays that of the source only if none of its cells has changed."""
+        """Rebuilds the columns from rows that a function may have mutated. A source column is reused only if none of its cells changed."""
         names = list(rows[0])
         if not self.are_read_only and not (set(map(type, names)) <= {str} and set(map(tuple, rows)) == {tuple(names)}):
             return None
@@ -223,7 +223,7 @@ class Close(Operator):
 
 
 class Release(Close):
-    """Passes on the results of a map. Its tables stay open only so that an error can have its whole row."""
+    """Forwards the results of a map. Its tables stay open only so that an error can report the whole row."""
 
     def __init__(self) -> None:
         super().__init__(True, False)

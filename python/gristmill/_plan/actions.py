@@ -31,7 +31,7 @@ from gristmill._plan.saving import Saving, saving_of
 from gristmill._program import logs, settings, user_warnings
 from gristmill._worker import plan
 
-# The records that a job may skip by `on_error`, unless its place has `skip_bad_records`.
+# Maximum records that `on_error` may skip per job, unless the place sets `skip_bad_records`.
 SKIPPED = 1000
 # As in cluster/src/control/limits.rs.
 STREAMS_LEVEL = 7
@@ -42,14 +42,14 @@ class Action:
     place: Place
     # The function that the action itself was given.
     given: Given | None = None
-    # The reports of all jobs behind the last result that have counted or skipped something, by their identities.
+    # Reports with counters or skipped records, from all jobs that contributed to the last result, by `id`.
     reports: dict[int, Report] = field(default_factory=dict)
-    # Whether a flow that several others read is stored, and whether one was.
+    # Whether to store flows that have several readers, and whether any was stored.
     shares: bool = True
     has_shared: bool = False
     # Whether small files share tasks.
     joins_files: bool = True
-    # Whether jobs that need only some records run one task after the other.
+    # Whether jobs with a limit run their tasks sequentially.
     is_serial: bool = False
     # Reports that are not printed yet, because a second job still has to replay their events.
     untold: list[Report] = field(default_factory=list)
@@ -58,7 +58,7 @@ class Action:
     job: str | None = None
     # Whether its last job delivers its records while it runs, if the place allows that.
     streams: bool = False
-    # The sources of which its last job reads only the files that its table has not had.
+    # Sources from which the last job reads only files that are new to its output table.
     only_new: list[Files] = field(default_factory=list)
 
     def counters(self) -> dict[str, int]:
@@ -72,7 +72,10 @@ class Action:
         return [report["list"] for report in self.reports.values() if report["bad_records"]]
 
     def run(self, last: Flow, sink: tuple[Operator, ...], output: list[str] | None = None, take: int | None = None) -> Stored:
-        """Passes the records of a flow through `sink`, which gives pairs: to the flags of an `output`, or else into the result."""
+        """Runs a flow through `sink`, which emits pairs.
+
+        They go to the destination in the `output` flags, or else to the returned `Stored`.
+        """
         refuse_nesting()
         with LOCK:
             while True:
@@ -103,9 +106,9 @@ class Action:
                 vars(flow).update(before)
 
     def first(self, flow: Flow, sink: tuple[Operator, ...], take: int) -> Stored:
-        """Runs a job that needs only its first records. Nothing beyond them fails it, counts or is skipped."""
+        """Runs a job that needs only its first `take` records. Later records cause no failures, counter updates or skips."""
         is_here = not (self.place._cluster or self.place._is_attached or "--threads=1" in self.place._flags)
-        # Only the program knows of records that cannot be read, and of crashes. It reports those of any task that has begun.
+        # Only the program sees unreadable records and crashes, and it reports them for every started task, even beyond the limit.
         self.is_serial |= is_here and any(word.startswith("--skip-bad-records=") for word in self.place._flags)
         try:
             stored = self.run_job(flow, sink, None, take)
@@ -160,7 +163,7 @@ class Action:
         return stored
 
     def complete(self, saving: Saving | None, arguments: list[str], folder: str | None, stored: Stored, report: Report | None) -> None:
-        """Takes the report of a job, and gives `stored` the `folder` of its result. A detached job has no report."""
+        """Processes a job's report, and registers the result `folder` with `stored`. A detached job has no report."""
         cluster = self.place._cluster
         if saving:
             checkpoints.completed.add(saving.folder)
@@ -201,7 +204,8 @@ class Action:
         )
         description = {
             **planner.description(),
-            # This machine also keeps whole tasks. So each file has its own, unless the result would show that, or calls are saved.
+            # A local checkpoint also saves whole tasks. So give each file its own task, unless that would change the result or calls are
+            # saved.
             "joins_files": self.joins_files and (not here or bool(paid) or shows_tasks),
             "shows_tasks": shows_tasks,
             "is_strict": is_strict,
@@ -237,11 +241,11 @@ class Action:
         is_serial: bool,
         stream: Stream | None,
     ) -> Report:
-        """Brings the fields of a plan to the interpreters of its place, and runs its job."""
-        # An interpreter of a job may import this module, and lacks cloudpickle.
+        """Sends a plan to the interpreters of the action's place, and runs the job."""
+        # Imported lazily: a job's interpreter may import this module, and lacks cloudpickle.
         from gristmill._plan import shipping
 
-        # A new plan removes the large values of others from its folder, so it cannot share that with a running stream.
+        # Writing a plan deletes other plans' large values from its folder, so it cannot share a folder with a running stream.
         place, path = self.place, session_for([] if self.place._cluster else arguments).path("job") + ".plan"
         with contextlib.ExitStack() as cleanups:
             (stream.cleanups if stream else cleanups).callback(discard, path)
@@ -249,14 +253,14 @@ class Action:
                 open(path, "wb").close()
                 return place._run([*arguments, path], attached.of_plan(plan.Plan(**fields, here={})))
             process = None if place._cluster else (os.getcwd(), list(map(os.path.abspath, sys.path)), dict(os.environ))
-            # They may hold secrets, so a cluster gets them only if it needs them.
+            # Command-line arguments may hold secrets, so a cluster gets them only if the functions mention `argv`.
             argv = sys.argv if process or "argv" in references.names else [""]
             limit = sys.getrecursionlimit()
             caller = plan.Caller(process, argv, settings.changed(), user_warnings.filters(), limit, references.checksums(), logs.levels())
             has_shares = any(word.startswith("--step-concurrency=") for word in arguments)
             large = shipping.write(path, plan.VERSION if has_shares else plan.UNSHARED, caller, fields, needed)
             if not place._cluster:
-                # The caller has run the same code without a sandbox already.
+                # No sandbox: the caller has already run the same code without one.
                 own = flags(sandbox="off", attempts=1, timeout=0, resident=True)
                 return place._run([*own, *arguments, path], state=(process, caller.settings), is_serial=is_serial, stream=stream)
             modules = shared().path("modules")
@@ -274,7 +278,7 @@ def sums_of(reports: Iterable[Report]) -> dict[str, int]:
 
 
 def tell(reports: list[Report], has_no_result: bool) -> None:
-    """Prints what a job has skipped, and what it has counted if no `Result` has that."""
+    """Prints the number of skipped records. Also prints the counters if the action returns no `Result`."""
     if skipped := sum(report["bad_records"] for report in reports):
         print(
             f"gristmill: skipped {skipped} bad record{'s' * (skipped > 1)}; .skipped of the {'Dataset' if has_no_result else 'Result'} has them",

@@ -19,7 +19,7 @@ from gristmill._program.values import PLAIN
 from gristmill._program.variables import COLLECTIONS, checksum, outline
 from gristmill._task import profile
 
-# Most items of a collection, and attributes of an object, that are searched for functions.
+# Maximum items of a collection, or attributes of an object, that are searched for functions.
 MAX_ITEMS = 50
 AWAIT = "its result would never be awaited; give the async function itself to map, filter, flat_map, map_values or map_batches"
 # The names of calls such as `random.seed`, `set_seed` and `seed_everything`.
@@ -33,7 +33,7 @@ def is_imported_anew(module: types.ModuleType) -> bool:
 
 
 def is_by_name(value: Any) -> bool:
-    """Whether other interpreters import a function or a class, and do not get a copy of it."""
+    """Whether other interpreters import this function or class by name, instead of receiving a pickled copy."""
     found: Any = sys.modules.get(getattr(value, "__module__", None) or "")
     if not found or not is_imported_anew(found):
         return False
@@ -53,14 +53,14 @@ class References:
         self.generators: set[str] = set()
         # All names in the code of the functions.
         self.names: set[str] = set()
-        # Each value is listed with whether other interpreters import it.
+        # Values still to visit, each with whether other interpreters import it.
         self.waiting = [(function, False) for function in functions]
         seen: dict[int, Any] = {}
         while self.waiting:
             value, is_named = self.waiting.pop()
             if type(value) not in PLAIN and id(value) not in seen:
                 seen[id(value)] = value
-                # A proxy may fail at any question.
+                # A proxy object may raise on any attribute access.
                 with contextlib.suppress(Exception):
                     self.add(value, is_named or (callable(value) and is_by_name(value)))
 
@@ -105,7 +105,7 @@ class References:
         self.waiting += [(value, is_named) for value in (*values, *(function.__defaults__ or ()))]
 
     def attributes(self, values: list[Any], names: set[str]) -> Iterator[Any]:
-        """The modules below those among the values that have one of the names. Adds variables of the user's modules."""
+        """Returns the modules in `values`, and the submodules reachable through `names`. Records the variables read from user modules."""
         modules = {value for value in values if isinstance(value, types.ModuleType)}
         waiting = list(modules)
         while waiting:
@@ -122,7 +122,7 @@ class References:
         return iter(modules)
 
     def checksums(self) -> dict[tuple[str, str], int]:
-        """Of the variables that are read. Those that the functions assign, such as a model that they load, are left out."""
+        """Checksums of the module variables that the functions read. Variables that they assign, such as a loaded model, are excluded."""
         keys = [key for key in self.read if key not in self.assigned and not key[1].startswith("__")]
         has_code = (types.FunctionType, types.ModuleType)
         return {key: checksum(self.read[key], key[1]) for key in keys if type(vars(self.read[key]).get(key[1])) not in has_code}
@@ -135,7 +135,7 @@ class References:
 
 
 def may_have_seeded() -> bool:
-    """A generator does not tell whether it was seeded. So this looks for such a call in the running code, and in a notebook's cells."""
+    """Searches the call stack's code and the notebook's cells for a seeding call, because a generator does not record being seeded."""
     cells = getattr(sys.modules.get("__main__"), "In", None)
     names = set(re.findall(r"(\w+)\(", " ".join(map(str, cells)))) if isinstance(cells, list) else set()
     frame: types.FrameType | None = sys._getframe()
@@ -168,7 +168,7 @@ class Given:
         self.values = [(name, read, identity(read()), outline(read())) for name, read in References([self.function]).captured]
 
     def check(self) -> None:
-        """Warns if a variable has changed since, as that of a loop does."""
+        """Warns if a captured variable, such as a loop variable, has changed since the function was given."""
         for name, read, before, outlined in self.values:
             if identity(read()) is not before or outline(read()) != outlined:
                 return warn(
@@ -178,7 +178,7 @@ class Given:
 
 
 def identity(value: Any) -> Any:
-    """The value, unless its outline tells enough."""
+    """The object to compare with `is`. None for plain values and collections, where comparing outlines is enough."""
     return None if type(value) in PLAIN or type(value) in COLLECTIONS else value
 
 

@@ -1,4 +1,4 @@
-"""What a Dataset consists of: flows of records from files, from shuffles and from other flows. All compare by identity."""
+"""The graph of a Dataset: flows of records from files, shuffles and other flows. All nodes compare by identity."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from gristmill._operators import each, ends
 from gristmill._operators.base import Operator
 from gristmill._plan.captures import Given
 
-# A step or a stored dataset has pairs. Other records are the values of the key None.
+# Steps and stored datasets hold pairs. Any other record is stored as a value with the key None.
 UNKEYED, VALUES, PAIRED = each.Unkeyed(), each.Values(), each.Paired()
 # Like UNKEYED, but batches stay batches.
 STORED = ends.Store("batches")
@@ -21,10 +21,10 @@ STORED = ends.Store("batches")
 class Files:
     name: str
     paths: list[str]
-    # The current folder at the time when the paths were given.
+    # The working directory when the paths were given.
     folder: str
     format: str | None
-    # As `Read` in code/src/python/plan/mod.rs has them.
+    # The fields of `Read` in code/src/python/plan/route.rs.
     settings: dict[str, Any] = field(default_factory=dict)
     # The files are deleted when this object is freed.
     owner: object = None
@@ -40,13 +40,13 @@ class Step:
     reduce: Operator | None = None
     # The kind of a join.
     how: str | None = None
-    # For a sort, whether it is in reverse: as a whole, or by each item of its keys.
+    # For a sort: whether it is descending, as one flag or one per key item.
     descends: bool | list[bool] | None = None
     # Whether that sort keeps only the first record of each key.
     keeps_first: bool = False
     # Whether it marks where each key begins.
     marks_keys: bool = False
-    # For a concatenation, the number of its parts, if that is chosen.
+    # For a concatenation: the number of parts, if the user chose one.
     parts: int | None = None
 
     def reduces(self) -> bool:
@@ -63,7 +63,7 @@ class Flow:
     given: Given | None = None
     # Whether the next action that needs the records stores them.
     is_cached: bool = False
-    # If set, it is a job of its own that may stop after this many records.
+    # If set, the flow runs as its own job, which may stop after this many records.
     take: int | None = None
     # The places of the `with` statements in which it was made.
     made_within: tuple[places.Place, ...] = field(default_factory=places.within)
@@ -82,12 +82,12 @@ class Flow:
         return (self.source,) if isinstance(self.source, Flow) else getattr(self.source, "parents", ())
 
     def replace_by(self, stored: Stored) -> None:
-        """Its parents are freed with their files, unless the user still has them."""
+        """Makes the flow read `stored`. This frees its parents and their files, unless the user still references them."""
         self.source, self.operators, self.given, self.is_cached, self.take, self.requires = stored, (VALUES,), None, False, None, ()
 
 
 def flows_of(last: Flow) -> Iterator[Flow]:
-    """Each flow that `last` needs, once and after those that it needs itself. A loop may have made thousands."""
+    """Yields `last` and its ancestors once each, parents first. Iterative, because a user's loop may have chained thousands of flows."""
     seen: set[Flow] = set()
     stack = [(last, False)]
     while stack:
@@ -100,7 +100,7 @@ def flows_of(last: Flow) -> Iterator[Flow]:
 
 
 def sampled_from(flows: list[Flow]) -> set[Flow]:
-    """The flows that a sample reads without a shuffle between. Storing one would change the sample, which goes by tasks."""
+    """The flows that feed a sample with no shuffle between. Storing one would change the sample, which is seeded per task."""
     found: set[Flow] = set()
     for flow in reversed(flows):
         if (

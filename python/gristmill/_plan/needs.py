@@ -1,4 +1,4 @@
-"""What the steps of a job need of a cluster: certain workers, and shares of a `concurrency`."""
+"""What a job's steps require from a cluster: worker capabilities, and shares of a `concurrency`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from gristmill._plan.planner import Planner
 
 # As in cluster/src/control/limits.rs.
 NEEDS_LEVEL = 8
-# The slots that a cluster below that level is expected to grow to.
+# Assume that a cluster below `NEEDS_LEVEL` grows to at least this many slots.
 MIN_SLOTS = 4
 
 
@@ -24,7 +24,7 @@ class Needs(NamedTuple):
 
 
 def units_of(functions: Iterable[Function]) -> int:
-    """The most shares, such that each has a call for every interpreter of these functions. 0 if none has a `concurrency`."""
+    """The maximum number of shares that still leaves each interpreter of these functions one call. 0 if none has a `concurrency`."""
     return min((one.concurrency // (one.interpreters or 1) for one in functions if one.is_bounded and one.concurrency), default=0)
 
 

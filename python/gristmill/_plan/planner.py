@@ -30,7 +30,7 @@ ROWS = 8192
 
 
 class Source(NamedTuple):
-    """The records of a flow, while no step reads them yet."""
+    """The records of a flow that no step reads yet."""
 
     # An input, or the name of a step.
     origin: Files | Stored | str
@@ -75,13 +75,13 @@ class Planner:
     def __init__(self, last: Flow, sink: tuple[Operator, ...], shares: bool, narrows: bool = True) -> None:
         """Plans the job that passes the records of a flow through `sink` to its output.
 
-        Without `shares`, the functions of a flow run once for each of its readers. Unless it `narrows`, maps get whole rows, by which a
-        checkpoint knows their calls.
+        Without `shares`, a flow's functions run once for each of its readers. Without `narrows`, maps get whole rows, which a checkpoint
+        needs to identify their calls.
         """
         flows = list(flows_of(last))
         readers, sampled = Counter(parent for flow in flows for parent in flow.parents()), sampled_from(flows)
         self.functions = [flow.given for flow in flows if flow.given]
-        # The capabilities that functions require, by their identities.
+        # The capabilities that each function requires, by `id` of the function.
         self.requires = {id(one.paid): flow.requires for flow in flows for one in flow.operators if one.paid}
         # The flows that end in a shuffle or a union.
         self.shuffled = {parent for flow in flows if isinstance(flow.source, Step) for parent in flow.parents()}
@@ -95,8 +95,8 @@ class Planner:
         self.chains: dict[str, tuple[Operator, ...]] = {}
         self.described: list[dict[str, Any]] = []
         self.numbers: dict[str, int] = {}
-        # The steps that the program runs without an interpreter: whether a sort descends, keeps only the first
-        # record of each key or marks the keys, the parts of a concatenation, and the joins by name.
+        # Steps that the program runs without an interpreter, by step number: sorts with their directions, sorts that keep only the first
+        # record of each key, sorts that mark keys, concatenations with their part counts, and joins on column names.
         self.sorts: dict[int, bool | list[bool]] = {}
         self.firsts: list[int] = []
         self.groups: list[int] = []
@@ -118,7 +118,7 @@ class Planner:
             else:
                 self.fuse(name, sink)
         for name in (f"{number}/reduce" for number in self.joins):
-            # Such a join gives rows. They are the values of pairs only if they are stored.
+            # A join on column names emits rows. Wrap them as the values of pairs only if they are stored.
             join, *fused = self.chains[name]
             self.chains[name] = (join, *(fused[1:] or [STORED]))
         self.chains = {name: tuple(with_views(with_narrow_map(chain) if narrows else chain)) for name, chain in self.chains.items()}
@@ -148,7 +148,7 @@ class Planner:
         return [source._replace(given=flow.given, requires=flow.requires) for source in followed(sources, flow.operators)]
 
     def released(self, sources: Iterable[Source]) -> list[Source]:
-        """The same records, for a step that may run on any worker."""
+        """Stores the sources that require capabilities, so that the next step may run on any worker."""
         return [self.stored(source) if source.requires else source for source in sources]
 
     def branches(self, union: Flow) -> Iterator[Source]:
@@ -160,9 +160,9 @@ class Planner:
                 yield from self.sources[flow]
 
     def shared(self, sources: list[Source], may_store: bool) -> list[Source]:
-        """The same records, for several readers."""
+        """Prepares sources for several readers. If `may_store`, stores those with user functions, so that the functions run once."""
         if sources[0].chain[-1:] == (PAIRED,):
-            # Only joins read them, and these take the pairs of a step as they are.
+            # Only joins read this flow, and they take a step's pairs unchanged.
             return [Source(self.written(self.of_pairs(sources)))]
         givens = [source.given for source in sources if source.given]
         if givens and may_store:
@@ -185,7 +185,7 @@ class Planner:
         return self.add_step("union", self.distinct(sources), Step("union", ()))
 
     def written(self, source: Source) -> str:
-        """The name of a step whose result has these pairs."""
+        """Returns the name of a step that outputs this source's pairs, and adds a map step if necessary."""
         name, chain = self.read(source)
         return self.add_step("map", [(name, chain)]) if chain else name
 
@@ -210,7 +210,7 @@ class Planner:
         return name
 
     def distinct(self, sources: list[Source]) -> list[tuple[str, tuple[Operator, ...]]]:
-        """What a step reads. It cannot read a source twice."""
+        """The inputs of a step. A step cannot read a source twice, so a repeated source gets an extra map step."""
         found: dict[str, tuple[Operator, ...]] = {}
         for name, chain in map(self.read, sources):
             found.update({self.add_step("map", [(name, chain or (PAIRED,))]): ()} if name in found else {name: chain})
@@ -224,7 +224,7 @@ class Planner:
         return self.add_step(step.name, [(self.written(own[0]), ())] if is_native else self.distinct(own), step)
 
     def add_step(self, kind: str, sources: list[tuple[str, tuple[Operator, ...]]], step: Step | None = None) -> str:
-        """Without a `step`, it only maps."""
+        """Adds a step and returns its name. Without `step`, it is map-only."""
         step, number = step or Step(kind, ()), len(self.described)
         name = f"{number + 1}-{kind}"
         self.numbers[name] = number
@@ -263,20 +263,20 @@ class Planner:
         """As `Limits` in code/src/python/plan/mod.rs."""
         for n, one in enumerate(self.paid()):
             kept = {"class": one.call.__qualname__, "digest": self.instances[n]} if one.is_kept else None
-            # A function with a concurrency does not spread, because its limit would not count the calls of helpers.
+            # A function with a `concurrency` does not spread to helpers, because the limit would not cover their calls.
             spreads = one.needs_actors and not one.concurrency
             names = [name for name, chain in self.chains.items() if spreads and any(operator.paid is one for operator in chain)]
             yield {"interpreters": one.interpreters, "is_concurrent": one.is_concurrent, "kept": kept, "spreads_in": names}
 
     def shows_tasks(self, shows_parts: bool) -> bool:
-        """Whether the result depends on how its files are divided into tasks. `shows_parts`: whether its own parts stay."""
+        """Whether the result depends on how input files are split into tasks. `shows_parts` means that the result's parts are kept."""
         of_files = [step for step in self.described if any(isinstance(self.inputs.get(one["name"]), Files) for one in step["sources"])]
-        # A step that only maps makes a part of each task.
+        # A map-only step writes one part per task.
         has_parts = shows_parts and any(len(step["sources"]) > 1 or not step["reduces"] for step in of_files)
         return has_parts or any(operator.shows_tasks for operator in self.operators())
 
     def description(self) -> dict[str, object]:
-        """What the program must know of the steps, as `Plan` in code/src/python/plan/mod.rs."""
+        """The description of the steps for the program, matching `Plan` in code/src/python/plan/mod.rs."""
         inputs = [{"name": name, "format": getattr(source, "format", None)} for name, source in self.inputs.items()]
         return {
             "graph": {"inputs": inputs, "steps": self.described},

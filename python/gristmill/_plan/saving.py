@@ -1,4 +1,4 @@
-"""What a checkpoint knows of a job: its folders, and the fingerprints of its tasks and of the calls of each function."""
+"""A job's checkpoint data: its folders, and the fingerprints of its tasks and of each function's calls."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ METHODS = (types.MethodType, types.BuiltinMethodType, types.MethodWrapperType)
 
 
 class Saving(NamedTuple):
-    # The folder that the program gets as its checkpoint, and on this machine that of the saved calls.
+    # The checkpoint folder passed to the program, and for local jobs the folder of saved calls.
     folder: str
     calls: str | None
     # As `Chain.keys`, for each chain.
@@ -29,7 +29,7 @@ class Saving(NamedTuple):
     # The fields `fingerprints` and `dependencies` of `Plan` in code/src/python/plan/mod.rs.
     tasks: dict[str, dict[str, str]]
     identity: str
-    # Whether the job goes on in the folder of an earlier release.
+    # Whether the job resumes in a numbered folder from an earlier release.
     is_numbered: bool
 
 
@@ -50,19 +50,19 @@ def vouched(value: object, outer: tuple[int, ...] = ()) -> object:
     if isinstance(value, METHODS):
         return value.__name__, inner(value.__self__)
     if not isinstance(value, types.FunctionType):
-        # An instance of the user's class is known by its attributes, unless a base has further content.
+        # Identify an instance of a user class by its attributes, unless a library base class may hold other state.
         is_plain = hasattr(value, "__dict__") and not any(is_installed(base.__module__) for base in type(value).__mro__[:-1])
         return (name_of(type(value)), list(vars(value)), inner(*vars(value).values())) if is_plain else value
     code, values = value.__code__, {name: cell.cell_contents for name, cell in cells_of(value)}
     values.update({**(value.__kwdefaults__ or {}), "": value.__defaults__})
-    # A lambda has no name but its code, and the variables of its loop.
+    # A lambda has no name, so identify it by its code and the globals that it reads, such as loop variables.
     is_lambda = code.co_name == "<lambda>"
     values.update((name, value.__globals__.get(name)) for name in operands(code, "LOAD_GLOBAL") if is_lambda)
     return code if is_lambda else name_of(value), inner(*(own for _, own in sorted(values.items())))
 
 
 def identity_of(function: Function) -> tuple[object, ...]:
-    """What the results of its calls depend on."""
+    """The fields of a function that determine the results of its calls."""
     own = function.method, function.call, function.format, function.arguments, function.version
     return own if function.column is None else (*own, function.column)
 
@@ -72,7 +72,7 @@ def versioned_key(function: Function, seeds: Mapping[str, int]) -> str:
 
 
 def functions_of(planner: Planner, is_numbered: bool) -> Iterator[tuple[str, fingerprints.Function]]:
-    """What each kind of task runs, by the name of its chain, and what each operator calls, by CHAIN/POSITION."""
+    """Yields the code to fingerprint: each kind of task by chain name, and each operator's function by CHAIN/POSITION."""
     numbers = {id(function): n for n, function in enumerate(planner.paid(), 1)}
     for n, step in enumerate(planner.described):
         maps = [f"{n}/{number}" for number in range(len(step["sources"]))]
@@ -94,7 +94,7 @@ def functions_of(planner: Planner, is_numbered: bool) -> Iterator[tuple[str, fin
                     yield f"{key}/{at}", fingerprints.Function("a function with options", identity_of(one.paid))
                 elif isinstance(one, Each) and one.functions:
                     yield f"{key}/{at}", fingerprints.Function("a function", (one, classes), earlier, is_opaque)
-                # Its records may have its classes.
+                # Later operators depend on this function, because its records may be instances of its classes.
                 earlier = [*earlier, f"{key}/{at}"] if isinstance(one, Each) and one.functions else earlier
 
 

@@ -1,4 +1,4 @@
-"""Finds the columns of a Dataset without its rows, if Parquet files decide them."""
+"""Infers a Dataset's columns without reading rows, when they all come from Parquet files."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from gristmill._plan.graph import Files, Flow, Step, flows_of
 
 
 def only_chooses(operator: Operator) -> bool:
-    """Whether the rows that it passes on certainly have the columns that they had."""
+    """Whether an operator provably neither adds a column nor mutates its rows."""
     adds_column = isinstance(operator, WithColumn) or bool(operator.paid and operator.paid.column)
     return operator.is_beginning or bool(operator.end) or (operator.takes_views and operator.is_proven() and not adds_column)
 

@@ -25,7 +25,7 @@ from gristmill._worker import names, plan
 LARGE_ITEMS, LARGE_BYTES = 10_000, 256 << 10
 # Maximum number of such files for a plan. Further values stay in the plan's file.
 MAX_LARGE = 64
-# Most generators of random numbers that interpreters watch.
+# Maximum random generators that interpreters watch.
 MAX_GENERATORS = 16
 CACHED = type(functools.lru_cache(len))
 
@@ -35,7 +35,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc, unused-ignore]
         if isinstance(value, type):
             classes.token_of(value)
         if value is os.environ:
-            # A copy would bring all secrets to the store of a cluster.
+            # Pickle a reference: a copy would upload all secrets in the environment to the cluster's store.
             return getattr, (os, "environ")
         if name := generators.name_of(value):
             return generators.shared, (name,)
@@ -43,7 +43,8 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc, unused-ignore]
             # cloudpickle's own `_code_reduce` drops the name of the file, which tracebacks need.
             return marshal.loads, (marshal.dumps(value),)
         if type(value) is CACHED and (value.__module__ == "__main__" or "<locals>" in value.__qualname__):
-            # It would be pickled by its name, which no other interpreter has. It may call itself, so it must exist first.
+            # Pickle would store this cached function by name, which other interpreters lack. Create it empty and fill it later, because it
+            # may be recursive.
             settings = value.cache_parameters() if hasattr(value, "cache_parameters") else {"maxsize": value.cache_info().maxsize}
             return names.empty_cache, (settings,), value.__wrapped__, None, None, names.fill_cache
         if sys.version_info >= (3, 14) and isinstance(value, types.FunctionType) and value.__annotate__:
@@ -52,7 +53,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc, unused-ignore]
 
 
 def with_annotations(function: Any) -> Any:
-    """From Python 3.14 on, annotations are evaluated when cloudpickle asks for them. If that fails, they become text."""
+    """Since Python 3.14, annotations are evaluated when cloudpickle reads them. Replaces them with strings if evaluation fails."""
     try:
         function.__annotations__  # noqa: B018
     except Exception:
@@ -72,7 +73,7 @@ def pickled(value: Any) -> bytes:
 
 
 class HasIdentity(Exception):
-    """A value holds objects that compare by identity. Pickled apart, they would not equal those of other values."""
+    """A value holds objects that compare by identity. In a separate pickle, they would no longer equal other references to them."""
 
 
 class LargePickler(Pickler):
@@ -84,12 +85,12 @@ class LargePickler(Pickler):
 
 
 class PlanPickler(Pickler):
-    """Pickles large values apart, so that a worker that has one does not get it again."""
+    """Pickles large values to separate files, so that a worker that already has one does not fetch it again."""
 
     def __init__(self, file: IO[bytes], folder: str) -> None:
         super().__init__(file)
         self.folder = folder
-        # Each large value with the name of its file, by its identity. One without a name stays in the plan.
+        # The file name and value of each large value, by `id`. A value with an empty name stays in the plan.
         self.large: dict[int, tuple[str, object]] = {}
         # The generators of random numbers that are copied.
         self.generators: dict[int, Any] = {}
@@ -109,7 +110,7 @@ class PlanPickler(Pickler):
             except HasIdentity:
                 self.large[id(value)] = "", value
                 return None
-            # Equal values that are different objects must stay so.
+            # Number the files, so that equal but distinct objects stay distinct.
             name = f"value-{hashlib.sha1(file.getbuffer()).hexdigest()}"
             name += f"-{sum(other.startswith(name) for other, _ in self.large.values())}"
             if not os.path.exists(os.path.join(self.folder, name)):
@@ -129,14 +130,14 @@ def is_large(value: Any) -> bool:
 
 
 def write(path: str, version: int, caller: plan.Caller, fields: dict[str, object], needed: dict[str, type]) -> list[str]:
-    """Writes a plan, and adds its classes to `needed`. Returns the paths of its large values, and removes others."""
+    """Writes a plan, and adds its classes to `needed`. Returns the paths of its large values, and deletes those of earlier plans."""
     folder = os.path.dirname(path)
     with open(path, "wb") as file:
         pickle.dump((plan.versions(version), None), file)
         pickle.dump(tuple(caller), file)
         pickler = PlanPickler(file, folder)
         try:
-            # Both dictionaries have grown by the time that they are pickled.
+            # Pickling `fields` adds entries to both dictionaries, so `Copy` reads them only afterwards.
             pickler.dump((fields, Copy(needed), Copy(pickler.generators)))
         except (TypeError, pickle.PicklingError) as error:
             advice = "create it within the function, or in a module that the function imports"

@@ -1,4 +1,4 @@
-"""What the code of a function refers to."""
+"""Inspects the names and closure cells that a function's bytecode references."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def all_code(code: types.CodeType) -> Iterator[types.CodeType]:
 
 @functools.lru_cache(maxsize=4096)
 def operands(code: types.CodeType, *operations: str) -> list[str]:
-    """The names that these operations have in a function, and in the functions within it."""
+    """The names that these opcodes reference in a function and its nested functions."""
     return sorted({op.argval for inner in all_code(code) for op in dis.get_instructions(inner) if op.opname in operations})
 
 

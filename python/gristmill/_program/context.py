@@ -1,4 +1,4 @@
-"""What a job's functions can ask about their job, and report to it."""
+"""The API through which a job's functions query their job and report to it."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from gristmill._program import process
 from gristmill._program.failures import Joined, Restart, Unstorable
 from gristmill._program.masking import HIDDEN, masked
 
-# Highest value of a counter: it has 64 bits.
+# Maximum value of a counter, a signed 64-bit integer.
 MAX_COUNT = 2**63 - 1
-# Most characters of a status.
+# Maximum characters of a status.
 MAX_STATUS = 4000
 COUNTING = threading.RLock()
 
@@ -37,7 +37,7 @@ class Params(Dict[str, str]):
 params: dict[str, str] = Params()
 
 
-# A skipped record: the reason, its text, and its offset in the task's input, unless it is the current record.
+# A skipped record: the reason, its text, and its offset in the task's input, or None for the current record.
 Skip = Tuple[str, str, Optional[int]]
 # Counters and skipped records.
 Tally = Tuple[Dict[str, int], List[Skip]]
@@ -46,7 +46,7 @@ Tally = Tuple[Dict[str, int], List[Skip]]
 class Scope:
     """What the functions of this module act on: a task, or one call in an actor."""
 
-    # Set for a task: takes its status, and takes a skipped record in place of `skips`.
+    # Set only for a task: `show` publishes its status, and `report` receives skipped records instead of `skips`.
     show: Callable[[str], None] | None = None
     report: Callable[[Skip], None] | None = None
     # Whether the task itself calls a function with options.
@@ -62,7 +62,7 @@ class Scope:
         (self.report or self.skips.append)(skip)
 
     def take(self) -> Tally:
-        """Removes what has been counted and skipped so far."""
+        """Returns and clears the counters and skipped records so far."""
         with COUNTING:
             counts, skips, self.skips = self.counts.copy(), self.skips, []
             self.counts.clear()
@@ -79,10 +79,10 @@ class Scope:
         self.counts.update(counts or ())
 
 
-# The scope of this interpreter, which also holds for threads that a function starts. Concurrent calls each have their own.
+# The current scope of this interpreter, including threads that a function starts. Concurrent calls override it through `CALL`.
 running: Scope | None = None
 CALL: ContextVar[Scope | None] = ContextVar("call", default=None)
-# Has the counters of a job file's top-level statements, which count in the first task.
+# Collects counters from a job file's top-level statements. They are added to the first task.
 EARLY = Scope(None)
 
 
@@ -98,9 +98,9 @@ def using(scope: Scope) -> Iterator[None]:
 
 class Interpreter(NamedTuple):
     number: int
-    """From 0, among the interpreters that hold the same function on this machine."""
+    """Zero-based index among the interpreters that run the same function on this machine."""
     interpreters: int
-    """How many of these there may be."""
+    """The maximum number of those interpreters."""
     threads: int
     """Its share of the job's threads on this machine."""
 
@@ -111,7 +111,7 @@ own = Interpreter(0, 1, os.cpu_count() or 1)
 def interpreter() -> Interpreter:
     """Tells a class or a function with options which of its interpreters runs it, so that it can choose a GPU and its threads.
 
-    The result has its `number`, from 0 on each machine, the most `interpreters` there, and its share of `threads`.
+    The result has its `number`, from 0 on each machine, the maximum number of `interpreters` there, and its share of `threads`.
 
     Examples:
         >>> gm.from_list([1]).map(lambda _: gm.interpreter().number, interpreters=1).collect()
@@ -130,7 +130,7 @@ def add(counts: dict[str, int], name: str, amount: int) -> None:
 
 
 def counter(group: object, name: object, amount: int = 1) -> None:
-    """Adds to a counter of the job. Only tasks that succeed count. The sums are in `counters`, by "GROUP:NAME".
+    """Adds to a counter of the job. Only successful tasks contribute. The sums are in `counters`, keyed by "GROUP:NAME".
 
     Args:
         group: The first part of its name.

@@ -8,20 +8,20 @@ from typing import Literal, TypedDict
 class Wrong(Exception):
     """The job's code has returned an invalid value."""
 
-    # Whether the value comes from the current record, and not from any of a batch.
+    # Whether the value can be attributed to the current record, rather than to some record in a batch.
     has_record = True
-    # The attribute of an `Action` without which the job would not have failed, if there is one.
+    # The `Action` attribute that caused the failure, or "". The action retries with that attribute turned off.
     caused_by = ""
 
 
 class Unstorable(Wrong):
-    """The job would not have failed if its records had gone from one function to the next without being stored."""
+    """The job failed only because its records were stored between two functions."""
 
     caused_by = "shares"
 
 
 class Joined(Wrong):
-    """The job would not have failed if each file had had its own task."""
+    """The job failed only because several files shared a task."""
 
     caused_by = "joins_files"
 

@@ -1,4 +1,4 @@
-"""Generators of random numbers. Copies of one state would draw the same numbers in each interpreter."""
+"""Seeds and watches random generators. Copies of one generator would draw the same numbers in every interpreter."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from typing import Any, Iterable, Iterator, Mapping
 
 from gristmill._program.user_warnings import warn
 
-# The generators behind the functions of these modules: the module and the name of each.
+# The global generator behind each module's functions, as (module, attribute).
 SHARED = {"random": ("random", "_inst"), "numpy.random": ("numpy.random.mtrand", "_rand")}
-# The copies that the current job has, each with its state at the start.
+# The current job's copied generators, each with its initial state.
 copies: list[tuple[Any, bytes]] = []
 
 
@@ -41,7 +41,7 @@ def seed(seeds: Mapping[str, int], task: str) -> None:
 
 @contextlib.contextmanager
 def restored(names: Iterable[str]) -> Iterator[None]:
-    """At its end, the shared generators of these modules have the states that they had at its start."""
+    """Restores the state of these modules' shared generators on exit."""
     with contextlib.ExitStack() as stack:
         for own in map(shared, names):
             get, set_ = (own.getstate, own.setstate) if hasattr(own, "getstate") else (own.get_state, own.set_state)

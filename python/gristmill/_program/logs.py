@@ -9,7 +9,7 @@ from typing import Any, Mapping
 
 from gristmill._program import user_warnings
 
-# Most records that an interpreter sends for one job, and most characters of each.
+# Maximum records that an interpreter sends per job, and maximum characters of each.
 MAX_RECORDS, MAX_TEXT = 10_000, 16_000
 
 
@@ -20,7 +20,7 @@ def levels() -> dict[str, int]:
 
 
 def is_handled(name: str) -> bool:
-    """Whether a logger below the root has a handler. Its module has added the same one in the other interpreter."""
+    """Whether a non-root logger has a handler. Its module has installed the same handler in the other interpreter."""
     logger = logging.getLogger(name)
     while logger.parent and all(type(handler) is logging.NullHandler for handler in logger.handlers):
         logger = logger.parent

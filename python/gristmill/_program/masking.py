@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from typing import AnyStr
 
-# A shorter line of a value is not masked, as in cluster/src/node/secrets.rs.
+# Lines of a secret that are shorter than this are not masked, as in cluster/src/node/secrets.rs.
 MIN_LINE = 6
 # Read before the job's code can change the environment.
 VALUES = [os.environ.get(name, "") for name in os.environ.get("GRISTMILL_SECRETS", "").split(",")]
@@ -15,7 +15,7 @@ HIDDEN = sorted(filter(None, {*VALUES, *LINES}), key=lambda text: (-len(text), t
 
 
 def masked(data: AnyStr) -> AnyStr:
-    """Bytes keep their length, so that a pickle stays valid."""
+    """Replaces secrets with asterisks. Bytes keep their length, so that a pickle stays valid."""
     for value in HIDDEN:
         data = data.replace(value, "***") if isinstance(data, str) else data.replace(value.encode(), b"*" * len(value.encode()))
     return data

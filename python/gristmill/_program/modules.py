@@ -1,4 +1,4 @@
-"""Tells the user's own modules from installed ones."""
+"""Distinguishes the user's own modules from installed ones."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ def is_installed(name: str | None) -> bool:
 
 
 def own_modules() -> Iterator[tuple[str, str]]:
-    """The name and the file of each loaded module of the user, except the program itself."""
+    """The name and file of each loaded user module, except the main script."""
     for name, module in list(sys.modules.items()):
-        # Lazy modules load themselves if they are asked for an attribute.
+        # Bypass normal attribute access, which would load a lazy module.
         names = object.__getattribute__(module, "__dict__") if isinstance(module, type(sys)) else {}
         path = names.get("__file__")
         if isinstance(path, str) and is_own(path) and names.get("__spec__") and name not in ("__main__", "__mp_main__"):

@@ -1,11 +1,11 @@
-"""What this interpreter knows of the way in which it was started."""
+"""Process-wide settings that depend on how this interpreter was started."""
 
 from __future__ import annotations
 
 import os
 import sys
 
-# Whether the program has started it below a supervisor. Otherwise it has a terminal, or is the user's own.
+# Whether the program started this interpreter under a supervisor. Otherwise it has a terminal, or is the user's own interpreter.
 is_supervised = False
 # The folder for values that do not fit in memory.
 temporary = os.path.abspath(os.environ.get("TMPDIR", "."))

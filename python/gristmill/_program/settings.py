@@ -1,4 +1,4 @@
-"""Settings that a program makes for its whole interpreter, and that shape what its functions compute."""
+"""Interpreter-wide settings of the user's script that affect what its functions compute."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def set_decimal(decimal: ModuleType, context: dict[str, Any]) -> None:
 
 
 def pandas_options(pandas: ModuleType) -> dict[str, Any]:
-    """The options that differ from their defaults, which only this private table has."""
+    """The options that differ from their defaults. Only a private table of pandas has the defaults."""
     config, changed = sys.modules.get("pandas._config.config"), {}
     for name, option in getattr(config, "_registered_options", {}).items():
         value = getattr(config, "_global_config", {})
@@ -85,13 +85,13 @@ def changed() -> dict[str, Any]:
 
 
 def is_imported(name: str) -> bool:
-    """Whether the import of a module is complete. Another thread may be within it."""
+    """Whether a module is fully imported. Another thread may still be importing it."""
     module = sys.modules.get(name)
     return module is not None and not getattr(module.__spec__, "_initializing", False)
 
 
 def apply(values: dict[str, Any]) -> None:
-    """Makes the settings that `changed` has returned in another interpreter, except for packages that this one lacks."""
+    """Applies settings that `changed` returned in another interpreter. Skips packages that are missing here."""
     for name, value in values.items():
         try:
             module = importlib.import_module(SETTINGS[name].module)

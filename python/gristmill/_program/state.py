@@ -1,7 +1,7 @@
-"""Notices a function that remembers something from one call to the next. It would give other results in another interpreter.
+"""Detects functions that keep state between calls, which would give different results in another interpreter.
 
-A *summary* has the plain values that a function can reach and change. State shows as a value that differs between two summaries.
-A cache only gains keys, and a model is set once, so neither counts. Objects of installed packages are not examined.
+A *summary* holds the plain values that a function can reach and mutate. State shows as a value that differs between two summaries. A cache
+that only gains keys and a model that is set once are not treated as state. Objects of installed packages are not examined.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ from gristmill._program.values import IMMUTABLE, shown
 Summary = Dict[str, str]
 # Maximum values of a summary, and maximum items of each collection in it.
 MAX_VALUES, MAX_ITEMS = 400, 32
-# How variables look before a function has loaded something into them.
+# Summary texts of a variable that has not been initialised yet.
 UNSET = ("None", "False", "0 items")
-# The values that a call in this interpreter has loaded.
+# Values that calls in this interpreter initialised once, such as models.
 loaded: Summary = {}
 
 
@@ -41,7 +41,7 @@ class Walk:
                 self.values[path] = shown(value[:200] if isinstance(value, (str, bytes)) else value)
             elif id(value) not in seen:
                 seen[id(value)] = value
-                # A proxy may fail at any question, and another thread may change a collection.
+                # A proxy object may raise on any attribute access, and another thread may mutate a collection.
                 with contextlib.suppress(Exception):
                     self.add(path, value)
 
@@ -92,7 +92,7 @@ class Watch:
 
     def summary(self) -> Summary:
         walk = Walk(self.functions)
-        # A constant may differ among interpreters, as a temporary folder does.
+        # Ignore constants: they may differ between interpreters, as the path of a temporary folder does.
         constants = {path for path, name in walk.variables.items() if name not in self.assigned and name not in walk.assigned}
         return {path: text for path, text in walk.values.items() if path not in constants}
 

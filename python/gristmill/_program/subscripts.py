@@ -41,7 +41,7 @@ def uses(code: types.CodeType, variable: str) -> Iterator[str | None]:
         names = one.argval if type(one.argval) is tuple else (one.argval,)
         if (one.opcode not in dis.haslocal and one.opcode not in dis.hasfree) or variable not in names:
             continue
-        # The last name of such an instruction is loaded, unless it is stored.
+        # A fused instruction loads its last name, unless it ends in a store.
         is_load = "LOAD" in one.opname and not one.opname.endswith(("STORE_FAST", "CLEAR"))
         if not is_load or (one.opname.startswith("STORE") and names[0] == variable):
             yield None

@@ -1,4 +1,4 @@
-"""Python's warnings in jobs. An interpreter applies the filters of the program that started the job, and sends it the rest."""
+"""Forwards Python warnings from jobs. An interpreter applies the caller's filters, and sends the caller the warnings that pass."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ import warnings
 from types import FrameType
 from typing import Any, Sequence
 
-# Most warnings that an interpreter sends for one job, and most characters of each.
+# Maximum warnings that an interpreter sends per job, and maximum characters of each.
 MAX_WARNINGS, MAX_TEXT = 100, 4000
-# The data of the job's warnings so far, and the frames that are not sent yet. A finalizer may warn while another is written.
+# The job's warnings so far, and the frames not yet sent. Frames are queued because a finalizer may warn while one is being written.
 seen: set[str] = set()
 unsent: list[bytes] = []
 # The notes of this interpreter's job, each with whether it was sent.
@@ -19,7 +19,7 @@ notes: dict[str, bool] = {}
 
 
 class GristmillWarning(UserWarning):
-    """A job probably does not do what its author means. The message has the line to write instead.
+    """A job probably does not do what its author intended. The message suggests the code to write instead.
 
     Examples:
         >>> import warnings
@@ -44,7 +44,7 @@ def warn(text: str) -> None:
 
 
 def note(text: str) -> None:
-    """Tells the user of a likely mistake or a cost, once. The text follows the name of the job's file."""
+    """Queues a one-time note about a likely mistake or a cost. The job file's name is prepended to the text."""
     notes.setdefault(text, False)
 
 

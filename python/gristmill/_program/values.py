@@ -1,4 +1,4 @@
-"""Sets of Python's types, and the text of a value for messages."""
+"""Sets of Python types, and a truncated `repr` for messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Notices variables that differ from what a function's author has seen: later in the program, or in another interpreter."""
+"""Detects variables whose value differs from what a function's author saw, because they changed later or in another interpreter."""
 
 from __future__ import annotations
 
@@ -19,16 +19,16 @@ from gristmill._program.user_warnings import warn
 from gristmill._program.values import PLAIN
 
 COLLECTIONS = (dict, list, tuple, set, frozenset)
-# An outline has this many items of each collection, and as many levels.
+# An outline covers at most `ITEMS` items of each collection, and `LEVELS` levels of nesting.
 ITEMS, LEVELS = 50, 2
 
 
 def outline(value: Any, levels: int = LEVELS) -> Any:
-    """Plain values that differ if a setting or a small collection does. Its cost does not grow with the value's size."""
+    """Summarises a value as plain data that changes when a setting or small collection changes. The cost is independent of its size."""
     try:
         return outline_of(value, levels)
     except Exception:
-        # A proxy may fail at any question.
+        # A proxy object may raise on any attribute access.
         return type(value).__name__
 
 
@@ -42,7 +42,7 @@ def outline_of(value: Any, levels: int) -> Any:
     if isinstance(value, (set, frozenset)):
         return len(value), len(value) <= ITEMS and sorted(repr(outline(item, levels - 1)) for item in value)
     if isinstance(value, dict):
-        # A dictionary that was filled from a set has another order in each interpreter.
+        # Sort the items: a dictionary filled from a set has a different order in each interpreter.
         items = ([outline(part, levels - 1) for part in item] for item in list(islice(value.items(), ITEMS)))
         return len(value), len(value) <= ITEMS and sorted(map(repr, items))
     if isinstance(value, (list, tuple)):
@@ -54,7 +54,7 @@ def outline_of(value: Any, levels: int) -> Any:
 
 
 def checksum(module: Any, name: str) -> int:
-    """Of a variable of a module. On a cluster, the module is in another folder."""
+    """Checksum of a module variable. It is 0 if the value contains the module's folder, which differs on a cluster."""
     text = repr(outline(vars(module).get(name)))
     is_path = (os.path.dirname(getattr(module, "__file__", None) or "") or "\0") in text
     return 0 if is_path else zlib.crc32(text.encode("utf-8", "backslashreplace")) & 0xFFFF
@@ -65,7 +65,7 @@ first: weakref.WeakKeyDictionary[Any, dict[str, int]] = weakref.WeakKeyDictionar
 
 
 def compare(callers: Mapping[tuple[str, str], int]) -> Iterator[Any]:
-    """Warns of variables of modules whose checksums differ from the caller's. Gives those that are generators."""
+    """Warns about module variables whose checksums differ from the caller's. Yields the variables that are random generators."""
     for (module_name, name), wanted in callers.items():
         try:
             module = sys.modules.get(module_name) or importlib.import_module(module_name)

@@ -1,1 +1,1 @@
-"""What the operators of a task share: the streams to the program, the position in the input, and the output."""
+"""What a task's operators share: the streams to the `gristmill` program, the position in the input, and the output."""

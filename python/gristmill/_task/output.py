@@ -24,18 +24,18 @@ from gristmill._task.streams import Bytes, Streams
 from gristmill._task.views import encoded
 from gristmill._task.writer import Table, Writer
 
-# Target bytes of a frame, and maximum keys and values in one, which stay in the processor's cache.
+# Target bytes of a frame, and maximum keys and values per frame, so that they stay in the CPU cache.
 BYTES, ITEMS = 256 << 10, 4_000
 # Seconds for which `Delivered` buffers pairs. It checks the time at each new pair.
 PERIOD = 0.01
-# Most rows that are packed together. They may be large.
+# Maximum rows packed together. The limit is low because rows may be large.
 RUN = 32
 # Types that a frame holds without conversion.
 UNCHANGED = PLAIN - {bytes}
 NO_ARRAYS = IMMUTABLE | {list, tuple, dict}
-# Halves of surrogate pairs. Those in between stand for bytes that were not UTF-8.
+# Lone surrogates, except U+DC80 to U+DCFF, which stand for bytes that were not UTF-8.
 HALF = re.compile("[\ud800-\udc7f\udd00-\udfff]")
-# Types that are written as Python shows them.
+# Types that are written with `str`.
 SHOWN = PLAIN - {bytes, type(None)}
 AS_TABLE = "for output that can be read back, add --output-format jsonl, csv or parquet"
 
@@ -56,7 +56,7 @@ class Output(Writer):
             self.write_stream(stream)
 
     def write_stream(self, stream: Bytes) -> None:
-        """Sends a batch in Arrow's IPC format, after all that was written."""
+        """Flushes pending output, then sends a batch in Arrow's IPC format."""
         self.flush()
         self.streams.write(Up.BATCH, stream)
 
@@ -68,7 +68,7 @@ class Lines(Output):
         super().__init__(streams)
         self.lines: list[str] = []
         self.bytes = 0
-        # Numbers of lines that have only a value, and of those with both.
+        # Counts of lines with only a value, and of lines with both key and value.
         self.keyless = self.whole = 0
 
     def write(self, pairs: Iterable[Any]) -> None:
@@ -101,7 +101,7 @@ class Lines(Output):
 
 
 def key_field(key: Any) -> str:
-    """An enum that is a number is written as that number, which is the same key."""
+    """Writes a numeric enum as its number, because both are the same key."""
     return field(simpler(key) if isinstance(key, (int, float)) and type(key) not in PLAIN and not hasattr(key, "dtype") else key)
 
 
@@ -116,7 +116,7 @@ def field(value: Any) -> str:
         text = str(value)
         if text.startswith("<") and " at 0x" in text:
             note(f"writes a {type(value).__name__}, which has no text of its own; convert it, as in list(value)")
-        # Arrays and data frames shorten their text, and wrap it.
+        # The `str` of an array or data frame is abbreviated and wrapped, so those are written as JSON.
         if not getattr(value, "shape", None) and not (is_record(value) and ("..." in text or "\n" in text)):
             return text
     try:
@@ -137,7 +137,7 @@ def dumped(value: Any) -> str:
 
 
 def with_names(value: Any) -> Any:
-    """The value with text for those keys of its dictionaries that the module json rejects."""
+    """Converts dictionary keys that `json` rejects to strings, recursively."""
     if isinstance(value, dict):
         return {name_of(key): with_names(item) for key, item in value.items()}
     if isinstance(value, (list, tuple)):
@@ -146,16 +146,16 @@ def with_names(value: Any) -> Any:
 
 
 class Rows(Output):
-    """Each pair is a row. Its cells are taken at once, because a function may change a record after it has yielded it."""
+    """Writes each pair as a row. Cells are copied immediately, because a function may mutate a record after yielding it."""
 
     def __init__(self, streams: Streams, has_types: bool) -> None:
-        """If the output `has_types`, rows with arrays are sent as columns, so that their numbers keep theirs."""
+        """With `has_types`, rows that contain arrays are sent as columns, which preserves their dtypes."""
         super().__init__(streams)
         self.packed, self.has_types = bytearray(), has_types
-        # These columns, and their estimated bytes.
+        # Buffered columns of rows with arrays, and their estimated bytes.
         self.columns: dict[str, list[Any]] = {}
         self.bytes = 0
-        # The names of the last rows, their cells, and the number of these from which they are packed.
+        # The column names of the buffered rows, their cells, and the cell count that triggers packing.
         self.names: tuple[str, ...] | None = None
         self.cells: list[Any] = []
         self.most = 0
@@ -254,7 +254,7 @@ def typed(cells: list[Any]) -> object:
 
 
 def row_of(key: Any, value: Any) -> Any:
-    """The fields of a record, after the key if there is one. Any other value and its key are two columns."""
+    """Builds a row from a record's fields, preceded by the key if there is one. Any other value gives the columns `key` and `value`."""
     if type(value) is not dict and not is_record(value):
         return {"key": packable(key), "value": packable(value)}
     row = packable(value)
@@ -274,7 +274,7 @@ class Pairs(Output):
         self.is_shuffled = is_shuffled
         # Whether `write` checks that keys can be hashed.
         self.are_hashed = is_shuffled
-        # The number of keys and values at which they are sent is small until their size is known.
+        # Buffered keys and values, and their flush threshold, which starts small until their size is known.
         self.items: list[Any] = []
         self.most = 16
 
@@ -283,7 +283,7 @@ class Pairs(Output):
         for pair in pairs:
             key, value = pair if type(pair) is tuple else checked(pair)
             if is_shuffled:
-                # A key that cannot be grouped fails at its record.
+                # Fail on an unhashable key now, so that the error names the right record.
                 hash(key)
             items.append(key)
             items.append(value)
@@ -316,7 +316,7 @@ class Pairs(Output):
 
 
 class Delivered(Pairs):
-    """Pairs that the calling program waits for."""
+    """Pairs streamed to the calling program. They are flushed every `PERIOD` seconds, because it waits for them."""
 
     due = 0.0
 
@@ -337,7 +337,7 @@ class Delivered(Pairs):
 
 
 def has_got_tags(items: list[Any]) -> bool:
-    """Converts alternating keys and values to types that marshal preserves, if none of them needs to be pickled."""
+    """Tags alternating keys and values in place, so that marshal preserves them. Returns False if any needs to be pickled."""
     keys, values = with_tags(items[::2], {tuple}), items[1::2]
     tagged_values = None if keys is None or bytes in map(type, values) else with_tags(values)
     if keys is not None and tagged_values is not None:

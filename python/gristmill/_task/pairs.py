@@ -13,7 +13,7 @@ from gristmill._program.failures import Wrong
 from gristmill._program.user_warnings import note
 from gristmill._program.values import PLAIN, shown
 
-# Types of results that are one value, whatever the function.
+# Return types that always mean a single value.
 SCALARS = PLAIN - {type(None)}
 COLLECTIONS = (list, set, frozenset)
 
@@ -39,7 +39,7 @@ def pairs_of(made: Any, what: str) -> Any:
 
 
 def checked(pair: Any) -> Any:
-    """An item that is no plain tuple, unless unpacking it would give letters, names or members in place of a pair."""
+    """Validates a pair that is not a plain tuple. Rejects strings, mappings and sets, which would unpack into letters, keys or members."""
     if isinstance(pair, (str, bytes, Mapping, Set)):
         advice = "`yield None, value` with --map-only, or `yield key, value`"
         raise Wrong(f"expected a pair of a key and a value, not {shown(pair)}; write {advice}")
@@ -78,7 +78,7 @@ def with_key(key: Any, one: Any) -> Any:
 
 
 def is_same(value: Any, key: Any) -> bool:
-    """Whether a value equals a key. An array compares item by item, and is no key."""
+    """Whether a value equals a key. An array never does: it compares element-wise and cannot be a key."""
     try:
         return value is key or (not getattr(value, "shape", None) and bool(value == key))
     except (TypeError, ValueError):

@@ -1,4 +1,4 @@
-"""How far a task is in its input: for its progress, and for the place of an error or a skipped record."""
+"""Tracks a task's position in its input, to report progress and to locate errors and skipped records."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class Deferring(Protocol):
 
 
 class Cursor:
-    """Tells the operators between an `Open` and a `Close` which row of a table they have. They pass on one row at a time."""
+    """Tracks which table row the operators between an `Open` and a `Close` are processing. They forward one row at a time."""
 
     def __init__(self, close: Writer) -> None:
         # These operators and their windows, in the order of the chain.
@@ -53,7 +53,7 @@ class Cursor:
 
 class Position:
     def __init__(self, parsed: str) -> None:
-        # The format that the program has parsed: "csv", "json", "parquet" or "". Whether the task has had several files.
+        # The format that the program parsed: "csv", "json", "parquet" or "". Whether the task has read more than one file.
         self.parsed, self.has_files = parsed, False
         # For errors: the current key or record.
         self.at: Record = None
@@ -78,7 +78,7 @@ class Position:
         self.length, self.offsets, self.lines, self.count = length, offsets, lines, 0
 
     def through(self, records: Sequence[Record]) -> Iterator[Record]:
-        """The next records of the frame. The position follows the iterator."""
+        """Returns an iterator over the frame's next records. Advancing it advances the position."""
         self.records, self.left, self.count = records, iter(records), self.count + len(records)
         return self.left
 

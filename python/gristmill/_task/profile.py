@@ -1,4 +1,4 @@
-"""Finds where an interpreter spends its time, by looking at the stack of its main thread now and then."""
+"""A sampling profiler for the main thread of an interpreter."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from gristmill._program.modules import is_own
 
 # Seconds between samples.
 PERIOD = 0.02
-# Maximum lines that a task reports. Further ones count only for their functions.
+# Maximum source lines that a task reports. Time in other lines is attributed only to their functions.
 MAX_LINES = 50
 # Labels for time in the package's own modules.
 READING, SHUFFLE, WRITING, STARTING, OTHER = "reading", "shuffle", "writing", "starting", "operators and built-in functions"
@@ -27,7 +27,7 @@ WORK = {
     **dict.fromkeys(("send", "_task.output", "_task.shuffle", "_task.streams"), WRITING),
 }
 PASSERS = tuple(f"_calls.{name}" for name in ("actors", "copies", "journal", "outcomes", "window"))
-# Time in these modules counts for their caller.
+# Time in these modules is attributed to their caller.
 CODECS = ("arrow", "cells", "classes", "keys", "libraries", "results", "tables", "tags", "types", "values")
 HELPERS = ("_program.", "_task.pairs", *(f"_codec.{name}" for name in CODECS))
 # While a task runs: which of READING and WRITING is part of a shuffle, or "".
@@ -70,7 +70,7 @@ def is_users(file: str) -> bool:
 
 
 def place_of(stack: Sequence[tuple[FrameType, int]]) -> str:
-    """The innermost line of the user's code, among frames from the outermost on."""
+    """The innermost line of user code in a stack, which is ordered outermost first."""
     own = [(frame.f_code.co_filename, line) for frame, line in stack if is_users(frame.f_code.co_filename)]
     return f"{os.path.basename(own[-1][0])}, line {own[-1][1]}" if own else ""
 
@@ -93,7 +93,7 @@ def module_of(frame: FrameType) -> str:
 
 
 def found_in(frame: FrameType | None) -> tuple[str, str] | None:
-    """The function and the line of a stack. None if it waits for other interpreters, which report that time."""
+    """Attributes a stack sample to a function and line. None while waiting for other interpreters, which report that time themselves."""
     inner: list[tuple[FrameType, int]] = []
     while frame and (not module_of(frame) or module_of(frame).startswith(HELPERS)):
         inner.insert(0, (frame, frame.f_lineno))

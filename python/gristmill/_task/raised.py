@@ -13,9 +13,9 @@ from gristmill._codec.classes import dumps
 from gristmill._program.failures import Wrong
 from gristmill._program.masking import masked
 
-# Most bytes of the exception, and of its record, after compression. A cluster keeps 256 KiB for both and the traceback.
+# Maximum compressed bytes of the exception, and of its record. A cluster stores 256 KiB for both plus the traceback.
 MAX_BYTES = 64 << 10
-# Most characters of the traceback.
+# Maximum characters of the traceback.
 MAX_TRACEBACK = 8000
 # The modules that call functions, with the record in a variable `record`.
 CALLERS = tuple(f"gristmill.{name}" for name in ("_operators.", "_calls.attempts", "_calls.concurrent"))
@@ -37,12 +37,12 @@ def rebuilt(cls: type[BaseException], arguments: tuple[Any, ...], attributes: di
     return error
 
 
-# The packages of all releases know it by this name.
+# All released packages refer to the function by this module name.
 rebuilt.__module__ = "gristmill._worker.raised"
 
 
 class Rebuilt:
-    """Pickles an exception without a call of its `__init__`, which may take other arguments than those that it keeps."""
+    """Pickles an exception without calling its `__init__`, whose parameters may differ from its `args`."""
 
     def __init__(self, *parts: Any) -> None:
         self.parts = parts
@@ -67,7 +67,7 @@ def unpacked(data: str | None) -> Any:
 
 
 def forms(error: BaseException) -> Iterator[str | None]:
-    """The exception as pickles, from the most faithful on."""
+    """Yields pickles of the exception, the most faithful first."""
     for form in (error, Rebuilt(type(error), error.args, vars(error))):
         data = packed(form)
         yield data if str(unpacked(data)).encode(errors="replace") == masked(str(error).encode(errors="replace")) else None

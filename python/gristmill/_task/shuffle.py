@@ -1,4 +1,4 @@
-"""The destination of pairs that a reducer will get: groups them by key where that pays, combines them, and sends them."""
+"""Map output for the shuffle: groups pairs by key when that is worthwhile, combines them, and sends them."""
 
 from __future__ import annotations
 
@@ -23,12 +23,11 @@ from gristmill._task.streams import Streams
 HASH = struct.pack("<I", 0xFFFFFFFF)
 # Target bytes of a frame.
 WANTED = 4 << 20
-# Maximum pairs held before they are sent, and its initial value. With a combine function, which gains from larger groups,
-# the former is this many times as high.
+# Maximum and initial flush threshold, in pairs. A combine function gains from larger groups, so `FOR_COMBINE` multiplies the threshold.
 PAIRS, FIRST, FOR_COMBINE = 200_000, 10_000, 4
-# Maximum bytes of input whose pairs are held, and its value until the size of some pairs is known.
+# Maximum bytes of input whose pairs are buffered, and the initial limit until the size of the pairs is known.
 HELD, FIRST_HELD = 16 << 20, 128 << 10
-# Grouping pays from this many values per key. Below that, only as many keys are held as fit into the processor's cache.
+# Grouping is worthwhile from `REPEATS` values per key. Below that, at most `CACHED` keys are buffered, which fit in the CPU cache.
 REPEATS, CACHED = 1.25, 4096
 
 
@@ -37,7 +36,7 @@ class Grouping(NamedTuple):
 
     combine: Callable[[Any, list[Any]], Any] | None = None
     partition: Callable[[Any, int], Any] | None = None
-    # Whether the file has another such function.
+    # Whether the file has a `shuffle_function`, which also needs groups.
     is_needed: bool = False
 
 
@@ -54,13 +53,13 @@ class Shuffle(Output):
         self.needs_groups = bool(self.combine or self.partition or grouping.is_needed)
         self.groups: dict[Any, list[Any]] = defaultdict(list)
         self.ungrouped: Pairs | None = None
-        # Number of pairs held, its maximum, and the bytes of input whose pairs may still be added.
+        # The number of buffered pairs, their flush threshold, and the input bytes left before a flush.
         self.n, self.most, self.room = 0, FIRST, FIRST_HELD
 
     def write(self, pairs: Iterable[Any]) -> None:
         pairs = iter(pairs)
         while not self.ungrouped:
-            # The batch ends at the same pair, however the pairs are divided among calls.
+            # End the batch at the same pair, regardless of how the pairs are split across calls.
             groups, room = self.groups, repeat(None, wanted := self.most - self.n + 1)
             for pair, _ in zip(islice(pairs, wanted), room):
                 key, value = pair if type(pair) is tuple else checked(pair)
@@ -131,7 +130,7 @@ class Shuffle(Output):
             for key in groups:
                 self.position.at = key
                 groups[key] = pickled(groups[key])
-        # Without groups, such values would be pickled one by one.
+        # Keep grouping: ungrouped, such values would be pickled one by one.
         self.needs_groups = self.needs_groups or kind is Up.PICKLED_GROUPS or type(next(iter(groups.values()), [0])[0]) is bytes
         payload = payload or marshal.dumps(dict(groups), 2)
         self.most = max(1, min(PAIRS, n * WANTED // len(payload))) * (FOR_COMBINE if self.combine else 1)
@@ -139,7 +138,7 @@ class Shuffle(Output):
 
 
 def with_all_tags(groups: dict[Any, Any], n: int) -> bytes | None:
-    """Groups of n values in marshal's format, if their dates, times and Decimals are all that it lacks."""
+    """Marshals groups with n values in total, tagging dates, times and Decimals. None if they contain other unsupported types."""
     keys = with_tags(list(groups), {tuple})
     values = keys and with_tags(list(groups.values()), room=MAX_ITEMS * n)
     return marshal.dumps(dict(zip(keys, values)), 2) if keys and values else None

@@ -17,7 +17,7 @@ from gristmill._task.frames import HEAD, Down, Up
 Bytes = Union[bytes, bytearray, memoryview]
 DOWN = list(Down)
 PAIRS = {Up.GROUPS, Up.PICKLED_GROUPS, Up.SHUFFLED, Up.NUMBERS, Up.PAIRS}
-# Bytes of frames with pairs that are sent together. Each write wakes the reader.
+# Flush threshold for frames with pairs, in bytes. They are buffered because each write wakes the reader.
 BUFFERED = 256 << 10
 # Seconds between two heartbeats.
 ALIVE = 1.0
@@ -49,7 +49,7 @@ def as_json(value: object) -> bytes:
 
 
 def standard_streams() -> tuple[int, int]:
-    """Takes standard input and output for frames. The job's code gets others, so that it cannot disturb them."""
+    """Reserves standard input and output for frames, and redirects the job's own, so that its code cannot corrupt the frames."""
     taken = os.dup(0), os.dup(1)
     nothing = os.open(os.devnull, os.O_RDONLY)
     os.dup2(nothing, 0)
@@ -65,12 +65,10 @@ class Closed(BaseException):
 
 
 class Streams:
-    """The streams of frames, over two descriptors."""
-
     def __init__(self, input_: int, output: int) -> None:
         self.input = os.fdopen(input_, "rb", 1 << 20, closefd=False)
         self.output, self.lock = output, threading.RLock()
-        # The threads of a library may read an open file.
+        # Serialises reads, because a library's threads may read from an open file.
         self.reading = threading.Lock()
         self.unsent, self.owner = bytearray(), os.getpid()
         # Frames that arrived while `ask` waited, and whether the program now holds further input back.

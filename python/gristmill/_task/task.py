@@ -34,7 +34,7 @@ class Description(NamedTuple):
     map_only: bool
     pass_: Pass | None
     plan: str | None
-    # Its first input: the name, the bytes, the format that the program parses, and whether records are bytes.
+    # The first input: its name, its size in bytes, the format that the program parses, and whether records are bytes.
     name: str
     size: int
     parsed: str
@@ -46,7 +46,7 @@ class Description(NamedTuple):
     pairs: bool
     # The number of records that it may skip.
     skip: int
-    # With a limit: the maximum records that it must write, and whether all of them are needed, whatever other tasks write.
+    # With a limit: the maximum records to write, and whether all of them are needed regardless of what other tasks write.
     room: int | None
     is_exact: bool
     # Whether helpers may take part, and whether all functions with options run in actors.
@@ -54,9 +54,9 @@ class Description(NamedTuple):
     isolates: bool
     # Whether its records are open files, which no actor can get.
     opens_files: bool
-    # Whether the calling program gets its output while it runs. It then cannot start again.
+    # Whether its output is streamed to the calling program. The task then cannot restart.
     delivers: bool
-    # On a cluster: the units of its step's concurrency that it holds, and the number of all.
+    # On a cluster: the units of the step's concurrency that this task holds, and the total units.
     share: tuple[int, int] | None
 
 
@@ -75,7 +75,7 @@ class Opening(Protocol):
         """The number of the first batch that the program must still hold."""
 
     def complete(self, error: BaseException) -> None:
-        """If one of the functions has failed at a narrow row, adds the other columns to that row."""
+        """If a function failed on a narrow row, adds the missing columns to that row for the error report."""
 
 
 class Limit(Protocol):
@@ -99,7 +99,7 @@ class Task:
         self.windows: list[Deferring] = []
         self.openings: list[Opening] = []
         self.limit: Limit | None = None
-        # They run when the task ends, also after an error.
+        # Callbacks that run when the task ends, even after an error.
         self.cleanups = contextlib.ExitStack()
         # While the chain is built from its end: set between a `Close` and its `Open`.
         self.cursor: Cursor | None = None

@@ -15,7 +15,7 @@ from gristmill._task.profile import place_of
 
 
 def is_ours(path: str) -> bool:
-    # Only the name of the folder is compared: Python resolves links in the paths of modules, but not in that of the program.
+    # Compare only the folder name: Python resolves symlinks in module paths, but not in the path of the main script.
     return "/.harness/" in path or path.startswith(OURS)
 
 
@@ -48,14 +48,17 @@ def without_ours(told: traceback.TracebackException | None) -> None:
 
 
 def advice(error: BaseException) -> str:
-    """What to do about an error that comes from the way in which jobs run, or "" for any other."""
+    """Advice for an error caused by the job's environment, such as a file that was not shipped. "" for any other error."""
     if isinstance(error, ModuleNotFoundError) and not denied_folders(error):
         return "; ship a module of your own with --file, and packages with --requirements"
     return "; a job has only the files that you ship with --file" if isinstance(error, FileNotFoundError) else ""
 
 
 def described(error: BaseException, at: object = None, name: str = "", raises: bool = True, input_: str | None = None) -> Failure:
-    """An error of the job's code at a record of `input_`. `name` is that of its file. `raises`: a Python program raises it again."""
+    """Describes an error that the job's code raised at record `at` of `input_`.
+
+    `name` is the job file's name. `raises` means that a Python caller will re-raise the exception.
+    """
     if isinstance(error, Forwarded):
         return error.failure.copy()
     if isinstance(error, Restart):
@@ -70,7 +73,7 @@ def described(error: BaseException, at: object = None, name: str = "", raises: b
         lines = (last[-1] if isinstance(error, SyntaxError) else last[0]).strip().splitlines()
         what = lines[0] if lines else type(error).__name__
         if not frames and isinstance(error, (TypeError, ValueError)) and ("unpack" in what or "unhashable" in what):
-            # The code has returned an invalid value, which failed in this file.
+            # The job's code returned an invalid value, which then failed inside this package.
             what = f"expected a pair of a hashable key and a value: {error}"
         else:
             words = denied_folders(error) + "".join(whole.format()).splitlines()[-40:]

@@ -1,7 +1,6 @@
-"""A view is a batch of Arrow that the program holds, with the changes that operators have made: fewer rows, and other columns.
+"""A view is an Arrow batch held by the program, plus the operators' changes to it: removed rows and changed columns.
 
-The columns that no function reads never enter the interpreter. The other sides are `input/views.rs` and `output/views.rs` in
-code/src/python.
+Columns that no function reads never enter the interpreter. The other sides are `input/views.rs` and `output/views.rs` in code/src/python.
 """
 
 from __future__ import annotations
@@ -31,9 +30,9 @@ class Source:
     """The batch of a view."""
 
     def __init__(self, reference: int | bytes, names: list[str] | None, length: int, size: int, is_arrow: bool, content: Any) -> None:
-        """`reference` is its number in the program, or else its stream of Arrow. `content` has the columns that functions read.
+        """`reference` is the batch's number in the program, or its Arrow stream. `content` holds the columns that functions read.
 
-        Without `names` it is a block of JSON, and `content` has pickled rows.
+        Without `names`, the source is a block of JSON, and `content` holds pickled rows.
         """
         self.reference, self.names, self.length, self.size = reference, names or [], length, size
         self.is_arrow, self.is_json, self.content = is_arrow, names is None, content
@@ -64,7 +63,7 @@ class Source:
 
     @functools.cached_property
     def originals(self) -> dict[str, Sequence[Any]]:
-        """The cells of each column in the content, as no function has had them."""
+        """The cells of each column, decoded afresh so that no function has mutated them."""
         if self.is_arrow:
             return dict(arrow.parsed(self.content).to_pydict())
         names, columns = columns_in(self.content)
@@ -78,7 +77,7 @@ def encoded(length: int, columns: Mapping[str, object], source: object = None, n
 
 class View:
     def __init__(self, source: Source, numbers: Sequence[int], columns: Columns, keys: list[Any] | None = None) -> None:
-        """`numbers` are those of its rows in the source, in ascending order. With `keys`, its records are pairs."""
+        """`numbers` are the view's row numbers in the source, ascending. With `keys`, the records are pairs."""
         self.source, self.numbers, self.columns, self.keys = source, numbers, columns, keys
 
     @classmethod

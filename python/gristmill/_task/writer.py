@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Callable, Iterable, Mapping
 if TYPE_CHECKING:
     from gristmill._task.views import View
 
-# Values of the user: a record, several of them, a batch of pyarrow, and a function.
+# Types of user values: a record, several records, a pyarrow batch, and a function.
 Record = Any
 Records = Iterable[Record]
 Table = Any
@@ -15,7 +15,7 @@ UserFunction = Callable[..., Any]
 
 
 class Writer:
-    # Whether it takes a batch of Arrow in place of its rows, and whether these rows may be asked for later.
+    # Whether it accepts an Arrow batch instead of rows, and whether the batch may be read back as rows later.
     takes_tables = keeps_rows = False
     # Whether tables reach the output as tables. A table without rows then still gives the output its columns.
     keeps_tables = False
@@ -33,12 +33,12 @@ class Writer:
         raise NotImplementedError
 
     def arranged(self, columns: Mapping[str, Any], is_strict: bool) -> dict[str, Any]:
-        """The columns of its results, for rows with these. With `is_strict`, it fails if one is missing that it needs."""
+        """Maps input columns to output columns. With `is_strict`, raises if a required column is missing."""
         return dict(columns)
 
     def hold(self, length: int) -> None:
         """Ends a frame of `length` bytes of input. Functions may then change the objects that they have returned."""
 
     def flush(self) -> None:
-        """Ends the task."""
+        """Sends all buffered output. Called at the end of the task, and on the final output also earlier."""
         raise NotImplementedError

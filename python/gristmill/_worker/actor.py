@@ -24,17 +24,20 @@ class Role(NamedTuple):
 
     plan: str | None
     function: int
-    # Its number among the actors of that function on this machine, and how many of these there may be.
+    # Its index among the function's actors on this machine, and the maximum number of those actors.
     number: int
     actors: int
-    # Its share of the job's threads, and whether numerical libraries are to have that many.
+    # Its share of the job's threads, and whether to set `OMP_NUM_THREADS` to that share.
     threads: int
     sets_threads: bool
 
 
 @contextlib.contextmanager
 def keeping_classes() -> Iterator[None]:
-    """cloudpickle gives a class that it knows new attributes, and its methods new globals. A kept instance may have changed these."""
+    """Restores the class attributes of kept actors after a plan is loaded.
+
+    cloudpickle overwrites a known class's attributes and its methods' globals, which would lose the changes of a kept instance.
+    """
     before = [(cls, dict(vars(cls))) for actor in KEPT.values() for cls in type(actor.call).__mro__]
     yield
     for cls, attributes in before:
@@ -44,7 +47,7 @@ def keeping_classes() -> Iterator[None]:
 
 def serve(streams: Streams, program_of: Callable[[str | None], Program], role: Role) -> None:
     def send(ticket: int, replies: Iterator[tuple[Reply, bool]]) -> None:
-        # No error may stay in the event loop, or the piece's task would wait for ever.
+        # Report every error: one lost in the event loop would leave the piece's task waiting forever.
         try:
             for reply, is_last in replies:
                 process.flush_prints()

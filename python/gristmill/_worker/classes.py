@@ -1,4 +1,4 @@
-"""The names that stored pickles have for parts of this package."""
+"""Re-exports classes and functions under the module name that stored pickles use."""
 
 from gristmill._codec.classes import class_of
 from gristmill._codec.tables import Whole

@@ -38,7 +38,7 @@ PACKED = re.compile(r"\.(gz|zst|bz2|xz|lz4|snappy|deflate|Z)$")
 class Program(Protocol):
     """A job's file, or the plan of a Dataset."""
 
-    # Its name for the user, and that of its file in tracebacks.
+    # The user-facing name, and the file name in tracebacks.
     name: str
     file: str
 
@@ -47,7 +47,7 @@ class Program(Protocol):
 
 class Input:
     def __init__(self, program: Program, streams: Streams, told: Description, raises: bool) -> None:
-        """`raises`: a Python program has started the job, and raises its errors again."""
+        """`raises` means that a Python caller started the job and re-raises its errors."""
         self.program, self.streams, self.told, self.raises = program, streams, told, raises
         work = program.work_of(told)
         self.is_dataset, self.key = work.chain.staff is not None, work.key
@@ -64,7 +64,7 @@ class Input:
             self.output = Delivered(streams)
         self.output.sorts = any(operator.sorts for operator in work.chain.operators)
         self.first = chained(work.chain, self.task, self.output)
-        # The records of the input that a job file still needs, with --limit.
+        # With --limit: the number of input records that a job file still needs.
         self.room = None if self.is_dataset else told.room
         # Whether further input is ignored, and whether this task has only computed a piece as a helper.
         self.is_over = self.has_helped = False
@@ -99,7 +99,7 @@ class Input:
         except (Closed, Enough, KeyboardInterrupt, Restart):
             raise
         except BaseException:
-            # Other interpreters have earlier records. If one of these fails too, its error comes first.
+            # Other interpreters are still processing earlier records. Drain them, so that an earlier error is reported first.
             for window in reversed(self.task.windows):
                 window.drain()
             raise
@@ -110,7 +110,7 @@ class Input:
         self.check_format(b"")
 
     def check_format(self, _: bytes) -> None:
-        """The program recognises Parquet by its content, whichever format was asked for."""
+        """Raises if the file's format does not match the reader. The program detects Parquet by content, whatever format was requested."""
         if isinstance(self.beginning, Read) and self.beginning.is_parquet != (self.position.parsed == "parquet"):
             mistake = "is not a Parquet file" if self.beginning.is_parquet else "is a Parquet file; use read_parquet"
             raise Wrong(f"{self.task.scope.file} {mistake}")
@@ -217,7 +217,7 @@ class Input:
         self.write_groups([whole(*group) for group in tags.loads(data)])
 
     def large_group(self, data: bytes) -> None:
-        """Reads the further frames of the group too."""
+        """Also reads the group's remaining frames."""
         (key, runs), kind, payload = marshal.loads(data), Down.LARGE_GROUP, b""
         sides = [LargeGroup(may_change=bool(getattr(self.beginning, "functions", ()))) for _ in range(self.sides)]
         while kind is not Down.GROUP_END:
@@ -241,7 +241,7 @@ class Input:
     # Reporting.
 
     def end(self) -> dict[str, int]:
-        """Sends all that is held, and returns the counters."""
+        """Flushes all buffered output, and returns the counters."""
         self.handle(Down.END, b"")
         if not self.task.limit:
             self.task.commit(self.task.scope.take())
@@ -263,7 +263,7 @@ class Input:
         if told.stage == "reduce" or not self.is_dataset:
             return b""
         records, done = min([self.position.progress(), *filter(None, (window.oldest() for window in self.task.windows))])
-        # The bytes of the frames tell the share only if they are those of the input.
+        # Frame bytes measure progress only if they match the input's bytes, which rules out Parquet and compressed files.
         size = 0 if told.parsed == "parquet" or (PACKED.search(told.name) and not told.is_raw) else told.size
         share = 1.0 if has_ended else min(done / size, 1.0) if size else None
         return json.dumps([records, share and share / max(told.maps, 1)]).encode()
@@ -311,7 +311,7 @@ HANDLERS: dict[Down, Callable[[Input, bytes], None]] = {
     Down.GROUPS: Input.groups,
     Down.GROUPS_IN_RUNS: Input.groups_in_runs,
     Down.LARGE_GROUP: Input.large_group,
-    # Only a task that is over leaves these unread.
+    # These frames arrive here only if the task has already stopped. Otherwise `large_group` reads them.
     Down.MORE_VALUES: Input.check_format,
     Down.GROUP_END: Input.check_format,
     Down.PIECE: Input.help,

@@ -1,8 +1,12 @@
-"""The program of an interpreter that a job has started. Its argument is the job's file, or the plan of a Dataset.
+"""The entry point of an interpreter that a job has started. Its argument is the job file or the plan of a Dataset.
 
-Variables: GRISTMILL_PARAMS has the parameters as JSON. GRISTMILL_DEBUG is the descriptor of a socket for the frames, which
-leaves the terminal to the code. GRISTMILL_FINGERPRINTS asks for those of the functions, GRISTMILL_RAISES for exceptions and
-warnings as data, and GRISTMILL_AGAIN for output as text. GRISTMILL_CHECK has the variation of a check's run, as JSON.
+Environment variables:
+- GRISTMILL_PARAMS: the parameters, as JSON.
+- GRISTMILL_DEBUG: the descriptor of a socket for the frames, which leaves the terminal to the job's code.
+- GRISTMILL_FINGERPRINTS: report the fingerprints of the functions.
+- GRISTMILL_RAISES: report exceptions and warnings as data.
+- GRISTMILL_AGAIN: print the output as text.
+- GRISTMILL_CHECK: the variation for a run of `gristmill check`, as JSON.
 """
 
 from __future__ import annotations
@@ -24,7 +28,7 @@ from gristmill._worker.serve import Server
 
 
 def of_file(path: str) -> tuple[Program, dict[str, object]]:
-    """A job's file, and what the program needs to know of it."""
+    """Loads a job file, and returns it with its description for the program."""
     from gristmill._job_file.job import Job
 
     job = Job(path, os.path.basename(path))
@@ -55,8 +59,8 @@ def run(path: str, server: Server) -> None:
     # A batch has many small objects without cycles, so collect garbage rarely.
     gc.freeze()
     gc.set_threshold(100_000, 20, 100)
-    # Once glibc has freed a mapped block, it keeps smaller ones for reuse (mallopt(3), M_MMAP_THRESHOLD). Otherwise each image or
-    # batch would get fresh pages.
+    # Freeing one large block makes glibc reuse smaller blocks instead of unmapping them (mallopt(3), M_MMAP_THRESHOLD). Otherwise each
+    # image or batch would get fresh pages.
     bytes(16 << 20)
     server.streams.live()
     server.streams.write(Up.LOADED, as_json(defined))

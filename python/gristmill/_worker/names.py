@@ -1,6 +1,6 @@
-"""The names that a plan may have for parts of this package. A plan goes by these alone, and never by a module.
+"""The names by which a plan may refer to parts of this package. Lookup uses only the name, never the module.
 
-Clusters run the plans of all released packages. So no name is removed, and a new argument comes last and has a default.
+Clusters run plans from all released packages. So never remove a name, and add a new argument last, with a default.
 """
 
 from __future__ import annotations
@@ -42,6 +42,6 @@ ARGUMENTS = (
     *(combine.one, groups.group, groups.first_of_group, groups.reduce_group, sums.sum_group, keys.frozen),
     *(ordering.least, ordering.greatest, ordering.largest, Function),
 )
-# What the pickles of users' functions need, beside the public names of the package.
+# Objects that pickled user functions may reference, besides the package's public names.
 OF_FUNCTIONS = (classes.class_of, generators.shared, empty_cache, fill_cache, context.Params, context.Interpreter)
 NAMES: dict[str, object] = {getattr(value, "__name__"): value for value in (*OPERATORS, *ARGUMENTS, *OF_FUNCTIONS)}  # noqa: B009

@@ -1,7 +1,7 @@
-"""The plan of a Dataset, which takes the place of a job's file. It is data: operators by their `names`, and the user's functions.
+"""The plan of a Dataset, which takes the place of a job file. It is data: operators by their `names`, and the user's functions.
 
-Its file has three pickles: its `versions` in a pair, as all releases read them, the fields of its `Caller`, and its own fields with
-its classes and generators. Large values that the functions have captured are files beside it, named by their digests.
+A plan file holds three pickles: its `versions` inside a pair, which all releases can read; the fields of its `Caller`; and its own fields
+with its classes and generators. Large captured values are separate files beside it, named by their digests.
 """
 
 from __future__ import annotations
@@ -29,16 +29,16 @@ from gristmill._worker.names import NAMES
 if TYPE_CHECKING:
     from gristmill._calls.actor import Actor
 
-# Rises when a plan may have something that earlier releases do not know. The second is the oldest version that still runs.
+# Increment `VERSION` when plans may contain something that earlier releases do not know. `OLDEST` is the oldest version that still runs.
 VERSION, OLDEST = 9, 5
 # The version of a plan whose tasks get no shares of a concurrency. Workers of the previous release can run it.
 UNSHARED = 8
-# Variables that keep the value which the program has given them.
+# Environment variables that the program sets, and that the caller's environment must not override.
 OWN_VARIABLES = ("OMP_NUM_THREADS", "PYTHONHASHSEED")
 
 
 class Caller(NamedTuple):
-    """What the functions of a plan should find as it is in the program that has started the job."""
+    """State of the calling process that is reproduced for the plan's functions."""
 
     # Its current folder, `sys.path` and environment. They are never sent to a cluster.
     process: tuple[str, list[str], dict[str, str]] | None
@@ -65,7 +65,10 @@ class Plan:
         here: dict[int, Actor] | None = None,
         instances: Mapping[int, str] | None = None,
     ) -> None:
-        """`chains` and their `keys` are by STEP/SOURCE for a map, and by STEP/reduce for the rest. `Staff` explains the others."""
+        """`chains` and `keys` are indexed by STEP/SOURCE for a map, and by STEP/reduce for the rest.
+
+        `Staff` explains the other arguments.
+        """
         self.chains, self.keys, self.staff = chains, keys, Staff(functions, seeds, most_tasks, here, instances or {})
 
     def work_of(self, told: Description) -> Work:
@@ -77,12 +80,12 @@ class Plan:
 
 
 def versions(version: int = VERSION) -> str:
-    """What the reader of a plan must know first: compiled functions work only in their version of Python."""
+    """The header of a plan. It includes the Python version, because bytecode runs only in the version that compiled it."""
     return f"Python {sys.version_info[0]}.{sys.version_info[1]} and plans of version {version}"
 
 
 def version_in(wanted: object) -> int:
-    """The version of a plan that this interpreter can run."""
+    """Returns the version in a plan's header. Raises `Wrong` if this interpreter cannot run the plan."""
     found = re.fullmatch(r"Python (\S+) and plans of version (\d+)", str(wanted))
     version = int(found[2]) if found else 0
     if not found or version < OLDEST:
@@ -109,7 +112,7 @@ class Unpickler(pickle.Unpickler):
         return super().find_class(module, name)
 
     def persistent_load(self, name: str) -> object:
-        # Each plan gets its own objects: the functions of an earlier one may have changed theirs.
+        # Cache per plan only, because the functions of an earlier plan may have mutated their copies.
         if name not in self.large:
             with open(os.path.join(self.folder, name), "rb") as file:
                 self.large[name] = Unpickler(file, self.folder, self.names).load()
@@ -144,12 +147,12 @@ imported_from = time.time()
 
 @functools.lru_cache(maxsize=1)
 def own_among(_: tuple[str, ...]) -> dict[str, str]:
-    """The user's modules, which are looked for again if the names of the loaded modules have changed."""
+    """The user's modules. The argument is only a cache key, so the search reruns when the loaded modules change."""
     return dict(own_modules())
 
 
 def imitate(folder: str, path: list[str], environment: dict[str, str]) -> None:
-    """Takes the current folder, `sys.path` and the variables of a caller on this machine, and forgets edited modules."""
+    """Adopts the working directory, `sys.path` and environment of a local caller. Unloads the user's modules if any was edited."""
     global imported_from
     os.chdir(folder)
     current = dict(os.environ)
@@ -160,7 +163,7 @@ def imitate(folder: str, path: list[str], environment: dict[str, str]) -> None:
         os.environ.update(environment)
     time.tzset()
     own = own_among(tuple(sys.modules))
-    # The clock of files lags by some milliseconds. Unlike the time of modification, this one also changes if a file is moved.
+    # File timestamps lag the clock by a few milliseconds. Use ctime, because unlike mtime it also changes when a file is moved.
     if sys.path != path or not all(os.path.exists(file) and os.path.getctime(file) < imported_from - 0.02 for file in own.values()):
         for name in own:
             del sys.modules[name]

@@ -1,4 +1,4 @@
-"""The name by which pickled exceptions are rebuilt."""
+"""Re-exports `rebuilt` under the module name that pickled exceptions use."""
 
 from gristmill._task.raised import rebuilt
 

@@ -1,4 +1,4 @@
-"""Reads the plans of version 5, which have pickled operators, and finds the calls that their package has saved."""
+"""Reads version 5 plans, which contain pickled operators, and finds the calls that their release saved."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ class Called(NamedTuple):
 
 
 class Fields(tuple):  # type: ignore[type-arg]
-    """Stands for the other named tuples."""
+    """A stand-in for the other named tuples of version 5."""
 
     def __new__(cls, *fields: object) -> Fields:
         return super().__new__(cls, fields)
 
 
-# What the names of such a plan mean today, unless they mean the same.
+# Maps names in a version 5 plan to their current equivalents. Unchanged names are omitted.
 NAMES: dict[str, object] = {
     **dict(mapped=each.Map, filtered=each.Filter, flattened=each.FlatMap, mapped_values=each.MapValues, of_batches=batches.MapBatches),
     **dict(keyed=each.Keyed, sort_keyed=each.SortKeyed, keyed_values=each.KeyedValues, of_ranges=each.Ranges, item_of=each.Item),
@@ -57,7 +57,7 @@ def function_of(called: Called) -> Function:
 
 
 def converted(plan: Sequence[Any]) -> dict[str, Any]:
-    """The fields of today's `Plan`."""
+    """Converts a version 5 plan to the fields of the current `Plan`."""
     steps, seeds, _, _, actors, fingerprints, most_tasks = plan
     functions = {id(one): function_of(one) for one in actors}
     keys = {id(function): fingerprints.get(f"actor/{n}") for n, function in enumerate(functions.values())}
@@ -65,7 +65,7 @@ def converted(plan: Sequence[Any]) -> dict[str, Any]:
     for n, (maps, reduce, how, then) in enumerate(steps):
         found.update((f"{n}/{source}", list(operators(chain, functions))) for source, chain in enumerate(maps))
         found[f"{n}/reduce"] = [*([groups.Join(how)] if how else [groups.Reduce(reduce)] if reduce else []), *operators(then, functions)]
-    # The calls of a plain function go by the fingerprint of its task.
+    # Calls of a plain function are keyed by its task's fingerprint.
     saved = {
         name: {n: keys[id(one.paid)] if one.paid else f"{fingerprints[name]} {n}" for n, one in enumerate(chain)}
         for name, chain in found.items()
@@ -92,7 +92,7 @@ def operators(chain: Sequence[Any], functions: Mapping[int, Function]) -> Iterat
             yield kind(functions[id(arguments[0])]) if kind is chains.Call else kind(*arguments, *[False] * (kind is limits.Head))
 
 
-# The fingerprint of a function with options had the code of one of these generators. They must stay as they are, and never run.
+# In version 5, the fingerprint of a function with options included one of these generators. Do not edit them. They never run.
 GENERATORS = """
 def mapped(function, records):
     for record in records:
@@ -118,7 +118,7 @@ def of_batches(function, batches):
 
 
 def identity_of(function: Function) -> tuple[object, ...]:
-    """What the fingerprint of a function's saved calls was made of."""
+    """The values that version 5 hashed into the fingerprint of a function's saved calls."""
     namespace = {"__name__": "gristmill", "__spec__": __spec__}
     exec(compile(GENERATORS, __file__, "exec"), namespace)
     name = next(name for name, kind in NAMES.items() if isinstance(kind, type) and METHODS.get(kind) == function.method)

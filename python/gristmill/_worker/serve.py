@@ -21,7 +21,7 @@ COUNTED = {Down.LINES, Down.RECORDS, Down.ROWS, Down.COLUMNS, Down.BATCH, Down.V
 class Server:
     def __init__(self, streams: Streams, raises: bool) -> None:
         self.streams, self.raises = streams, raises
-        # The running task. It stays after an error, which it describes.
+        # The running task. It stays set after an error, so that `describe` can use it.
         self.input: Input | None = None
 
     def serve(self, program_of: Callable[[str | None], Program]) -> None:
@@ -58,10 +58,10 @@ class Server:
         streams.write_notes(input_.program.name)
         process.flush_prints()
         self.input = streams.progress = profile.shuffling = None
-        # The program holds nothing back from the next task.
+        # The program stops holding input back when a task ends, so no `RESUME` is needed.
         streams.is_held = False
         streams.write(Up.DONE, as_json(counts))
 
     def describe(self, error: BaseException, name: str) -> Failure:
-        """`name` is that of the job's file."""
+        """`name` is the name of the job file."""
         return self.input.describe(error) if self.input else described(error, None, name, self.raises)
