@@ -180,7 +180,7 @@ def local(
 
     Args:
         threads: The number of tasks and interpreters at a time. By default one for each CPU.
-        memory: The most data that the engine holds, such as "2GiB". More is spilled to disk. By default half of the machine's memory.
+        memory: The limit for the data that the engine holds, such as "2GiB". More is spilled to disk. By default half of all memory.
         temp_dir: The folder for spilled data. By default `TMPDIR`.
         checkpoint: A folder that keeps finished work, so that the next run repeats only what is missing or has changed.
         skip_bad_records: How many records a job may skip: those that cannot be read, and those of `on_error="skip"`.

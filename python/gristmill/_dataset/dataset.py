@@ -439,7 +439,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         """Each key with a list of its greatest values, in descending order.
 
         Args:
-            n: The most values of each key.
+            n: The maximum number of values for each key.
             key: Gives what is compared for a value. By default that is the value itself.
 
         Examples:

@@ -48,7 +48,7 @@ def read_files(paths: Paths) -> Dataset[dict[str, Any]]:
     """A dictionary for each file, with its "path" and its "bytes" exactly as they are stored. A file may have up to 256 MiB.
 
     Args:
-        paths: As for `read_text`, but only names that begin with a point are left out.
+        paths: As for `read_text`, but only names that begin with a dot are left out.
 
     Examples:
         >>> gm.read_files("examples/books").map(lambda file: (file["path"], len(file["bytes"]))).first()

@@ -80,7 +80,7 @@ class Writers(Base[T]):
             parts: The number of files. By default each task writes one.
             partition_by: A name. The records must then be pairs, and the values of each key go to a folder `NAME=key`.
             compress: The codec of the files.
-            **options: See `WriteOptions`, for an output that exists and for the size of files.
+            **options: See `WriteOptions`, for an output that exists.
 
         Examples:
             >>> gm.from_list([("ann", 5), ("bo", 2)]).write_text("amounts").output.collect()

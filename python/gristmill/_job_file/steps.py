@@ -25,7 +25,7 @@ def until(condition: Callable[[Any, Any], Any] | str, most: int) -> Until:
     Args:
         condition: A function of a key's values before and after a round, which must be true for all keys. Or a counter as "GROUP:NAME",
             which a round must leave at 0.
-        most: The most rounds. If the condition is still not met, the job prints a note and goes on.
+        most: The maximum number of rounds. If the condition is still not met, the job prints a note and goes on.
 
     Examples:
         >>> from pathlib import Path
