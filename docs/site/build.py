@@ -24,6 +24,8 @@ ROOT = HERE.parents[1]
 CONTENTS, COMMANDS, CHART = "docs/README.md", "docs/reference/cli.md", "docs/reference/chart.md"
 LINK = re.compile(r'(\]\(|src="|srcset=")([^)":#\s]+)(?=[)"#])')
 FENCE = re.compile(r"(^ *```.*?^ *```$)", re.MULTILINE | re.DOTALL)
+# A line that is only a comment, or that ends in the mark for readers of the Markdown.
+HIDDEN = re.compile(r"^(?: *<!--.*-->|.*<!-- not on the site -->)\n", re.MULTILINE)
 IMAGES = (".png", ".svg")
 
 
@@ -58,7 +60,7 @@ def copy_pages(pages: Path, additions: dict[str, str]) -> None:
     def converted(prose: str) -> str:
         # Unlike GitHub, Python-Markdown shows the backslash before a bar in a table's code.
         prose = re.sub(r"`[^`\n]*`", lambda code: code[0].replace("\\|", "|"), prose)
-        return LINK.sub(relinked, re.sub(r"^ *<!--.*-->\n", "", prose, flags=re.MULTILINE))
+        return LINK.sub(relinked, HIDDEN.sub("", prose))
 
     while waiting:
         path = waiting.pop()
