@@ -33,6 +33,7 @@ plugins:
             line_length: 100
             members_order: source
             separate_signature: true
+            show_attribute_values: false
             show_bases: false
             show_overloads: false
             show_root_full_path: false

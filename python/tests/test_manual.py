@@ -63,5 +63,14 @@ def test_a_docstring_has_its_arguments_and_an_example_that_runs(name: str, reque
     follow(text, name, {"gm": gm}, request)
 
 
+def test_the_reference_has_each_member_of_a_dataset_once() -> None:
+    page = (ROOT / "docs/reference/dataset.md").read_text()
+    members = sorted(name for name in dir(gm.from_list([])) if not name.startswith("_"))
+    entries = re.findall(r"^::: gristmill\.Dataset\.(\w+)$", page, re.MULTILINE)
+    assert sorted(entries) == members
+    # The table at the top links to the entries, in their order.
+    assert re.findall(r"\[`(\w+)`\]\(#gristmill\.Dataset\.\1\)", page) == entries
+
+
 def test_the_version_is_that_of_the_program() -> None:
     assert gm.__version__ == succeeds("--version").split()[-1]
