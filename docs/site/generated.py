@@ -3,36 +3,120 @@
 from __future__ import annotations
 
 import html
+import itertools
 import re
 import subprocess
-from typing import Iterator
+import sys
+from typing import Callable, Iterator, NamedTuple, Sequence
 
+# The parts of a help text, as clap lays it out.
+HELP = re.compile(r"(?P<about>.*?)^(?P<usage>Usage: .*?\n)\n(?P<lists>.*?)(?P<examples>^Examples?:\n.*)?\Z", re.MULTILINE | re.DOTALL)
 # A list of commands in a help text, and a command with its description in that list.
 LIST = re.compile(r"^(?:Commands|Apps):\n((?:  .*\n)+)\n?", re.MULTILINE)
 ITEM = re.compile(r"^  (?!help )(\S+) +(.*(?:\n   .*)*)", re.MULTILINE)
+# A group of arguments or flags, and one of them. Its description follows on the same line, or on lines that are indented further.
+GROUP = re.compile(r"^(\S.*):\n((?: .*\n|\n)+)", re.MULTILINE)
+ENTRY = re.compile(r"^ {2,6}([-<\[]\S*(?: \S+)*)(.*\n(?: {7}.*\n|\n)*)", re.MULTILINE)
 
 
-def help_of(program: str, words: list[str]) -> str:
-    return subprocess.run(["gristmill", *words, "--help"], executable=program, check=True, capture_output=True, text=True).stdout
+class Entry(NamedTuple):
+    """An argument or a flag of a command."""
+
+    group: str
+    syntax: str
+    about: str
+
+    @property
+    def name(self) -> str:
+        """The end of its anchor: `output` for `-o, --output <DIR>`, and `INPUT` for `[INPUT]...`."""
+        flag = re.match(r"(?:-\w, )?--?([\w-]+)", self.syntax)
+        return flag[1] if flag else "-".join(re.findall(r"\w+", self.syntax))
 
 
-def commands_in(text: str) -> dict[str, str]:
-    return {name: " ".join(about.split()) for listed in LIST.findall(text) for name, about in ITEM.findall(listed)}
+class Command(NamedTuple):
+    words: list[str]
+    about: str
+    usage: str
+    entries: list[Entry]
+    examples: str
+    has_apps: bool
+    # Each subcommand with its line in this command's list.
+    below: list[tuple[Command, str]]
 
 
-def sections(program: str, words: list[str]) -> Iterator[str]:
-    text = help_of(program, words)
-    yield f"{'#' * len(words)} gristmill {' '.join(words)}\n\n```text\n{text}```\n"
-    for name in commands_in(text):
-        yield from sections(program, [*words, name])
+def read_command(program: str, words: list[str]) -> Command:
+    """Parses the help of a command and of its subcommands. `words` begins with `gristmill`."""
+    text = subprocess.run([*words, "--help"], executable=program, check=True, capture_output=True, text=True).stdout
+    if not (parts := HELP.match(text)):
+        sys.exit(f"the help of {' '.join(words)} has no usage")
+    lists = parts["lists"]
+    entries = [Entry(group, syntax, about.strip()) for group, body in GROUP.findall(lists) for syntax, about in ENTRY.findall(body)]
+    # A looser search than the parser's, so that a change of the layout cannot lose a flag silently.
+    flags = {"help", *re.findall(r"^ {1,9}(?:-\w, )?--?([\w-]+)", lists, re.MULTILINE), *re.findall(r" --([\w-]+)", parts["usage"])}
+    names = [entry.name for entry in entries]
+    if wrong := sorted(name for name in {*flags, *names} if names.count(name) != 1):
+        sys.exit(f"the help of {' '.join(words)} gives no entry, or several, for: {', '.join(wrong)}")
+    below = [(read_command(program, [*words, name]), about) for listed in LIST.findall(lists) for name, about in ITEM.findall(listed)]
+    return Command(words, parts["about"], parts["usage"], entries, parts["examples"] or "", lists.startswith("Apps:"), below)
+
+
+def paragraphs(text: str) -> str:
+    """Help text as HTML, with the possible values of a flag as a list."""
+
+    def inline(words: str) -> str:
+        return re.sub(r"`([^`]*)`", r"<code>\1</code>", html.escape(" ".join(words.split()), False))
+
+    blocks = []
+    for paragraph in re.split(r"\n\s*\n", text):
+        first, *values = re.split(r"\n +- (?=\S+: )", paragraph)
+        blocks.append(f"<p>{inline(first)}</p>")
+        blocks.extend([f"<ul>{''.join(f'<li>{inline(value)}</li>' for value in values)}</ul>"] if values else [])
+    return "".join(blocks)
+
+
+def listing(words: list[str], entries: list[Entry], unsearched: Sequence[Entry] = ()) -> Iterator[str]:
+    """The search finds headings, so each entry has one. In HTML, it stays out of the page's table of contents."""
+    for group, members in itertools.groupby(entries, lambda entry: entry.group):
+        yield f"<h4 data-search-exclude>{html.escape(group)}</h4>"
+        for entry in members:
+            anchor, mark = f"{'-'.join(words)}--{entry.name}", " data-search-exclude" if entry in unsearched else ""
+            link = f'<a href="#{anchor}"><code>{html.escape(entry.syntax)}</code></a>'
+            yield f'<h5 class="flag" id="{anchor}"{mark}><span hidden>{" ".join(words)} </span>{link}</h5>'
+            yield f'<div class="flag"{mark}>{paragraphs(entry.about)}</div>'
+
+
+def table(command: Command, link: Callable[[list[str]], str]) -> str:
+    rows = (f"| [`{one.words[-1]}`]({link(one.words)}) | {escaped(' '.join(about.split()))} |\n" for one, about in command.below)
+    return f"| {'app' if command.has_apps else 'command'} | purpose |\n|---|---|\n{''.join(rows)}"
+
+
+def code(text: str) -> str:
+    return f"```text\n{text}```"
+
+
+def blocks(command: Command, unsearched: Sequence[Entry] = ()) -> Iterator[str]:
+    """The page of a command. A flag that all its apps have also gets an entry of the command, and the search finds only that one."""
+    apps = [app for app, _ in command.below if command.has_apps]
+    shared = [entry for entry in apps[0].entries if entry.name != "help" and all(entry in app.entries for app in apps)] if apps else []
+    yield f"{'#' * (len(command.words) - 1)} {' '.join(command.words)}"
+    yield paragraphs(command.about.strip())
+    yield from (code(text) for text in (command.usage, command.examples) if text)
+    if command.below:
+        yield table(command, lambda words: f"#{'-'.join(words)}")
+    yield from listing(command.words, command.entries, unsearched)
+    if shared:
+        yield "## Flags of every app\n\nThese flags come after the name of the app."
+        yield from listing(command.words, shared)
+    for one, _ in command.below:
+        yield from blocks(one, shared)
 
 
 def command_line(program: str) -> tuple[str, dict[str, str]]:
     """An overview, and a page for each command."""
-    text = help_of(program, [])
-    rows = "".join(f"| [`{name}`](cli/{name}.md) | {escaped(about)} |\n" for name, about in commands_in(text).items())
-    overview = f"\n| command | purpose |\n|---|---|\n{rows}\n## Examples and exit codes\n\n```text\n{LIST.sub('', text)}```\n"
-    return overview, {name: "\n".join(sections(program, [name])) for name in commands_in(text)}
+    top = read_command(program, ["gristmill"])
+    overview = ["", code(top.usage), table(top, lambda words: f"cli/{words[-1]}.md"), *listing(top.words, top.entries)]
+    overview += ["## Examples and exit codes", code(top.examples)]
+    return "\n\n".join(overview), {command.words[-1]: "\n\n".join(blocks(command)) for command, _ in top.below}
 
 
 def escaped(text: str) -> str:

@@ -67,6 +67,8 @@ fn a_search_for_join_leads_to_the_reference() {
         browser.visit(&format!("/reference/{page}.html"));
         browser.shows("article", text);
     }
+    browser.visit("/reference/cli/submit.html");
+    browser.shows("#gristmill-submit--require a[href$='#gristmill-submit--require']", "--require <WORD>");
     let foreign =
         "return performance.getEntriesByType('resource').filter(one => !one.name.startsWith(location.origin)).length";
     assert_eq!(browser.run(foreign, Vec::new()), 0);
