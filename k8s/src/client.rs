@@ -78,6 +78,7 @@ pub fn of_config(mut config: Config) -> Result<Client, Error> {
     // The program may have installed a provider already, and another thread may install one at the same moment: ignore that
     // error.
     if rustls::crypto::CryptoProvider::get_default().is_none() {
+        #[allow(deprecated, reason = "ring has no post-quantum key exchange; see SECURITY.md")]
         let _ = rustls::crypto::ring::default_provider().install_default();
     }
     config.connect_timeout = Some(CONNECT);

@@ -233,7 +233,7 @@ impl Reviewer {
 /// A client that trusts only this CA, uses no proxy and follows no redirects.
 fn trusting(authority: &[u8], config: &Config) -> Result<Client, String> {
     // Fails harmlessly if another caller has installed a TLS provider.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = crate::tls::provider().install_default();
     let certificates = Certificate::from_pem_bundle(authority).unwrap_or_default();
     if certificates.is_empty() && config.is_tls() {
         return Err(format!("{} contains no certificate", config.authority().display()));

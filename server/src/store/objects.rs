@@ -152,7 +152,7 @@ impl Objects {
         limits: Limits,
     ) -> Result<Self, Error> {
         // Fails harmlessly if another caller has installed a TLS provider.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = crate::tls::provider().install_default();
         let variables: Vec<_> = variables.into_iter().collect();
         let client = open::client(location, &variables, &limits)?;
         let prefix = match location {

@@ -8,7 +8,6 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
     SanType, date_time_ymd,
 };
-use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::{self, PemObject as _};
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
@@ -118,7 +117,7 @@ impl Authority {
     /// Checks that clients that trust this authority would accept a certificate.
     fn check(&self, signed: &CertificateDer<'_>, now: SystemTime) -> Result<(), webpki::Error> {
         let anchors = [anchor_from_trusted_cert(&self.certificate)?];
-        let algorithms = ring::default_provider().signature_verification_algorithms.all;
+        let algorithms = super::provider().signature_verification_algorithms.all;
         let now = UnixTime::since_unix_epoch(since_epoch(now));
         let signed = EndEntityCert::try_from(signed)?;
         signed.verify_for_usage(algorithms, &anchors, &[], now, KeyUsage::server_auth(), None, None).map(|_| ())

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use sha2::{Digest as _, Sha256};
-use tokio_rustls::rustls::crypto::ring;
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::pem::{self, PemObject as _};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
@@ -170,7 +170,7 @@ impl Sides {
     fn load(files: &Files) -> Result<Self, Error> {
         let roots = authorities(&files.authority)?;
         let authority = |source| Error::Authority { path: files.authority.clone(), source };
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(provider());
         let client = ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])
             .map_err(authority)?
@@ -323,4 +323,10 @@ pub(super) mod tests {
         assert!(matches!(serving.renew(), Some(Err(Error::Read { .. }))) && serving.renew().is_none());
         assert!(shaken(&holder, &asker).await.is_some());
     }
+}
+
+/// The cryptography of all connections.
+#[allow(deprecated, reason = "ring has no post-quantum key exchange; see SECURITY.md")]
+pub(crate) fn provider() -> CryptoProvider {
+    ring::default_provider()
 }

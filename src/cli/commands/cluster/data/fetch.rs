@@ -88,6 +88,7 @@ fn name_of(url: &Url, dest: &str, several: bool) -> Result<String, Failure> {
 
 fn client() -> Result<Client, Failure> {
     // Another part of the program may have installed a provider already.
+    #[allow(deprecated, reason = "ring has no post-quantum key exchange; see SECURITY.md")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let agent = concat!("gristmill/", env!("CARGO_PKG_VERSION"));
     let builder = Client::builder().user_agent(agent).connect_timeout(CONNECT).read_timeout(SILENCE);
