@@ -2,6 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use percent_encoding::percent_decode_str;
+
+use crate::input::partitions::NO_VALUE;
 use crate::output::commit::Manifest;
 
 /// The name of a part in a table: its version and the tag of the try come first, so that later parts sort later.
@@ -33,6 +36,13 @@ fn file_of(name: &str) -> &str {
 
 pub(super) fn folder_of(name: &str) -> &str {
     name.rsplit_once('/').map_or("", |(folder, _)| folder)
+}
+
+/// Identifies the partition in a folder, however its values are written. Release 0.1.0 escaped more characters, and gave empty text
+/// a folder of its own, which it now shares with missing values.
+pub(super) fn partition_in(folder: &str) -> Vec<Vec<u8>> {
+    let without_null = |name| str::strip_suffix(name, NO_VALUE).filter(|start| start.ends_with('=')).unwrap_or(name);
+    folder.split('/').map(|name| percent_decode_str(without_null(name)).collect()).collect()
 }
 
 /// The parts that a manifest lists, by their paths below the output.

@@ -21,7 +21,7 @@ use super::commit::{BAD_RECORDS, Manifest, PartEntry, SUCCESS};
 use crate::mem::digest::Digest;
 use crate::row::OutputFormat;
 use intent::Intent;
-use listed::{folder_of, version_of, versioned};
+use listed::{folder_of, partition_in, version_of, versioned};
 
 pub use append::Append;
 pub use intent::{Garbage, INTENTS};
@@ -191,9 +191,11 @@ impl Table {
     /// Says how the addition differs from the table, or conflicts with a commit since its job began.
     pub fn commit(&self, addition: &Addition<'_>) -> Result<Commit, String> {
         let Addition { append, job, manifest: added, schema } = addition;
-        let replaced = if append.replaces_partitions { addition.partitions() } else { BTreeSet::new() };
+        let folders = if append.replaces_partitions { addition.partitions() } else { BTreeSet::new() };
+        let replaced = BTreeSet::from_iter(folders.into_iter().map(partition_in));
+        let is_replaced = |part: &str| !replaced.is_empty() && replaced.contains(&partition_in(folder_of(part)));
         self.check_layout(added)?;
-        self.check_conflicts(append, &replaced)?;
+        self.check_conflicts(append, is_replaced)?;
         let version = self.log.version.saturating_add(1);
         let tag = &hex(format!("{job} {}", self.digest).as_bytes())[..16];
 
@@ -201,7 +203,7 @@ impl Table {
         let has_records = |part: &PartEntry| part.summary.records > 0;
         let mut new = Vec::from_iter(added.parts.iter().enumerate().filter(|(_, part)| has_records(part)));
         let was_empty = !self.manifest.parts.iter().any(has_records);
-        let is_gone = |part: &&PartEntry| (was_empty && !new.is_empty()) || replaced.contains(folder_of(&part.name));
+        let is_gone = |part: &&PartEntry| (was_empty && !new.is_empty()) || is_replaced(&part.name);
         let (gone, kept): (Vec<_>, Vec<_>) = self.manifest.parts.iter().partition(is_gone);
         if kept.is_empty() && new.is_empty() {
             new.extend(added.parts.first().map(|part| (0, part)));
@@ -256,14 +258,14 @@ impl Table {
     }
 
     /// Refuses a commit that would repeat or drop what another job has committed meanwhile.
-    fn check_conflicts(&self, append: &Append, replaced: &BTreeSet<&str>) -> Result<(), String> {
+    fn check_conflicts(&self, append: &Append, is_replaced: impl Fn(&str) -> bool) -> Result<(), String> {
         let mut inputs = append.inputs.iter().flat_map(BTreeMap::keys);
         if let Some(input) = inputs.find(|input| self.log.inputs.contains_key(*input)) {
             return Err(format!("another job has added {input} meanwhile; run this job again"));
         }
         let is_newer = |name: &str| self.log.version < append.version || version_of(name) > Some(append.version);
         let mut names = self.manifest.parts.iter().map(|part| part.name.as_str());
-        match names.find(|name| replaced.contains(folder_of(name)) && is_newer(name)) {
+        match names.find(|name| is_newer(name) && is_replaced(name)) {
             Some(name) => Err(format!("another job has written to {} meanwhile; run this job again", folder_of(name))),
             None => Ok(()),
         }

@@ -36,6 +36,15 @@ fn a_partition_is_not_replaced_after_another_job_has_added_to_it() {
 }
 
 #[test]
+fn a_partition_is_replaced_however_an_earlier_release_has_named_its_folder() {
+    let old = ["p=%5F_HIVE_DEFAULT_PARTITION__/part-00000", "p=%E2%82%AC/part-00000", "p=/part-00000"];
+    let first = table(&old);
+    let new = ["p=\u{20ac}/part-00000", "p=__HIVE_DEFAULT_PARTITION__/part-00000-empty-1"];
+    let second = commit(&first, &Append::new(Some(&first), true), "a", &new).unwrap();
+    assert_eq!(second.table.garbage(&second.intent.1).parts, old[1..]);
+}
+
+#[test]
 fn an_input_is_added_once_and_named_if_it_changes() {
     let empty = Table::from_bytes(&Table::empty()).unwrap();
     let mut append = Append::new(None, false);
