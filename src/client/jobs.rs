@@ -1,11 +1,15 @@
 //! Submits, watches and cancels jobs. Submissions and watches survive the loss of a master.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use gristmill_cluster::control::limits::TEAMS_LEVEL;
+use gristmill_cluster::control::spec;
 use gristmill_raft::net::Error as Outcome;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status, Streaming};
 
+use super::api::cluster_client::ClusterClient;
 use super::api::jobs_client::JobsClient;
 use super::api::{JobSpec, JobState, JobStatus};
 use super::error::Cause;
@@ -35,12 +39,30 @@ impl Client {
         Ok(self.submit_with_key(&key(), spec).await?.job)
     }
 
+    /// Refuses a job that needs a later release of the masters. They would ignore its new fields, and run another job.
+    async fn check_level(&self, needed: u32) -> Result<(), Error> {
+        // Masters of every release know the fields up to that level, and check them.
+        if needed <= self.level.load(Relaxed).max(TEAMS_LEVEL) {
+            return Ok(());
+        }
+        let level = match self.answered(ClusterClient::new(self.clone()).status(request(api::StatusRequest {}))).await {
+            Ok(status) => status.feature_level,
+            Err(error) if error.kind == ErrorKind::Unreachable => return Err(error),
+            // The user may lack the right to ask. The submission meets any other cause again, and reports it.
+            Err(_) => return Ok(()),
+        };
+        self.level.fetch_max(level, Relaxed);
+        let why = format!("the job needs feature level {needed}, but the cluster has {level}; upgrade all its masters");
+        if needed <= level { Ok(()) } else { Err(Status::invalid_argument(why).into()) }
+    }
+
     /// Submits a job, unless this user has submitted it under the same key in the last 24 hours. A key has 1 to 128
     /// bytes.
     ///
     /// Temporary failures are retried for 30 seconds plus [`Options::wait`](super::Options::wait). After an error of the
     /// kind [`Unknown`](ErrorKind::Unknown) the job may exist: call again with the same key and spec.
     pub async fn submit_with_key(&self, key: &str, spec: JobSpec) -> Result<api::SubmitResponse, Error> {
+        self.check_level(spec::level(&spec)).await?;
         let submission = api::SubmitRequest { key: key.into(), spec: Some(spec) };
         let (mut jobs, begun) = (JobsClient::new(self.clone()), Instant::now());
         let (mut first_failure, mut may_exist) = (None, false);

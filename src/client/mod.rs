@@ -61,6 +61,8 @@ pub(crate) mod masters;
 pub(crate) mod options;
 mod retry;
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
 use gristmill_server::net::grpc_status;
@@ -84,6 +86,8 @@ pub struct Client {
     pub(crate) bearer: bearer::Bearer,
     /// How long to wait for a cluster that is starting, or electing a leader.
     wait: Duration,
+    /// The highest feature level that the cluster has reported; 0 before the first report. A level never falls.
+    level: Arc<AtomicU32>,
 }
 
 impl Client {

@@ -138,7 +138,7 @@ impl Options {
     pub(crate) fn open(&self) -> Result<(String, Client), Error> {
         let (address, finder) = self.finder()?;
         let channel = finder.channel(self.report).map_err(Error::settings)?;
-        Ok((address, Client { channel, bearer: Bearer::default(), wait: self.wait }))
+        Ok((address, Client { channel, bearer: Bearer::default(), wait: self.wait, level: Default::default() }))
     }
 }
 

@@ -59,7 +59,7 @@ pub(super) fn steps(spec: &JobSpec) -> Option<&str> {
 }
 
 /// The feature level that a job and the jobs after it need.
-pub(crate) fn level(spec: &JobSpec) -> u32 {
+pub fn level(spec: &JobSpec) -> u32 {
     let of_one = |spec: &JobSpec| match steps(spec) {
         _ if spec.concurrency > 0 || !spec.step_needs.is_empty() => limits::NEEDS_LEVEL,
         _ if spec.read_ahead > 0 || !spec.secrets.is_empty() => limits::STREAMS_LEVEL,

@@ -65,7 +65,7 @@ fn the_feature_level_rises_with_the_last_master_and_locks_out_old_builds() {
 
 /// Masters of feature level 1 ignore `App.steps`, so the job must not reach their log.
 #[test]
-fn a_job_with_steps_is_refused_below_its_feature_level() {
+fn a_job_is_refused_below_its_feature_level() {
     let folder = Folder::new();
     let mut node = Node::start(&folder, "serve", "data", "--processes isolated");
     node.kill();
@@ -76,6 +76,9 @@ fn a_job_with_steps_is_refused_below_its_feature_level() {
     folder.file("job.py", "steps = [step(map=lambda _, line: [(line, 1)])]");
     let done = folder.run(&format!("submit python job.py in -o out --at {}", node.address));
     assert!(done.code == Some(1) && done.err.contains("once all masters are upgraded"), "{done:?}");
+    // Masters of 0.1.0 would ignore this flag, so the refusal must come from the client.
+    let done = folder.run(&format!("submit wordcount in -o out --append --at {}", node.address));
+    assert!(done.code == Some(1) && done.err.contains("needs feature level 6, but the cluster has"), "{done:?}");
 }
 
 /// Two steps. The second waits while the file GATE exists.
