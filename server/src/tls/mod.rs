@@ -204,6 +204,12 @@ impl Sides {
     }
 }
 
+/// The cryptography of all connections.
+#[allow(deprecated, reason = "ring has no post-quantum key exchange; see SECURITY.md")]
+pub(crate) fn provider() -> CryptoProvider {
+    ring::default_provider()
+}
+
 #[cfg(test)]
 pub(super) mod tests {
     use std::time::SystemTime;
@@ -323,10 +329,4 @@ pub(super) mod tests {
         assert!(matches!(serving.renew(), Some(Err(Error::Read { .. }))) && serving.renew().is_none());
         assert!(shaken(&holder, &asker).await.is_some());
     }
-}
-
-/// The cryptography of all connections.
-#[allow(deprecated, reason = "ring has no post-quantum key exchange; see SECURITY.md")]
-pub(crate) fn provider() -> CryptoProvider {
-    ring::default_provider()
 }
