@@ -717,6 +717,7 @@ def main():
     parser.add_argument("--tools", type=pathlib.Path, required=True)
     parser.add_argument("--write", action="store_true", help="write manifests.yaml anew")
     parser.add_argument("--self-test", action="store_true", help="see that each check notices what is broken")
+    parser.add_argument("--package", metavar="DIR", help="write the chart's archive to this folder, if all checks pass")
     given = parser.parse_args()
     folder = given.tools.resolve()
     tools = Tools(folder, HERE / "chart")
@@ -734,6 +735,8 @@ def main():
     print(f"{len(CHECKS) - len(failed) - len(left_out)} passed, {len(failed)} failed, {len(left_out)} skipped", flush=True)
     if failed:
         sys.exit(f"check: failed: {', '.join(failed)}")
+    if given.package and (done := tools.helm("package", str(tools.chart), "--destination", given.package)).returncode:
+        sys.exit(f"check: {done.stderr.strip()}")
 
 
 if __name__ == "__main__":
