@@ -193,8 +193,9 @@ fn connection(fields: &str) -> Vec<(AzureConfigKey, String)> {
 }
 
 fn google(bucket: &str, variables: &[(String, String)], limits: &Limits) -> GoogleCloudStorageBuilder {
+    // Bulk deletion needs the JSON API, even for one object. All other requests need only the XML API.
     // Allow plain connections, because the metadata server provides the machine's credentials over plain HTTP.
-    let mut builder = GoogleCloudStorageBuilder::new();
+    let mut builder = GoogleCloudStorageBuilder::new().with_disable_bulk_delete(true);
     for (key, time) in times(limits) {
         builder = builder.with_config(GoogleConfigKey::Client(key), in_ms(time));
     }
