@@ -106,7 +106,7 @@ const PYTHON_MODULES: [(&str, &str); 9] = [
     ("plan", "join route sort"),
     ("output", "rows views fold packer gathered outlet"),
     ("input", "columns rows views router probe csv json dataset groups join feeder"),
-    ("install", "warm wheels environment bytecode installation pack"),
+    ("install", "warm wheels environment bytecode installation pack compiled"),
     ("interpreter", "package attached reports flags pool kept file"),
     ("calls", "journal replies helpers piece actors at_actors"),
     ("task", "delivery limit precautions helper"),
