@@ -9,6 +9,7 @@ import threading
 import traceback
 import zlib
 from pathlib import Path
+from urllib.error import HTTPError
 
 import gristmill as gm
 import pytest
@@ -33,6 +34,15 @@ def test_an_exception_has_its_type_traceback_and_record(place: str) -> None:
     assert (caught.value.code, caught.value.record) == (7, {"n": 2})
     assert 'raise Refused(7, why="zwölf")' in "".join(traceback.format_exception(caught.type, caught.value, caught.tb))
     assert gm.from_list([1]).collect() == [1]
+
+
+def test_an_exception_keeps_the_attributes_that_can_be_pickled(place: str) -> None:
+    def fetch(url: str) -> None:
+        raise HTTPError(url, 503, "busy", {}, open(os.devnull, "rb"))
+
+    with pytest.raises(HTTPError, match="503: busy") as caught:
+        gm.from_list(["a"]).map(fetch).count()
+    assert (caught.value.code, caught.value.url, caught.value.record) == (503, "a", "a")
 
 
 @pytest.mark.parametrize("record", ["ab", {"a": 1, "b": 2}, (1, 2, 3)])

@@ -68,10 +68,13 @@ def unpacked(data: str | None) -> Any:
 
 def forms(error: BaseException) -> Iterator[str | None]:
     """Yields pickles of the exception, the most faithful first."""
-    for form in (error, Rebuilt(type(error), error.args, vars(error))):
+    # A class may rely on its attributes to exist, as `urllib.error.HTTPError` does on its open file. So lost ones become None.
+    blank = {name: None for name in vars(error) if not name.startswith("__")}
+    kept = {name: value for name, value in vars(error).items() if packed(value)}
+    for form in (error, Rebuilt(type(error), error.args, {**blank, **kept})):
         data = packed(form)
         yield data if str(unpacked(data)).encode(errors="replace") == masked(str(error).encode(errors="replace")) else None
-    yield packed(Rebuilt(type(error), (masked(str(error))[:2000],), {}))
+    yield packed(Rebuilt(type(error), (masked(str(error))[:2000],), blank))
 
 
 def described(error: BaseException, lines: list[str], at: object) -> str:

@@ -68,7 +68,7 @@ class Streams:
     def __init__(self, input_: int, output: int) -> None:
         self.input = os.fdopen(input_, "rb", 1 << 20, closefd=False)
         self.output, self.lock = output, threading.RLock()
-        # Serialises reads, because a library's threads may read from an open file.
+        # Serialises reads of the input pipe. Files of `open_files` use it too, and a library may read them in its own threads.
         self.reading = threading.Lock()
         self.unsent, self.owner = bytearray(), os.getpid()
         # Frames that arrived while `ask` waited, and whether the program now holds further input back.
