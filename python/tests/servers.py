@@ -7,6 +7,7 @@ import os
 import signal
 import socket
 import subprocess
+import threading
 import urllib.request
 from pathlib import Path
 from typing import Any, Iterator
@@ -24,6 +25,36 @@ def free_port() -> int:
     with socket.socket() as free:
         free.bind(("127.0.0.1", 0))
         return free.getsockname()[1]
+
+
+@contextlib.contextmanager
+def cutting(address: str, after: int) -> Iterator[tuple[str, set[str]]]:
+    """A relay that cuts a connection once it has passed so many bytes, once for each direction. Gives its address, and the cuts so far."""
+
+    def pump(source: socket.socket, target: socket.socket, direction: str) -> None:
+        passed = 0
+        with contextlib.suppress(OSError):
+            while data := source.recv(1 << 16):
+                if (passed := passed + len(data)) > after and direction not in cuts:
+                    cuts.add(direction)
+                    break
+                target.sendall(data)
+        for end in (source, target):
+            with contextlib.suppress(OSError):
+                end.shutdown(socket.SHUT_RDWR)
+
+    def accept() -> None:
+        with contextlib.suppress(OSError):
+            while client := ends.enter_context(listener.accept()[0]):
+                server = ends.enter_context(socket.create_connection(("127.0.0.1", int(address.rpartition(":")[2]))))
+                for way in ((client, server, "up"), (server, client, "down")):
+                    threading.Thread(target=pump, args=way, daemon=True).start()
+
+    cuts: set[str] = set()
+    with contextlib.ExitStack() as ends, socket.create_server(("127.0.0.1", 0)) as listener:
+        threading.Thread(target=accept, daemon=True).start()
+        yield f"127.0.0.1:{listener.getsockname()[1]}", cuts
+        listener.shutdown(socket.SHUT_RDWR)
 
 
 @contextlib.contextmanager

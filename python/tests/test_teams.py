@@ -12,7 +12,7 @@ from typing import Any
 import gristmill as gm
 import pytest
 from conftest import CONNECT, PYTHON, acting_as, add_user, choose, command, files_in, node, script, serving, succeeds, wait_until
-from servers import minio, needs_minio
+from servers import cutting, minio, needs_minio
 
 
 def test_interpreters_stay_for_their_user_and_serve_no_other(store: Path) -> None:
@@ -48,6 +48,14 @@ def test_a_program_waits_for_a_cluster_that_does_not_answer(tmp_path: Path, capf
         wait_for("the cluster does not answer")
         with node(tmp_path, address=address):
             assert caller.communicate()[0].endswith("[2]\n")
+
+
+@pytest.mark.one_version
+def test_lists_and_results_survive_a_cut_connection(tmp_path: Path) -> None:
+    code = "import os\nrecords = [os.urandom(3 << 20)]\nprint(gm.from_list(records).map(bytes).collect() == records)"
+    with node(tmp_path, "--no-login") as (_, address), cutting(address, 1 << 20) as (relay, cuts):
+        with script(f"gm.connect(at='{relay}', python='{PYTHON}')\n{code}") as caller:
+            assert (caller.communicate()[0], cuts) == ("True\n", {"up", "down"})
 
 
 @pytest.mark.one_version

@@ -58,8 +58,12 @@ class Soak:
             words, log = [sys.executable, str(HERE / "user.py"), user, kind, f"{user} {turn}"], Path(f"turns/{user}-{turn}")
             with log.open("w") as file:
                 limited = ["timeout", "--kill-after=10", str(PATIENCE), *words]
-                if code := subprocess.run(limited, stdout=file, stderr=file, env=variables(user, release)).returncode:
-                    self.fail(f"{log} has ended with {code}: {log.read_text()[-300:]}")
+                code = subprocess.run(limited, stdout=file, stderr=file, env=variables(user, release)).returncode
+            # The earlier client does not repeat a transfer that the death of a master has cut.
+            if code and release == "old" and "the request to the cluster failed: no answer" in log.read_text():
+                self.counts["turns of the earlier client that lost their master"] += 1
+            elif code:
+                self.fail(f"{log} has ended with {code}: {log.read_text()[-300:]}")
             self.counts[f"turns: {kind}"] += 1
 
     def disturb(self) -> None:

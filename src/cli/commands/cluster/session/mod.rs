@@ -1,14 +1,14 @@
 //! The part of `__session` that serves a Python program on a cluster, over one connection. Its other side is
 //! `python/gristmill/_client/cluster.py`.
 //!
-//! The program stores its lists and results in a folder of the store, which is removed when the session ends. `job` follows
-//! its jobs, and `reader` reads those that are streams.
+//! The program stores its lists and results in a folder of the store, which is removed when the session ends. `transfer` moves
+//! these files, `job` follows its jobs, and `reader` reads those that are streams.
 
 mod job;
 mod reader;
+mod transfer;
 
 use std::ffi::OsString;
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -30,7 +30,7 @@ use crate::cli::client::{Client, ClusterArgs, answered, block_on};
 use crate::cli::output::Failure;
 use crate::cli::output::progress::ProgressObserver;
 use crate::cli::signals::STOP;
-use crate::client::{ErrorKind, jobs, request};
+use crate::client::{Error, ErrorKind, jobs, request};
 
 /// Files that are transferred at a time.
 const TRANSFERS: usize = 8;
@@ -140,20 +140,17 @@ impl Connection {
             Request::Workers => until_cancelled(async { Ok(workers(client).await) }),
             Request::Sizes(folder) => until_cancelled(async {
                 let (below, sizes) = (format!("{folder}/"), |file: api::FileInfo| (file.name, file.bytes));
-                let files = match client.list(&below).await {
-                    Err(e) if e.kind() == ErrorKind::NotFound => Vec::new(),
-                    listed => listed?.files,
-                };
+                let files = transfer::list(client, &below).await?;
                 Ok(files
                     .into_iter()
                     .map(sizes)
                     .filter_map(|(name, n)| Some((name.strip_prefix(&below)?.to_string(), n)))
                     .collect())
             }),
-            Request::Put(folder, files) => each(files.iter().map(|file| put(client, folder, file))),
+            Request::Put(folder, files) => each(files.iter().map(|file| transfer::put(client, folder, file))),
             Request::Get(folder, names, local) => {
                 std::fs::create_dir_all(local).map_err(failed("create", local))?;
-                each(names.iter().map(|name| get(client, format!("{folder}/{name}"), local.join(name))))
+                each(names.iter().map(|name| transfer::get(client, format!("{folder}/{name}"), local.join(name))))
             }
             Request::Remove(folders) => {
                 let runtime = runtime()?;
@@ -202,27 +199,13 @@ fn until_cancelled<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<
     })
 }
 
-fn each(transfers: impl Iterator<Item = impl Future<Output = Result<(), Failure>>>) -> Result<Value, Failure> {
-    until_cancelled(stream::iter(transfers).buffer_unordered(TRANSFERS).try_collect()).map(|()| Value::Null)
+fn each(transfers: impl Iterator<Item = impl Future<Output = Result<(), Error>>>) -> Result<Value, Failure> {
+    let done = stream::iter(transfers).buffer_unordered(TRANSFERS).map_err(Failure::from);
+    until_cancelled(done.try_collect()).map(|()| Value::Null)
 }
 
 fn failed(action: &'static str, path: &Path) -> impl Fn(std::io::Error) -> Failure {
     move |source| Failure::File { action, path: path.into(), source }
-}
-
-async fn put(client: &Client, folder: &str, path: &Path) -> Result<(), Failure> {
-    let file = std::fs::File::open(path).map_err(failed("read", path))?;
-    let name = format!("{folder}/{}", path.file_name().unwrap_or_default().display());
-    Ok(client.upload(&name, true, Box::new(file), path).await.map(drop)?)
-}
-
-async fn get(client: &Client, name: String, path: PathBuf) -> Result<(), Failure> {
-    let (mut download, mut file) =
-        (client.get(&name).await?, std::fs::File::create(&path).map_err(failed("create", &path))?);
-    while let Some(piece) = download.next().await? {
-        file.write_all(&piece).map_err(failed("write", &path))?;
-    }
-    Ok(())
 }
 
 /// After an error, the folder goes with that of its session, or expires.

@@ -1,0 +1,58 @@
+//! Moves the lists and results of a Python program to and from the store. A transfer begins again if its master dies, which
+//! the client does not do on its own. That is safe, because each one replaces a whole file.
+
+use std::fs::File;
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use gristmill_proto::v1 as api;
+
+use crate::client::{Client, Error, ErrorKind};
+
+/// Maximum attempts at one transfer, and the pause between them. Together they outlast an election.
+const ATTEMPTS: u32 = 10;
+const PAUSE: Duration = Duration::from_secs(1);
+
+pub(super) async fn put(client: &Client, folder: &str, path: &Path) -> Result<(), Error> {
+    let name = &format!("{folder}/{}", path.file_name().unwrap_or_default().display());
+    retried(|| async move {
+        let file = File::open(path).map_err(|e| Error::file("read", path, e))?;
+        client.upload(name, true, Box::new(file), path).await.map(drop)
+    })
+    .await
+}
+
+pub(super) async fn get(client: &Client, name: String, path: PathBuf) -> Result<(), Error> {
+    let (name, path) = (&name, &path);
+    retried(|| async move {
+        let mut download = client.get(name).await?;
+        let mut file = File::create(path).map_err(|e| Error::file("create", path, e))?;
+        while let Some(piece) = download.next().await? {
+            file.write_all(&piece).map_err(|e| Error::file("write", path, e))?;
+        }
+        Ok(())
+    })
+    .await
+}
+
+/// The files below a prefix; none if it does not exist.
+pub(super) async fn list(client: &Client, prefix: &str) -> Result<Vec<api::FileInfo>, Error> {
+    match retried(|| client.list(prefix)).await {
+        Err(e) if e.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        listed => Ok(listed?.files),
+    }
+}
+
+async fn retried<T, F: Future<Output = Result<T, Error>>>(attempt: impl Fn() -> F) -> Result<T, Error> {
+    for n in 1..ATTEMPTS {
+        match attempt().await {
+            // A cluster that cannot be reached at the start is reported at once.
+            Err(e) if e.kind() == ErrorKind::Unreachable && n > 1 => {}
+            Err(e) if matches!(e.kind(), ErrorKind::Unknown | ErrorKind::Unavailable | ErrorKind::Damaged) => {}
+            done => return done,
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    attempt().await
+}
