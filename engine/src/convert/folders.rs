@@ -8,8 +8,7 @@ use percent_encoding::percent_encode_byte;
 use super::stored::Record;
 use crate::error::Error;
 use crate::format::records;
-use crate::input::partitions::NO_VALUE;
-use crate::row::{Batch, OutputFormat, Value};
+use crate::row::{Batch, NO_VALUE, OutputFormat, Value};
 
 /// Longest name of a folder in bytes, as file systems allow it.
 const MAX_NAME: usize = 255;

@@ -2,10 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::row::{FolderColumn, Value};
+use crate::row::{FolderColumn, NO_VALUE, Value};
 
-/// The value of a folder that holds the rows without one, as Hive and Spark name it.
-pub(crate) const NO_VALUE: &str = "__HIVE_DEFAULT_PARTITION__";
 /// Columns whose numbers are padded with zeros so that they sort. In all others, such zeros belong to a code.
 const PADDED: [&str; 9] = ["month", "mm", "week", "day", "dd", "hour", "hh", "hr", "minute"];
 

@@ -30,6 +30,8 @@ pub use parquet::{Batch, Unpacker};
 
 /// Deepest nesting of lists and structs.
 pub const MAX_DEPTH: usize = 64;
+/// The value of a folder that holds the rows without one, as Hive and Spark name it.
+pub(crate) const NO_VALUE: &str = "__HIVE_DEFAULT_PARTITION__";
 /// Nanoseconds of a day.
 const DAY: i128 = 86_400 * SECOND;
 const SECOND: i128 = 1_000_000_000;

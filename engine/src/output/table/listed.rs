@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use percent_encoding::percent_decode_str;
 
-use crate::input::partitions::NO_VALUE;
 use crate::output::commit::Manifest;
+use crate::row::NO_VALUE;
 
 /// The name of a part in a table: its version and the tag of the try come first, so that later parts sort later.
 pub(super) fn versioned(name: &str, version: u64, tag: &str) -> String {
