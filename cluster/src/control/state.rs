@@ -146,6 +146,11 @@ impl State {
         self.jobs.outputs.get(output).copied()
     }
 
+    /// A job that claims an output of this name, or a folder above or below it.
+    pub fn overlapping_claim(&self, output: &str) -> Option<u64> {
+        self.jobs.overlapping(output.trim_end_matches('/')).map(|(_, job)| job)
+    }
+
     /// Workers that have drained, with the UIDs of their pods. These pods can be deleted.
     pub fn drained(&self) -> impl Iterator<Item = (u64, &str)> {
         self.workers.drained.iter().map(|(incarnation, uid)| (*incarnation, uid.as_ref()))

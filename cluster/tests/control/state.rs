@@ -324,6 +324,8 @@ fn published_output_stays_claimed_until_its_job_is_archived() {
     let mut snapshot = Vec::new();
     world.state().snapshot().for_each(|chunk| snapshot.extend(chunk));
     assert_eq!(State::restore(&mut &snapshot[..]).unwrap().claim("out"), Some(job));
+    let claims = ["out/", "out/day=7", "out2"].map(|output| world.state().overlapping_claim(output));
+    assert_eq!(claims, [Some(job), Some(job), None]);
     world.commit("system", Action::ArchiveJob(wire::ArchiveJob { job, history: vec![7; 16].into() }));
     assert_eq!(world.state().claim("out"), None);
     assert!(matches!(world.commit("ann", again("b")), Outcome::Submitted(_)));

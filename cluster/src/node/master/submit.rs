@@ -91,13 +91,13 @@ impl<E: MasterEnv> MasterNode<E> {
         self.submitted(who, Action::SubmitJob(submit)).await
     }
 
-    /// Waits while a completed job that is not archived yet holds the output name, for at most [`MAX_ARCHIVE_WAIT`].
+    /// Waits while a completed job that is not archived yet claims an overlapping output, for at most [`MAX_ARCHIVE_WAIT`].
     /// After this time the submission is rejected with the id of the completed job.
     async fn wait_until_archived(&self, output: &str) {
         let begun = clock::now::<E::Rt>();
         while begun.elapsed() < knob!(MAX_ARCHIVE_WAIT, 0, 500) {
             let state = self.inner.state();
-            let holder = state.claim(output).and_then(|job| state.job(job));
+            let holder = state.overlapping_claim(output).and_then(|job| state.job(job));
             if holder.is_none_or(|job| !job.has_ended()) {
                 return;
             }
