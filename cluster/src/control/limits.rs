@@ -2,7 +2,7 @@
 
 use gristmill_engine::stats::heavy;
 
-/// The highest feature level whose commands this build understands. Once there is a release, raise it with every new
+/// The highest feature level whose commands this build understands. Raise it with every new
 /// command, and with every change in the effect of a command.
 pub const LEVEL: u32 = 8;
 /// The feature level from which masters run jobs with steps.

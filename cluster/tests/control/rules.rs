@@ -97,7 +97,7 @@ fn poll_without_news_is_answered_before_its_time_limit_and_a_stale_poll_at_once(
     assert!(matches!(&effects[..], [Effect::Answer { answer, .. }] if answer.sequence == 1), "{effects:?}");
 }
 
-/// If there were more early answers, the worker would poll without a pause until the task has stopped.
+/// The master ends a long poll early only once for each cancellation. Otherwise the worker would busy-poll until the task stops.
 #[test]
 fn cancelled_task_that_still_runs_causes_only_one_early_answer() {
     let (mut world, job) = started(1, 1, "maps=1 parts=1");

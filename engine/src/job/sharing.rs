@@ -69,7 +69,7 @@ impl Offers {
     }
 
     /// Takes the result of the oldest piece, or else takes back a piece if at least `least` wait for helpers. With a `least`
-    /// of 0 it waits briefly for one of these. Also returns the number of helpers, and that of the pieces that still wait.
+    /// of 0 it blocks briefly until either is possible. Also returns the number of helpers, and that of the pieces that still wait.
     pub fn next(&self, tickets: &mut VecDeque<u64>, least: usize) -> (Next, usize, usize) {
         let mut state = lock(&self.state);
         state.is_wanted = true;

@@ -16,7 +16,7 @@ pub(crate) struct Columns {
     declared: Vec<Option<Declared>>,
     /// Batches without rows give columns only to an output without rows.
     has_rows: bool,
-    /// The metadata of all schemas. A key has no value if they differ in it.
+    /// The metadata of all schemas. A key maps to `None` if the schemas disagree on its value.
     metadata: BTreeMap<String, Option<String>>,
 }
 

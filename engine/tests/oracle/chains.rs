@@ -128,7 +128,7 @@ proptest! {
 
 #[test]
 fn a_join_sorts_only_if_no_source_that_it_may_broadcast_is_small() {
-    /// The numbers in lines such as `Lkey 7`, each padded to this many MiB.
+    /// Parses lines such as `Lkey 7` into the number n, with n MiB of padding.
     fn padded(chain: &mut Chain) -> [Source<(u64, Bytes)>; 2] {
         let pad = |key: &[u8], n: &[u8], out: &mut Pairs<(u64, Bytes)>| {
             let n: u64 = str::from_utf8(n).unwrap().parse().unwrap();

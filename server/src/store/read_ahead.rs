@@ -1,8 +1,8 @@
 //! Read-ahead for jobs without a cluster: downloads the next parts of the inputs while the job's threads work.
 //!
-//! Objects are divided into blocks. A read waits for its block and requests the following ones, also in the next
-//! objects, up to the first that another thread has read. At the memory limit, blocks of which all was read are evicted
-//! first, then the least recently used. An evicted block is downloaded again if it is needed.
+//! Objects are divided into blocks. A read waits for its own block and prefetches the next blocks, across object
+//! boundaries. Prefetching stops at the first block that another thread has read. At the memory limit, fully read blocks
+//! are evicted first, then the least recently used. An evicted block is downloaded again if it is needed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
