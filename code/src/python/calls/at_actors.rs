@@ -100,7 +100,7 @@ impl<'a> AtActors<'a> {
         Ok(false)
     }
 
-    /// Builds an [`Answer`]: the number of interpreters, 0 for the waiting pieces, the piece's number, and its reply.
+    /// Builds the [`Answer`] that carries a piece's number and reply. It reports the interpreters, and no waiting pieces.
     pub(super) fn answer(
         &mut self,
         address: Address,
