@@ -111,7 +111,8 @@ impl Attempts {
     }
 
     fn bound(&mut self) {
-        // The small value holds the counters of all simulated users, so that their logins cannot reset a guesser's.
+        // The simulator's small limit still fits the counters of all its users. Otherwise their logins could evict the
+        // counter of a password guesser.
         while self.counters.len() > knob!(MAX_COUNTERS, 24, 32) {
             let oldest = self.counters.iter().min_by_key(|(_, failures)| failures.last).map(|(key, _)| key.clone());
             let Some(oldest) = oldest else { break };

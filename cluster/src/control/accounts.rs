@@ -33,7 +33,7 @@ pub struct Access {
     pub(super) sessions_of: OrdSet<(Arc<str>, u64)>,
     /// Sessions by expiry: (expiry in milliseconds, session id).
     pub(super) ends: OrdSet<(u64, u64)>,
-    /// Users by service account: (service account, name of its user).
+    /// Maps each service account to the name of its user.
     pub(super) accounts: OrdMap<Arc<str>, Arc<str>>,
 }
 

@@ -17,8 +17,8 @@ use crate::publish::ENDED;
 /// Folder in the store for everything that is not an output.
 pub const ROOT: &str = ".gristmill";
 
-/// Maximum number of dataset parts that a worker keeps after writing them, and that the leader remembers for it. Each
-/// holds a file open on the worker.
+/// Maximum number of dataset parts that a worker keeps after writing them, and that the leader remembers for it. The
+/// worker keeps a file open for each part.
 pub(crate) const MAX_OWN_PARTS: usize = 256;
 
 /// Folder of all scratch objects of a job's attempts; deleted at the job's end.
@@ -62,22 +62,23 @@ pub fn plan(cluster: u64, job: u64, plan: &Digest) -> String {
     format!("{}plan-{:032x}", scratch(cluster, job), u128::from_be_bytes(*plan))
 }
 
-/// Name of the list of the objects of an input of a job with steps.
+/// Name of the stored listing of one input of a job with steps.
 pub(crate) fn inputs(cluster: u64, job: u64, input: usize) -> String {
     format!("{}inputs-{input}", scratch(cluster, job))
 }
 
-/// Name of what a job that adds to a table has taken from it when it began.
+/// Name of the object in which an appending job records what it read from its table when it began.
 pub(crate) fn begun(cluster: u64, job: u64) -> String {
     format!("{}begun", scratch(cluster, job))
 }
 
-/// Name of the progress of a failed job with steps, for its retries. Its scratch folder then stays for a while.
+/// Name of the object in which a failed job with steps saves its progress, so that a retry can resume. The scratch
+/// folder of such a job is kept for a while.
 pub fn resumable(cluster: u64, job: u64) -> String {
     format!("{}resumable", scratch(cluster, job))
 }
 
-/// Folder of the datasets of a job with steps, after it has begun anew `restarts` times.
+/// Folder of the datasets of a job with steps, after `restarts` restarts.
 pub fn datasets(cluster: u64, job: u64, restarts: u32) -> String {
     format!("{}datasets/{restarts}", scratch(cluster, job))
 }
@@ -161,7 +162,7 @@ pub fn audit(cluster: u64) -> String {
     format!("{ROOT}/{cluster:016x}/audit/")
 }
 
-/// Folder of the histories of ended jobs. They stay until the masters' retention has passed.
+/// Folder of the histories of ended jobs. They are deleted after the masters' retention period.
 pub(crate) fn histories(cluster: u64) -> String {
     format!("{ROOT}/{cluster:016x}/history/")
 }
@@ -196,7 +197,7 @@ pub struct Publication {
     pub objects: Vec<Object>,
     /// Objects with the skipped bad records, in order, and the number of these records.
     pub bad: (Vec<String>, u64),
-    /// The attempt that counted of each map and reduce task. Their side files are part of the output.
+    /// The accepted attempt of each map and reduce task. Their side files are part of the output.
     pub attempts: Vec<AttemptId>,
 }
 
@@ -221,7 +222,8 @@ impl Publication {
     /// The publication of a committing job; `None` in other states.
     pub fn of(cluster: u64, job: &Job) -> Option<Self> {
         let segments = job.phase() == gristmill_proto::v1::Phase::Map;
-        // A stream keeps its last part, because only a missing source stops a late publisher.
+        // Skip the parts of a stream that were read, except the last one. A publication needs at least one source
+        // object, because only a missing source stops a late publisher.
         let tasks = (0..).zip(job.last_stage().1).skip(job.parts_read.saturating_sub(1) as usize);
         let name = if segments { self::segments } else { part };
         let object = |(partition, result): (u32, &super::task::Result)| Object {

@@ -1,8 +1,8 @@
-//! The counters of a job in the replicated state: their bounds, their names and their sums. A job has each name once,
-//! and the result of a task has indices into these names. Values are in two's complement.
+//! The counters of a job in the replicated state: their bounds, their names and their sums. A job stores each name
+//! once, and task results refer to names by index. Values are in two's complement.
 //!
-//! Below [`COUNTERS_LEVEL`], `apply` must cut counters as earlier releases do. So workers and the leader check them
-//! first, and fail the job instead.
+//! Below [`COUNTERS_LEVEL`], `apply` must truncate counters as earlier releases do. To avoid a silent loss, workers and
+//! the leader check the counters first, and fail the job if they would be truncated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +15,8 @@ use super::job::Job;
 use super::limits::{COUNTER_BYTES, COUNTERS, COUNTERS_LEVEL};
 use super::task::bounded_counters;
 
-/// Checks that a cluster of this feature level can add a task's counters to a job that has the `known` ones.
+/// Checks that a task's counters can be added to a job at this feature level. `known` are the names of the job's
+/// existing counters.
 pub(crate) fn check<'c>(
     level: u32,
     known: impl IntoIterator<Item = &'c str>,
@@ -32,7 +33,7 @@ pub(crate) fn check<'c>(
     ))
 }
 
-/// Whether masters of all releases keep this counter as it is.
+/// Whether every feature level supports this counter: its name is short enough, and its value is not negative.
 pub(crate) fn suits_every_level(counter: &wire::Counter) -> bool {
     counter.name.len() <= COUNTER_BYTES && counter.value.cast_signed() >= 0
 }

@@ -32,7 +32,7 @@ pub struct Job {
     pub ended_ms: u64,
     /// How the job is split into tasks; `None` until it is planned.
     pub plan: Option<wire::PlanJob>,
-    /// Number of times that a map ran again and produced different output, or that the job began again.
+    /// Number of times that a map ran again and produced different output, or that the job restarted.
     pub epoch: u32,
     /// The survey task, if the job has one.
     pub survey: Option<TaskRecord>,
@@ -46,7 +46,7 @@ pub struct Job {
     pub heaviest: Arc<Vec<HeavyKey>>,
     /// Why the job failed or was cancelled; `None` otherwise.
     pub error: Option<Arc<JobError>>,
-    /// The job of which this is a retry; 0: none.
+    /// The job that this job retries; 0 if it is not a retry.
     pub retry_of: u64,
     /// The next job of the sequence; 0 if it has not started.
     pub next: u64,
@@ -58,11 +58,11 @@ pub struct Job {
     pub incidents_left_out: u64,
     /// The passes of a job with steps, which has no tasks of its own.
     pub passes: Option<Arc<wire::Passes>>,
-    /// Set if the job is a pass of another.
+    /// Set if this job is a pass of a job with steps.
     pub pass: Option<Arc<wire::Pass>>,
-    /// Whether the job never begins again on another build: the submission named one, or the job is a stream.
+    /// Whether the job must not restart on another build, because the submission named a build or the job is a stream.
     pub(super) keeps_build: bool,
-    /// Number of parts that the reader of a stream has.
+    /// Number of parts that the reader of a stream has received.
     pub(crate) parts_read: u32,
     /// Number of maps that have never finished. Computed from `maps`.
     pub(super) maps_undone: u32,
@@ -72,12 +72,12 @@ pub struct Job {
     pub(super) reduces_open: u32,
     /// Number of bad records in all finished maps. Computed from `maps`.
     pub(super) bad_records: u64,
-    /// The maps whose segments are on workers, each after the incarnation of its worker. Computed from `maps`.
+    /// Maps whose segments are on workers: (worker's incarnation, map). Computed from `maps`.
     pub(super) on_workers: OrdSet<(u64, u32)>,
 }
 
 impl Job {
-    /// The spec as workers get it: without the jobs that follow.
+    /// Encodes the spec for workers, without the follow-up jobs.
     pub(super) fn encoded_spec(&self) -> bytes::Bytes {
         prost::Message::encode_to_vec(&JobSpec { then: None, ..JobSpec::clone(&self.spec) }).into()
     }

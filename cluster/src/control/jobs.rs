@@ -47,7 +47,7 @@ impl Jobs {
         above.next().or_else(below).map(|(name, job)| (name.as_ref(), *job))
     }
 
-    /// Adds an unfinished job to its user's count, unless it is a pass, and makes its [`claims`].
+    /// Adds an unfinished job to its user's count, unless it is a pass, and registers its [`claims`].
     pub(super) fn enter(&mut self, job: &Job) {
         for output in claims(job) {
             self.outputs.insert(output.into(), job.id);
@@ -76,7 +76,7 @@ impl Jobs {
         self.outputs.extend(claims(job).take(1).map(|output| (Arc::<str>::from(output), job.id)));
     }
 
-    /// Removes a job with all that it holds.
+    /// Removes a job, and releases its claimed outputs and its entry in the user's count.
     pub(super) fn remove(&mut self, id: u64) -> Option<Arc<Job>> {
         let job = self.unarchived.remove(&id)?;
         if !job.has_ended() {
@@ -88,8 +88,8 @@ impl Jobs {
     }
 }
 
-/// The output names that a job claims: its own, and those of the jobs after it in the sequence. That of a last pass is
-/// claimed by its parent.
+/// The output names that a job claims: its own, and those of the jobs after it in the sequence. A last pass claims
+/// nothing, because its parent claims the output.
 fn claims(job: &Job) -> impl Iterator<Item = &str> {
     spec::sequence(&job.spec).filter(|_| !job.is_last_pass()).map(spec::output)
 }

@@ -7,7 +7,7 @@ use gristmill_engine::stats::heavy;
 pub const LEVEL: u32 = 8;
 /// The feature level from which masters run jobs with steps.
 pub const STEPS_LEVEL: u32 = 2;
-/// The feature level from which a job can begin again on another build.
+/// The feature level from which a job can restart on another build.
 pub const RESTART_LEVEL: u32 = 3;
 /// The feature level from which counters may be negative, and have the bounds of [`gristmill_engine::stats::counters`].
 pub const COUNTERS_LEVEL: u32 = 4;
@@ -17,13 +17,14 @@ pub const TEAMS_LEVEL: u32 = 5;
 pub const APPEND_LEVEL: u32 = 6;
 /// The feature level from which jobs can be streams, and can name secrets.
 pub const STREAMS_LEVEL: u32 = 7;
-/// The feature level from which tasks divide a `concurrency`, and steps can require their own workers.
+/// The feature level from which a job's `concurrency` is divided among its tasks, and each step can require its own
+/// capabilities.
 pub const NEEDS_LEVEL: u32 = 8;
 /// How long a submission key is remembered, in milliseconds. Meanwhile, a repeated submission returns the first job.
 pub const KEY_MS: u64 = 24 * 60 * 60 * 1000;
 /// Maximum submission keys that are remembered.
 pub const KEYS: usize = 2 << 20;
-/// Maximum jobs that have not been archived. Passes count, but start beyond it too.
+/// Maximum jobs that have not been archived. Passes count towards this limit, but it never blocks them.
 pub const JOBS: usize = 20_000;
 /// Maximum unfinished jobs of one user.
 pub const JOBS_OF_A_USER: u32 = 5_000;
@@ -43,7 +44,8 @@ pub const POOL_WORKERS: u32 = 10_000;
 pub const POOL_IDLE_MS: u64 = 30 * 24 * 60 * 60 * 1000;
 /// Maximum capabilities that a worker has or a job requires.
 pub const CAPABILITIES: usize = 16;
-/// Jobs without segments on a leaving worker whose histories record that the worker leaves.
+/// Maximum jobs that a drain command lists, so that their histories record that the worker leaves. Jobs with segments
+/// on the worker record it even if they are not listed.
 pub const DRAINED_JOBS: usize = 64;
 /// Maximum slots of a worker.
 pub const SLOTS: u32 = 1_024;
@@ -57,7 +59,7 @@ pub const MAPS: u32 = 100_000;
 pub const PARTS: u32 = gristmill_engine::job::MAX_PARTS;
 /// Maximum counters that a running attempt reports. Below [`COUNTERS_LEVEL`], also maximum counters of a job.
 pub const COUNTERS: usize = 120;
-/// Maximum length of the name of each of these [`COUNTERS`], in bytes.
+/// Maximum length of a counter's name wherever [`COUNTERS`] applies, in bytes.
 pub const COUNTER_BYTES: usize = 128;
 /// Maximum heaviest keys (keys with the most values) that are kept for a job.
 pub const HEAVY_KEYS: usize = heavy::OF_A_JOB;

@@ -42,8 +42,8 @@
 //! 8. The master asks to retire an ended job ([`master::Effect::Retire`]): its history is written to the store, and the
 //!    files of its attempts are deleted. `ArchiveJob` then replaces the job by a row of at most 200 bytes.
 //!
-//! A job with steps goes through 2 to 8 once for each of its passes: see [`passes`]. The reader of a stream
-//! holds back 3 and 7: see `stream`.
+//! A job with steps goes through items 2 to 8 once for each of its passes: see [`passes`]. In a stream, a slow reader
+//! delays the assignment of tasks (3) and the commit (7): see `stream`.
 //!
 //! # How `node/` uses this module
 //!

@@ -1,10 +1,10 @@
-//! Jobs with steps. Such a job has no tasks. The leader starts its passes one after the other (`StartPass`), each as a
-//! job that is not listed and has the whole job as its parent. This file derives the next pass and the job's status from
-//! its record; `apply/passes.rs` has the effects on the state.
+//! Jobs with steps. Such a job has no tasks. The leader starts its passes one after the other (`StartPass`). Each pass
+//! is a hidden child job. This file derives the next pass and the job's status from its record; `apply/passes.rs` has
+//! the effects on the state.
 //!
 //! A pass starts only when the one before is archived, and the parent is archived last. So no late publisher outlives
-//! the parent's claim on the output, and the datasets of a pass stay until its history is stored. They are in the
-//! parent's scratch folder, so whatever ends the job also deletes them. Only a failed job keeps them for a retry
+//! the parent's claim on the output, and the datasets of a pass stay until its history is stored. The datasets are in
+//! the parent's scratch folder, so they are deleted when the parent ends. Only a failed job keeps them for a retry
 //! (`node/master/resume.rs`).
 
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use super::ids::job_name;
 use super::job::Job;
 use super::{commit, spec};
 
-/// What a retry needs to go on where a job has failed.
+/// The state that a retry needs to resume a failed job.
 #[derive(serde::Serialize, serde::Deserialize)]
 pub(crate) struct Resumable {
     /// The build that has written the datasets.
@@ -40,7 +40,7 @@ impl<'s> Steps<'s> {
     /// The steps of a spec; `None` if it has none.
     ///
     /// # Errors
-    /// Says what is wrong with the steps, or with the rest of the spec for a job with steps.
+    /// Returns a message if the steps are invalid, or do not fit the rest of the spec.
     pub fn of(spec: &'s JobSpec) -> Result<Option<Self>, String> {
         let Some(graph) = spec::steps(spec) else {
             if !spec.step_needs.is_empty() {
@@ -71,7 +71,7 @@ impl<'s> Steps<'s> {
         rules.into_iter().find(|(holds, _)| !holds).map_or(Ok(Some(steps)), |(_, rule)| Err(rule.into()))
     }
 
-    /// The outputs with the results of steps.
+    /// Names of the outputs in which the results of steps are kept (`keep_steps`).
     pub fn kept(&self) -> impl Iterator<Item = String> {
         let kept = self.graph.kept().iter().filter(|_| !self.spec.keep_steps.is_empty());
         kept.map(|step| below(&self.spec.keep_steps, &step.name))
@@ -82,7 +82,7 @@ impl<'s> Steps<'s> {
         self.graph.conversion().is_some()
     }
 
-    /// The name of the source that a pass with this spec maps.
+    /// The name of the step's source that a pass maps, given the spec of the pass.
     pub(crate) fn source_of(&self, pass: &JobSpec) -> Option<&str> {
         let pass: Pass = pass.app.as_ref()?.arguments.first()?.strip_prefix("--pass=")?.parse().ok()?;
         Some(&self.graph.steps.get(pass.step)?.sources.get(pass.source)?.name)
@@ -98,7 +98,7 @@ impl<'s> Steps<'s> {
         self.graph.inputs.iter().map(|input| &input.name)
     }
 
-    /// The progress after the latest pass, or before it unless it has completed.
+    /// The job's progress. It includes the latest pass only if that pass has completed.
     fn progress(&self, passes: &wire::Passes) -> Result<Progress, String> {
         if passes.progress.is_empty() {
             return Ok(Progress::new(!self.spec.keep_steps.is_empty()).with_reducers(self.spec.reducers != 0));
@@ -194,7 +194,7 @@ pub(crate) fn is_within(name: &str, folder: &str) -> bool {
 }
 
 impl Job {
-    /// The job with steps that this job is a pass of.
+    /// If this job is a pass, the id of its parent.
     pub fn parent(&self) -> Option<u64> {
         self.pass.as_ref().map(|pass| pass.parent)
     }
@@ -230,8 +230,8 @@ impl Job {
         })
     }
 
-    /// The state from which a retry resumes. `None` unless the job failed with datasets; also if it skipped bad records,
-    /// which the retry's output would lack.
+    /// The state from which a retry resumes; `None` unless the job failed and left datasets. Also `None` if the job
+    /// skipped bad records, because a resumed retry would not list them in its output.
     pub(crate) fn resumable(&self, cluster: u64) -> Option<Resumable> {
         let (steps, passes, mut progress) = self.steps().ok().filter(|_| self.state == super::job::JobState::Failed)?;
         progress.take_obsolete(&steps.graph);
@@ -246,8 +246,8 @@ impl Job {
         progress.inherited().filter_map(|folder| commit::job_of(cluster, folder)).collect()
     }
 
-    /// Adds steps and passes to the status of a job that has some. `running` is the status of its latest pass, unless
-    /// that has ended.
+    /// Adds the steps and the latest pass to a status, if the job has steps. `running` is the status of that pass,
+    /// until it is archived.
     pub(super) fn with_steps(&self, cluster: u64, mut own: JobStatus, running: Option<JobStatus>) -> JobStatus {
         let Some((steps, passes, progress)) = self.passes.as_ref().and_then(|_| self.steps().ok()) else { return own };
         let latest = running.or_else(|| passes.ended.clone()).unwrap_or_default();

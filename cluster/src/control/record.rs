@@ -18,7 +18,8 @@ use super::snapshot::Damage;
 use super::state::State;
 use super::task::{AttemptInfo, Failed, Place, Result as TaskResult, TaskRecord};
 
-/// Maximum tasks in one record. With 6 KiB of failures each, and with [`COUNTER_VALUES`], a record fits into a chunk.
+/// Maximum tasks in one record. A record then fits into a chunk, even with 6 KiB of failures for each task and
+/// [`COUNTER_VALUES`] counter values.
 const TASKS: usize = 64;
 /// Maximum values of counters in one record. Each takes up to 12 bytes.
 const COUNTER_VALUES: usize = 32 << 10;

@@ -47,13 +47,13 @@ pub(crate) fn folders(spec: &JobSpec) -> impl Iterator<Item = &str> {
     optional.chain([&spec.output]).map(|folder| folder.trim_end_matches('/'))
 }
 
-/// The capabilities that a job requires, and then those of each step that requires others.
+/// The lists of required capabilities: first the job's, then one for each step that has its own.
 pub(super) fn requirements(spec: &JobSpec) -> impl Iterator<Item = &[String]> {
     let of_steps = spec.step_needs.iter().map(|needs| &needs.requires[..]).filter(|words| !words.is_empty());
     std::iter::once(&spec.requires[..]).chain(of_steps)
 }
 
-/// The description of a job's steps, if it has some.
+/// The description of a job's steps, if it has any.
 pub(super) fn steps(spec: &JobSpec) -> Option<&str> {
     spec.app.as_ref().map(|app| app.steps.as_str()).filter(|steps| !steps.is_empty())
 }

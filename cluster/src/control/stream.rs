@@ -1,8 +1,9 @@
 //! Streams: jobs whose user reads the parts in order while the job runs (`JobSpec.read_ahead`).
 //!
-//! The state counts the parts that were read. A task that writes a part starts only within `read_ahead` of that count, so
-//! a slow reader holds no slot, and the store holds few parts. The job commits once all are read. A part that the reader
-//! may have seen is final: where another job would begin a new epoch, a stream fails.
+//! The state records how many parts were read. A task that writes a part starts only if the part is among the next
+//! `read_ahead` unread parts. So a slow reader holds no slot, and the store holds few parts. The job commits once all
+//! parts are read. A part that the reader may have seen must not change, so a stream fails where another job would
+//! begin a new epoch.
 
 use std::ops::Range;
 
@@ -37,7 +38,7 @@ impl Job {
         self.parts_read..self.parts().min(self.parts_read.saturating_add(self.spec.read_ahead))
     }
 
-    /// Whether a task must wait until the reader has come closer.
+    /// Whether a task must wait because its part is too far ahead of the reader.
     pub(super) fn holds_back(&self, task: TaskId) -> bool {
         self.is_stream() && task.stage == self.last_stage().0 && task.partition >= self.window().end
     }
@@ -46,12 +47,12 @@ impl Job {
         self.is_stream() && self.parts_read < self.parts()
     }
 
-    /// Whether a reader may have records of this job.
+    /// Whether the reader may already have received records of this job.
     pub(super) fn has_delivered(&self) -> bool {
         self.is_stream() && self.part(0).is_some()
     }
 
-    /// Whether all parts that may be computed now are done, so that only the reader can move the job on.
+    /// Whether all parts in the window are done, so that the job cannot progress until the reader does.
     pub(super) fn waits_for_reader(&self) -> bool {
         self.has_unread_parts() && self.window().all(|part| self.part(part).is_some())
     }

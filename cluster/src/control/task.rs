@@ -79,8 +79,8 @@ impl TaskRecord {
         self.failure.as_deref().filter(|failure| failure.cause() == wire::failure::Cause::Worker && !self.is_done())
     }
 
-    /// Pause before the next attempt, if workers keep failing through no fault of the task. With it, the
-    /// [`limits::FAILURES`] of a task outlast an hour without the store.
+    /// Pause before the next attempt, if workers keep failing through no fault of the task. It is long enough that a
+    /// task survives an hour's outage of the store without reaching [`limits::FAILURES`].
     pub(super) fn backoff(&self) -> Duration {
         const RETRIED_AT_ONCE: usize = 8;
         const LONGEST_SECONDS: u64 = 75;

@@ -52,7 +52,8 @@ impl Workers {
     /// newest workers of a pool offer come first, then the build that most workers offer, then the first by name.
     /// Without any such worker, a build that pools can provide is chosen.
     pub(super) fn build_of(&self, level: u32, (app, wanted): (&str, &str), requires: &[String]) -> Option<String> {
-        // Masters of a lower level know no reserved workers.
+        // Below this feature level, ignore `RESERVED`, because older masters do not know it and all replicas must
+        // agree.
         let is_able = |own: &[String]| if level >= TEAMS_LEVEL { suits(own, requires) } else { has_all(own, requires) };
         let fits = |offer: &&wire::AppOffer| offer.name == app && (wanted.is_empty() || wanted == offer.build);
         let pools = self.pools.values().filter(|pool| is_able(&pool.capabilities));
@@ -68,7 +69,8 @@ impl Workers {
         best.or_else(|| pooled.first().copied()).map(str::to_string)
     }
 
-    /// The build on which a job can begin again, if no pool can start workers with its own.
+    /// Another build on which a job can restart. `None` if there is none, if the job must keep its build, or if a pool
+    /// can still start workers with the job's current build.
     pub(super) fn other_build(&self, level: u32, job: &Job) -> Option<String> {
         let (app, requires) = (job.spec.app.as_ref()?, &job.spec.requires);
         let is_pooled =
@@ -83,12 +85,14 @@ fn has_all(capabilities: &[String], required: &[String]) -> bool {
     required.iter().all(|word| capabilities.contains(word))
 }
 
-/// Whether a worker with these capabilities runs a job that requires these.
+/// Whether a worker with `capabilities` may run a job that needs `required`. Reserved workers run only jobs that
+/// require some capability.
 pub(super) fn suits(capabilities: &[String], required: &[String]) -> bool {
     has_all(capabilities, required) && (!required.is_empty() || capabilities.iter().all(|word| word != RESERVED))
 }
 
-/// Whether the workers of a pool run a job with this app and build. A pool whose apps are not known yet may offer all.
+/// Whether the workers of a pool can run a job with this app and build. A pool whose apps are not known yet is assumed
+/// to offer every app.
 pub(super) fn can_serve(pool: &wire::PoolRecord, (app, build): (&str, &str), required: &[String]) -> bool {
     let offers = pool.apps.is_empty() || pool.apps.iter().any(|offer| offer.name == app && offer.build == build);
     offers && suits(&pool.capabilities, required)

@@ -1,8 +1,9 @@
-//! Adds a job's output to a [table](gristmill_engine::output::table) in a store. Writers take no lock: each replaces exactly the
-//! version of `_SUCCESS` that it has read, and one that loses begins again with the new version.
+//! Adds a job's output to a [table](gristmill_engine::output::table) in a store. Writers take no lock. Each replaces
+//! `_SUCCESS` only if it still has the version that the writer read. A writer that loses this race retries with the new
+//! version.
 //!
-//! As with [`publish`](super::publish), any number of callers may add the same output, and each may stop at any operation. The
-//! table lists the jobs that it has had, so the output is added once.
+//! As with [`publish`](super::publish), any number of callers may add the same output, and each may stop at any
+//! operation. The table records which jobs have added to it, so the output is added only once.
 
 use std::sync::Arc;
 
@@ -15,10 +16,10 @@ use super::obstacle::exists;
 use super::{Decision, MAX_CALLS, Obstacle, Operation, batches, check, obstacle, run_all};
 use crate::store::{Error, Kind, Name, Store, Version, content, list_all};
 
-/// Maximum races that one call loses. It then fails as retryable, so that its caller pauses.
+/// Maximum retries after lost races. The call then returns a retryable error, so that its caller backs off.
 const MAX_RACES: usize = 5;
 
-/// The error for an output that a table cannot take. Callers recognise it by [`Kind::Changed`].
+/// The error for an output that cannot be added to a table. Callers recognise it by [`Kind::Changed`].
 pub(crate) fn refused(why: impl Into<String>) -> Error {
     Error::new(Kind::Changed, why)
 }
@@ -26,7 +27,7 @@ pub(crate) fn refused(why: impl Into<String>) -> Error {
 /// The table of this name; `None` if the name is free.
 ///
 /// # Errors
-/// [`Kind::Changed`] says why nothing can be added to what is there. Also fails if the store fails.
+/// [`Kind::Changed`] if the name is taken by something that cannot be appended to. Also fails if the store fails.
 pub async fn table<S: Store>(store: &S, output: &Name) -> Result<Option<Table>, Error> {
     Ok(current(store, output).await?.map(|(table, _)| table))
 }
@@ -66,12 +67,12 @@ async fn current<S: Store>(store: &S, output: &Name) -> Result<Option<(Table, Ve
     Ok(Some((table, meta.version)))
 }
 
-/// An error that another writer has caused is temporary.
+/// Makes an error retryable if a concurrent writer may have caused it.
 fn raced(e: Error) -> Error {
     if matches!(e.kind, Kind::Changed | Kind::NotFound) { Error::new(Kind::Retryable, e.text) } else { e }
 }
 
-/// The schema of the part `name`, which is this object.
+/// Reads the schema of the part `name` from `object`.
 async fn schema_of<S: Store>(store: &S, object: &Name, name: &str) -> Result<Schema, Error> {
     let len = store.head(object).await?.len;
     for window in Schema::windows(name, len) {
@@ -100,7 +101,7 @@ pub async fn append<S: Store>(
     }
     let mut failed: Option<(Table, Error)> = None;
     for _ in 0..=knob!(MAX_RACES, 2, 3) {
-        // Before the table is read: see `Table::garbage`.
+        // List the intents before reading the table, as `Table::garbage` requires.
         let listed = list_all(store, &output.join(INTENTS)?.below()).await?;
         let mut intents = Vec::from_iter(listed.into_iter().map(|(name, _)| name));
         let Some((table, version)) = current(store, output).await? else {
@@ -142,7 +143,8 @@ pub async fn append<S: Store>(
     Err(Error::new(Kind::Retryable, format!("other jobs keep adding to {output}")))
 }
 
-/// Describes the output. Its objects are deleted when the job ends, so a late caller fails here, and changes nothing.
+/// Describes the job's output as an addition to the table. The output's source objects are deleted when the job ends,
+/// so a late caller fails here before it changes anything.
 async fn addition<'d, S: Store>(store: &S, decision: &'d Decision, append: &'d Append) -> Result<Addition<'d>, Error> {
     let (manifest, job) = (&decision.manifest, decision.manifest.job.as_deref().unwrap_or_default());
     let sample = table::sample(manifest).and_then(|sample| manifest.parts.iter().position(|part| part == sample));
@@ -173,7 +175,8 @@ async fn run_in_order<S: Store>(store: &S, operations: &[Operation], before: imp
     Ok(())
 }
 
-/// Deletes the garbage of these intents. Only a temporary error fails it, because the job's commit may already stand.
+/// Deletes the unlisted parts that these intents left behind. Only retryable errors are returned: the job may already
+/// have committed, so a permanent error must not fail it.
 async fn sweep<S: Store>(store: &S, output: &Name, table: &Table, intents: &[Name]) -> Result<(), Error> {
     for intent in intents {
         match sweep_one(store, output, table, intent).await {

@@ -29,9 +29,10 @@ const HOME: &str = ".gristmill";
 /// Folder below a cluster's folder. In stores that publish by renaming, the objects of an ended job are moved there
 /// before they are deleted.
 pub(crate) const ENDED: &str = ".ended";
-/// Maximum size of an object that replaces another, in bytes. No store copies conditionally, so it goes through memory.
+/// Maximum size of an object that replaces another, in bytes. No store can make a copy conditional on the target's
+/// version, so the object passes through memory.
 const MAX_REPLACING: u64 = 256 << 20;
-/// Maximum concurrent calls to the store. A copy of up to 8 MiB within S3 goes through memory.
+/// Maximum concurrent calls to the store. Each may hold up to 8 MiB, as small copies within S3 pass through memory.
 const MAX_CALLS: usize = 16;
 
 /// The result of a job's commit. It selects the parts of the output from the objects that reduce attempts have written
@@ -49,9 +50,9 @@ pub struct Decision {
     pub parts: Vec<Source>,
     /// Other files of the output, with their content: the app's extra files, bad records, and files that scripts wrote.
     pub files: Vec<(String, Content)>,
-    /// Other files of the output that are objects already: those that the tasks of a cluster left.
+    /// Other files of the output that are already in the store: the side files that the job's tasks wrote.
     pub copies: Vec<(String, Source)>,
-    /// Content of `_SUCCESS`. Its `job` must be set, to a job that publishes this output only by this decision.
+    /// Content of `_SUCCESS`. Its `job` must be set, and that job must not publish this output with any other decision.
     pub manifest: Manifest,
 }
 
@@ -142,8 +143,8 @@ pub enum Operation {
 ///   `_SUCCESS` and read only the parts that it lists. An output to be replaced stays whole until then: the new parts
 ///   have names that it does not use, `_SUCCESS` replaces exactly the old version, and then the old parts are deleted
 ///   by version. If the old output were deleted first, a late delete could hit the new one.
-///   The mark `_PUBLISHING` is copied before the first part, and [`publish`] deletes it after `_SUCCESS`: readers tell an
-///   unfinished output from a folder of other files by it.
+///   The mark `_PUBLISHING` is copied before the first part, and [`publish`] deletes it after `_SUCCESS`. It lets
+///   readers distinguish an unfinished output from a folder of unrelated files.
 ///
 /// # Errors
 /// Fails if a name is not valid.
@@ -267,7 +268,8 @@ pub async fn publish_stepwise<S: Store>(
         true => replaced(store, decision).await?,
         false => Replaced::new(),
     };
-    // The mark would let a later `--overwrite` delete files that somebody has put there while the job ran.
+    // Refuse to publish among files that somebody put there while the job ran. Once the folder has a `_PUBLISHING`
+    // mark, a later `--overwrite` would delete these files.
     if !decision.overwrite
         && decision.way(store) == Publish::Copy
         && let Some(obstacle) = obstacle(store, &decision.output, false).await?
@@ -309,7 +311,7 @@ async fn is_published<S: Store>(store: &S, decision: &Decision) -> Result<bool, 
     };
     match Manifest::from_bytes(&bytes) {
         Ok(manifest) if manifest.job == decision.manifest.job => Ok(true),
-        // Another job has added to it since.
+        // This job published the output, and another job has appended to it since.
         Ok(_)
             if Table::from_bytes(&bytes)
                 .is_ok_and(|table| decision.manifest.job.iter().any(|job| table.has_job(job))) =>
@@ -402,7 +404,7 @@ async fn finish<S: Store>(store: &S, decision: &Decision) -> Result<(), Error> {
 }
 
 /// Divides operations into batches whose operations may run in any order: they are of one kind, and none writes
-/// `_SUCCESS` or `_PUBLISHING`, which must keep their places.
+/// `_SUCCESS` or `_PUBLISHING`, whose position in the order matters.
 fn batches(operations: &[Operation]) -> impl Iterator<Item = &[Operation]> {
     let is_mark = |name: &Name| [SUCCESS, PUBLISHING].contains(&name.as_str().rsplit('/').next().unwrap_or_default());
     let commute = move |a: &Operation, b: &Operation| match (a, b) {
@@ -414,7 +416,7 @@ fn batches(operations: &[Operation]) -> impl Iterator<Item = &[Operation]> {
     operations.chunk_by(commute).flat_map(|all| all.chunks(knob!(MAX_CALLS, 1, 2)))
 }
 
-/// Runs operations at the same time. None is abandoned because another fails.
+/// Runs operations concurrently, and waits for all of them even if one fails.
 async fn run_all<S: Store>(store: &S, batch: &[Operation]) -> Result<(), Error> {
     join_all(batch.iter().map(|operation| run(store, operation))).await.into_iter().collect()
 }

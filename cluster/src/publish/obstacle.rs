@@ -14,16 +14,16 @@ const FOREIGN_ADVICE: &str =
 pub enum Obstacle {
     /// There are objects below the name, and the job does not overwrite.
     Exists,
-    /// Like `Exists`, but they are what a job has published so far.
+    /// Like `Exists`, but the objects are an output that a job has only partly published.
     Unfinished,
     /// The objects below the name are not the output of a job.
     Foreign,
-    /// An object has the name itself. Readers would take it for the output.
+    /// A single object has exactly this name. Readers would mistake it for the output.
     Object,
 }
 
 impl Obstacle {
-    /// What is wrong with the output, as the rest of a sentence that begins with its name, and what to do.
+    /// Returns the problem and the advice. The problem continues a sentence that begins with the output's name.
     pub fn explained(self) -> (&'static str, &'static str) {
         match self {
             Self::Exists => ("exists", OUTPUT_CHOICES),
@@ -42,7 +42,7 @@ impl Obstacle {
     }
 }
 
-/// What keeps a job from writing this output; `None` if it may.
+/// Checks whether a job may write this output. Returns `None` if it may.
 ///
 /// # Errors
 /// Fails if the store fails.
@@ -55,7 +55,7 @@ pub async fn obstacle<S: Store>(store: &S, output: &Name, overwrite: bool) -> Re
             is_object => Ok(is_object?.then_some(Obstacle::Object)),
         };
     }
-    // In this order, because the mark is deleted after `_SUCCESS` is written.
+    // Check `_PUBLISHING` first. It is deleted only after `_SUCCESS` is written, so this order cannot miss both.
     let is_publishing = exists(store, &output.join(PUBLISHING)?).await?;
     let is_complete = exists(store, &output.join(SUCCESS)?).await?;
     Ok(match overwrite {

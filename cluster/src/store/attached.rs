@@ -3,7 +3,7 @@
 /// A bucket or a prefix of one, and the roles that may use it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attached {
-    /// Such as `s3://lake/logs`, without a slash at its end.
+    /// URL of the bucket or prefix, without a trailing slash, such as `s3://lake/logs`.
     pub url: String,
     /// Roles that may read it, besides the writers.
     pub readers: Vec<String>,
@@ -11,7 +11,8 @@ pub struct Attached {
     pub writers: Vec<String>,
 }
 
-/// What follows a folder in a name, pattern or prefix: empty for the folder itself, `None` if it is not in the folder.
+/// The part of a name, pattern or prefix below `folder`. Empty for the folder itself; `None` if `name` is not inside
+/// it.
 pub fn within<'n>(folder: &str, name: &'n str) -> Option<&'n str> {
     let rest = name.strip_prefix(folder)?;
     let rest = if rest.is_empty() { rest } else { rest.strip_prefix('/')? };

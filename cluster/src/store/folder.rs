@@ -1,8 +1,9 @@
 //! A store in a folder that all nodes share: on a local disk, or on a volume that each node mounts.
 //!
-//! An object is a file. It is written under a hidden name, then hard-linked to its final name, which fails if the
-//! final name exists. A file on a worker's scratch is linked as it is, if that is the same file system. Writers lock their hidden files; [`Folder::clean`] removes hidden files without a lock. The file
-//! system must support hard links, exclusive renames and locks, as local file systems and NFS 4 do.
+//! An object is a file. It is written under a hidden name, then hard-linked to its final name, which fails if the final
+//! name exists. A file on a worker's scratch disk is linked without a copy if it is on the same file system. Writers
+//! lock their hidden files; [`Folder::clean`] removes hidden files without a lock. The file system must support hard
+//! links, exclusive renames and locks, as local file systems and NFS 4 do.
 //!
 //! Symbolic links below the folder are not objects: they are neither listed nor followed ([`beneath`]).
 
@@ -178,7 +179,8 @@ fn sync_folder(folder: &OwnedFd) -> io::Result<()> {
     File::from(openat(folder, ".", OPEN_FOLDER, Mode::empty())?).sync_all()
 }
 
-/// Locks a file, as each writer does that replaces it, in `engine/src/output/table/folder.rs` too. Fails if another one holds the lock.
+/// Locks a file before it is replaced. Every writer takes this lock, including `engine/src/output/table/folder.rs`.
+/// Fails if another writer holds it.
 fn lock(folder: &OwnedFd, name: &str) -> io::Result<File> {
     // NFS locks only files that are open for writing (flock(2)).
     let open = |access| openat(folder, name, OPEN_ENTRY | access, Mode::empty());
@@ -373,7 +375,7 @@ impl Store for Folder {
         let (first, last) = (beneath::split(from.as_str()).1, beneath::split(to.as_str()).1);
         let there = statat(&target, last, AtFlags::SYMLINK_NOFOLLOW);
         let swaps = exchange && there.is_ok_and(|stat| is_folder(&stat));
-        // No job without a cluster may be adding to the old output.
+        // Lock the old output's `_SUCCESS`, so that no single-machine job appends to it during the exchange.
         let old = openat(&target, last, OPEN_FOLDER, Mode::empty()).ok().filter(|_| swaps);
         let _held = match old.map(|old| lock(&old, SUCCESS)) {
             Some(Err(e)) if e.kind() == ErrorKind::Other => return Err(fail(e)),

@@ -1,8 +1,8 @@
 //! Lists the objects that a job reads.
 //!
-//! A bucket shows the parts of an output one by one while they are published, and keeps them if publishing fails. So
-//! there an output is read by the list in its `_SUCCESS`, and an unfinished one is refused. A folder is read so only if
-//! a job has added to it.
+//! In a bucket, the parts of an output appear one by one during publishing, and stay if publishing fails. So only the
+//! parts listed in the output's `_SUCCESS` are read, and an unfinished output is rejected. In a folder store, the list
+//! is used only if a job has appended to the output.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -79,7 +79,7 @@ async fn has_objects_below<S: Store>(store: &S, name: &Name) -> Result<bool, Err
     }
 }
 
-/// The empty objects that stand for folders. They have the name of a listed folder, or EMR's suffix.
+/// The empty objects that only mark folders. A marker has the name of a listed folder, or EMR's suffix `_$folder$`.
 fn folder_markers(listing: &[(Name, Meta)]) -> BTreeSet<Name> {
     let is_folder = |name: &Name| {
         let below = name.below();
@@ -101,8 +101,8 @@ fn refuse_tables(inputs: &[(Name, Meta)], others: &[(Name, Meta)]) -> Result<(),
     }
 }
 
-/// Interprets the result of looking up `pattern` as a literal name: `None` if no object or folder has that name. For a glob,
-/// a refusal counts as not found too, because the store may reject its characters.
+/// Interprets the result of looking up `pattern` as a literal name: `None` if no object or folder has that name. For a
+/// glob, `Denied` is also treated as not found, because the store may reject its characters.
 pub(crate) fn literally<T>(pattern: &str, result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
         Err(e) if e.kind == Kind::NotFound || (e.kind == Kind::Denied && Pattern::has_wildcards(pattern)) => Ok(None),
@@ -140,13 +140,13 @@ struct Listing<'l, S> {
     others: &'l [(Name, Meta)],
 }
 
-/// The parts of an output, and those of them that were committed after the listing had passed their names.
+/// The parts in an output's manifest, and the parts that the listing missed because they were committed while it ran.
 type Examined = (Listed, Vec<(Name, Meta)>);
 
 impl<S: Store> Listing<'_, S> {
-    /// The inputs, with exactly those parts of each output that are on its list.
+    /// The inputs, corrected so that each output contributes only the parts in its manifest, including late ones.
     async fn committed(&self) -> Result<Vec<(Name, Meta)>, Error> {
-        // Hadoop's `_SUCCESS` is empty.
+        // Skip empty marks, because Hadoop's `_SUCCESS` is empty and has no manifest.
         let marks =
             self.others.iter().filter(|(_, meta)| meta.len > 0).filter_map(|(name, _)| name.as_str().rsplit_once('/'));
         let mut folders: BTreeSet<&str> =
@@ -166,7 +166,7 @@ impl<S: Store> Listing<'_, S> {
                 all.extend(late);
             }
         }
-        // Another job's output may lie inside of one, so the nearest manifest decides.
+        // Outputs may be nested, so use the manifest of the nearest enclosing output.
         let is_stray = |name: &str| {
             let mut above =
                 name.rmatch_indices('/').filter_map(|(at, _)| Some((outputs.get(&name[..at])?, &name[at + 1..])));
@@ -189,12 +189,14 @@ impl<S: Store> Listing<'_, S> {
         }
     }
 
-    /// The listing does not cover the folders above the pattern, and credentials may not either.
+    /// Whether `output` lies above the pattern's prefix. The listing does not cover such a folder, and the credentials
+    /// may not allow reading it.
     fn is_above(&self, output: &Name) -> bool {
         output.below().len() < self.named.prefix().len()
     }
 
-    /// Examines a folder that may be an output with some of the inputs.
+    /// Checks the inputs in a folder against its manifest. Returns `None` if the folder has no inputs or is not an
+    /// output.
     async fn examine(&self, output: &str) -> Result<Option<Examined>, Error> {
         let output = Name::new(output)?;
         let below = output.below();
@@ -203,7 +205,8 @@ impl<S: Store> Listing<'_, S> {
         if inputs.is_empty() {
             return Ok(None);
         }
-        // A listed mark counts even if it is gone by now: parts may have been copied after the listing.
+        // Trust a `_PUBLISHING` mark in the listing even if it has been deleted since: the listing may lack later
+        // parts.
         let is_publishing = is_listed(self.others, &output.join(PUBLISHING)?)
             || (self.is_above(&output) && self.read(&output, PUBLISHING).await?.is_some());
         let stored = self.read(&output, SUCCESS).await?;
@@ -232,7 +235,8 @@ impl<S: Store> Listing<'_, S> {
             Some(_) if self.read(&output, SUCCESS).await? != stored => {
                 Err(Error::new(Kind::Retryable, format!("a job has replaced parts of {output} while it was listed")))
             }
-            // As on one machine, a folder is read without the parts that its user has deleted.
+            // A missing part is an error only in a bucket. A folder store skips parts that the user has deleted, as a
+            // job on one machine does.
             Some(part) if self.is_bucket => {
                 let text = format!(
                     "{part} is missing, although {output}/{SUCCESS} lists it; write the output again, or delete {SUCCESS} to read \

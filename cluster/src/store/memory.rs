@@ -1,5 +1,5 @@
-//! A store in memory, for tests and the simulator. It supports both ways to publish outputs, so it can stand for a
-//! shared folder or for an object store.
+//! A store in memory, for tests and the simulator. It supports both ways to publish outputs, so it can simulate a
+//! shared folder or an object store.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
@@ -18,7 +18,7 @@ pub struct Memory {
     now_ms: fn() -> u64,
 }
 
-/// Bytes, the number of the write that stored them, which is the version, and the time of that write.
+/// An object's bytes, its version (the sequence number of the write), and the time of the write.
 type Object = (Arc<dyn Mapping>, u64, u64);
 
 #[derive(Default)]
@@ -38,7 +38,7 @@ impl Memory {
         Self { page: page.clamp(1, PAGE), ..self }
     }
 
-    /// Dates the objects that this handle writes by a clock, in milliseconds since 1970.
+    /// Sets the clock for the modification times of objects that this handle writes, in milliseconds since 1970.
     pub fn with_clock(self, now_ms: fn() -> u64) -> Self {
         Self { now_ms, ..self }
     }

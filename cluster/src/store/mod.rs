@@ -124,12 +124,13 @@ pub trait Store: Send + Sync + 'static {
     /// How this store makes outputs visible.
     fn publish(&self) -> Publish;
 
-    /// How the output of this name is made visible. A store may have names in several places.
+    /// How the output of this name is made visible. This depends on the name, because an output in an attached bucket
+    /// is always copied.
     fn publish_at(&self, name: &str) -> Publish {
         if Name::scheme(name).is_empty() { self.publish() } else { Publish::Copy }
     }
 
-    /// The URL of the store if it is a bucket. Objects may be named by it too.
+    /// The URL of the store if it is a bucket. Users may also name its objects by URLs below it.
     fn url(&self) -> Option<&str> {
         None
     }

@@ -46,7 +46,7 @@ impl Name {
         Ok(Self(name))
     }
 
-    /// The `s3://`, `az://` or `gs://` that a name, pattern or prefix begins with, or nothing.
+    /// The `s3://`, `az://` or `gs://` that a name, pattern or prefix begins with; empty if it has no scheme.
     pub fn scheme(name: &str) -> &'static str {
         ["s3://", "az://", "gs://"].into_iter().find(|scheme| name.starts_with(scheme)).unwrap_or_default()
     }

@@ -1,4 +1,4 @@
-//! Counters in the replicated state: the most that a job may have survive snapshots, and more fail the job.
+//! Counters in the replicated state: the maximum number of counters survives a snapshot, and one more fails the job.
 
 use gristmill_cluster::control::ids::Stage;
 use gristmill_cluster::control::job::JobState;

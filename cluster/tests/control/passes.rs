@@ -1,4 +1,5 @@
-//! Jobs with steps: the leader starts their passes, and the ends of a job and of its pass follow each other.
+//! Jobs with steps: how the leader starts their passes, and how the end of a job or of its pass propagates to the
+//! other.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +35,8 @@ fn pass(world: &World, job: u64) -> Option<Arc<Job>> {
     world.state().pass_of(world.state().job(job)?).cloned()
 }
 
-/// Runs until the job's pass has this label and state, and returns it. The state must survive a snapshot all along.
+/// Runs until the job's pass has this label and state, and returns the pass. Checks in every iteration that the
+/// replicated state survives a snapshot.
 fn reach(world: &mut World, job: u64, label: &str, state: JobState) -> Arc<Job> {
     for _ in 0..1000 {
         world.restore();
@@ -140,7 +142,7 @@ fn a_job_fails_with_its_pass_or_if_a_kept_output_is_claimed() {
 
     let mut world = World::new(1, 2);
     let other = world.job("kept/a", "maps=1");
-    // Without its plan the other job keeps its claim.
+    // Drop the other job's planning effect, so that it stays queued and keeps its claim.
     world.lifecycles.clear();
     let job = world.accepted("ann", "k", JobSpec { keep_steps: "kept".into(), ..with_steps("out/a") });
     (0..100).for_each(|_| world.calm_round());

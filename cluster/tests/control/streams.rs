@@ -11,7 +11,7 @@ use super::rules::{finish_all, pass, settle, tasks};
 use super::teams::upgraded;
 use super::world::{World, config, spec};
 
-/// A stream that is two parts ahead of its reader, on one worker with eight slots.
+/// Starts a stream that may run two parts ahead of its reader, on one worker with eight slots.
 fn stream(flags: &str) -> (World, u64) {
     let mut world = upgraded(1, 8);
     let job = world.accepted("ann", "key", JobSpec { read_ahead: 2, ..spec("out", flags) });
@@ -19,7 +19,7 @@ fn stream(flags: &str) -> (World, u64) {
     (world, job)
 }
 
-/// Whether the reader may go on to this part.
+/// Reports that the reader has received this many parts. Returns whether the command was accepted.
 fn read(world: &mut World, job: u64, parts: u32) -> bool {
     let outcome = world.commit("ann", Action::ReadParts(wire::ReadParts { job, parts }));
     world.pass_changes();

@@ -1,4 +1,5 @@
-//! What lets several users share a cluster: tasks that kill workers, small jobs behind long ones, and limits of jobs.
+//! Protections for users who share a cluster: against tasks that kill workers, against long jobs that block small ones,
+//! and by per-job limits.
 
 use gristmill_cluster::control::history;
 use gristmill_cluster::control::ids::Stage;
@@ -27,7 +28,7 @@ fn at_level(level: u32, workers: usize, slots: u32) -> World {
     world
 }
 
-/// Ends the only worker's pod, and lets its successor take tasks.
+/// Ends the pod of the only worker, and lets the replacement worker take tasks.
 fn end_pod(world: &mut World, has_crashed: bool) {
     let incarnation = world.workers[0].incarnation.unwrap();
     world.handle(Input::Pools(News::Gone { incarnation, why: "exit code 137".into(), out_of_memory: has_crashed }));
@@ -68,8 +69,8 @@ fn the_history_of_a_killing_task_has_its_last_death() {
     assert_eq!((world.state_of(job), deaths), (JobState::Failed, 5));
 }
 
-/// The leader updates its copy of a job only if the verdict is `Counted`. Otherwise `job events` would show the old reason.
-/// Masters of earlier releases keep the first reason.
+/// A new reason must get the verdict `Counted`, because only then does the leader update its copy of the job. Otherwise
+/// `job events` would show the old reason. Below `TEAMS_LEVEL`, the first reason is kept, as in earlier releases.
 #[test]
 fn a_later_reason_for_the_loss_of_an_attempt_counts_as_a_change() {
     for (level, is_change) in [(TEAMS_LEVEL - 1, false), (TEAMS_LEVEL, true), (LEVEL, true)] {

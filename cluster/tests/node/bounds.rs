@@ -1,4 +1,4 @@
-//! The bounds of masters that are too large for simulated runs.
+//! Tests the limits of masters that are too large for the simulator to reach.
 
 use gristmill_cluster::control::commit;
 use gristmill_proto::v1 as api;

@@ -15,7 +15,7 @@ use super::world::{Cluster, ann, run};
 #[derive(Clone)]
 pub struct Faulty {
     memory: Memory,
-    /// The next listing or put of a name with this text fails.
+    /// The next `list` or `put` of a name that contains this text fails with this kind of error.
     fault: Arc<Mutex<Option<(&'static str, Kind)>>>,
 }
 

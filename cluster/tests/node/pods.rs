@@ -1,4 +1,4 @@
-//! What the users of a job learn about pods: the errors of pools, and the last output of a pod that has crashed.
+//! Information about pods in a job's status and logs: errors of pools, and the last output of a crashed pod.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -15,7 +15,7 @@ use super::world::{Cluster, Rt, Setup, run, until};
 /// The name of the only worker, and the name and UID of its pod.
 const WORKER: &str = "w";
 
-/// A pool whose file has become invalid, and its only pod.
+/// A fake `Pods` with one pod, in a pool whose file has become invalid.
 #[derive(Default)]
 struct OnePod {
     has_crashed: AtomicBool,

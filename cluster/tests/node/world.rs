@@ -227,7 +227,7 @@ pub struct Setup {
     pub lease: Duration,
     /// The longest election timeout.
     pub election: Duration,
-    /// With it, the name of each worker is also the UID of its pod.
+    /// The masters' access to pods. If set, each worker uses its name as the UID of its pod.
     pub pods: Option<Arc<dyn Pods>>,
 }
 

@@ -65,7 +65,7 @@ impl Jobs {
         Ok(ACCEPTED)
     }
 
-    /// Ends a job, and with it its pass or its parent.
+    /// Ends a job, and propagates the end to its pass or its parent.
     pub(super) fn end(&mut self, cx: &mut ApplyContext, id: u64, state: JobState, error: Option<JobError>) {
         if let Some(job) = self.end_alone(cx, id, state, error) {
             self.pass_on_end(cx, &job);

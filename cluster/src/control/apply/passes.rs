@@ -1,5 +1,5 @@
-//! Starts the passes of a job with steps, and ends the job with its last pass or with one that fails. The leader chooses
-//! the passes (`control/passes.rs`), so a later release may choose others without a new feature level.
+//! Starts the passes of a job with steps. The job ends when its last pass completes, or when any pass fails. The leader
+//! chooses the passes (`control/passes.rs`), so a later release can choose differently without a new feature level.
 
 use std::sync::Arc;
 
@@ -66,9 +66,9 @@ impl Jobs {
         if pass.is_last { Ok(()) } else { self.check_unclaimed(spec).map_err(|refused| (Reason::Output, refused)) }
     }
 
-    /// Passes the end of a job on: from a pass to its parent, and from a job with steps to its pass.
+    /// Propagates the end of a job: from a pass to its parent, and from a job with steps to its pass.
     pub(super) fn pass_on_end(&mut self, cx: &mut ApplyContext, job: &Job) {
-        // A pass that is committing goes on: its output is decided.
+        // A committing pass is not cancelled, because its output is decided.
         if let Some(pass) = self.pass_of(job).filter(|pass| pass.state < JobState::Committing) {
             return self.end(cx, pass.id, JobState::Cancelled, job.error.as_deref().cloned());
         }
@@ -85,7 +85,7 @@ impl Jobs {
         let mut error = job.error.as_deref().cloned();
         if let Some(error) = error.as_mut().filter(|_| job.state == JobState::Failed) {
             error.message = format!("{}: {}", pass.label, error.message);
-            // The usual advice repeats the task or skips records, which a pass cannot.
+            // The usual advice is to debug the task or to skip bad records. Replace it, as it does not fit a pass.
             if matches!(error.reason(), Reason::TaskFailed | Reason::BadRecord) {
                 let logs = format!("see `gristmill job logs {}`", job_name(cx.cluster, pass.parent));
                 error.next_step = format!("correct the cause and retry the job; {logs}");
@@ -94,8 +94,8 @@ impl Jobs {
         self.end(cx, pass.parent, job.state, error);
     }
 
-    /// Makes the steps of a restored job begin anew, unless it has a pass that can go on. Otherwise the old cluster may
-    /// have deleted the datasets that the next pass reads.
+    /// Restarts a restored job from its first step, unless it has ended or has an unfinished pass. Without such a pass,
+    /// the old cluster may have deleted the datasets that the next pass would read.
     pub(super) fn restart_passes(&mut self, id: u64) {
         let goes_on = |job: &Arc<Job>| job.has_ended() || self.pass_of(job).is_some_and(|pass| !pass.has_ended());
         let Some(job) = self.unarchived.get(&id).filter(|job| !goes_on(job)) else { return };

@@ -1,7 +1,7 @@
-//! Begins a job again on another build, when no worker has its own any more.
+//! Restarts a job on another build when no worker offers the job's current build.
 //!
-//! Builds never share results, because they may encode or order keys differently. So all results of tasks become void,
-//! and a job with steps begins with its first step. The job keeps its id, its claim on the output, and its plan.
+//! Builds never share results, because they may encode or order keys differently. So all task results are discarded,
+//! and a job with steps restarts from its first step. The job keeps its id, its claim on the output, and its plan.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Moves the reader of a stream to its next part, and fails a stream whose delivered parts would become void.
+//! Advances the read position of a stream, and fails a stream if parts that it has delivered would become invalid.
 
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::refused::Code;
@@ -30,7 +30,8 @@ impl Jobs {
         Ok(ACCEPTED)
     }
 
-    /// Fails a stream in a backup, because the old cluster may have delivered and deleted further parts.
+    /// Fails a stream that was restored from a backup, because the old cluster may have delivered and deleted more
+    /// parts after the backup was taken.
     pub(super) fn break_stream(&mut self, cx: &mut ApplyContext, id: u64) {
         let is_broken =
             |job: &Job| job.is_stream() && job.pass.is_none() && !job.has_ended() && !self.is_committing(job);
@@ -41,7 +42,8 @@ impl Jobs {
 }
 
 impl Job {
-    /// Fails if a map ran again with another result than the one that delivered parts were made of.
+    /// Fails if a map ran again and produced different output, while the reader may already have parts that were
+    /// computed from the old output.
     pub(super) fn check_stream(&self, task: TaskId, done: &wire::Done) -> Result<(), JobError> {
         let before = self.task(task.stage, task.partition).and_then(|record| record.result.as_ref());
         if self.has_delivered() && before.is_some_and(|before| before.digest != *done.digest) {

@@ -65,7 +65,7 @@ impl State {
         self.jobs.keys.remember(key, Key { spec: content, job: cx.index, at_ms: cx.now_ms });
         let mut job = Job::new(cx.index, cx.principal.clone(), Arc::new(spec), cx.now_ms);
         job.retry_of = of;
-        // Masters of a lower level do not know the field, and must have the same state.
+        // Below this feature level, some masters may not know the field. Leave it unset, so that all replicas agree.
         job.keeps_build = (names_build || job.is_stream()) && self.level >= limits::RESTART_LEVEL;
         self.jobs.enter(&job);
         self.jobs.insert(cx, job);
@@ -97,7 +97,7 @@ impl Workers {
 
     fn pin_build(&self, level: u32, spec: &mut JobSpec) -> Decision<()> {
         let mut app = spec.app.take().unwrap_or_default();
-        // The first round chooses the build, which the workers of all steps must then have.
+        // The first iteration chooses the build. The later ones check that each step has workers with that build.
         for requires in spec::requirements(spec) {
             let Some(build) = self.build_of(level, (&app.name, &app.build), requires) else {
                 let of = if app.build.is_empty() { String::new() } else { format!(" in build {}", app.build) };

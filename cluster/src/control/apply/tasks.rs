@@ -57,7 +57,7 @@ impl Jobs {
         let info = AttemptInfo { worker, given_ms: change.given_ms, ended_ms: cx.now_ms, backup: change.backup };
         let (was, is_wanted) = (job.state, !record.is_done() && !record.has_failed(attempt));
         let Some(job) = self.get_mut(task.job) else { return Verdict::Late };
-        // The leader has checked the counters, but without those of results that were not applied yet.
+        // Check the counters again: the leader's check did not include results that were not yet applied.
         if let (What::Done(done), true) = (&what, cx.level >= limits::COUNTERS_LEVEL && is_wanted)
             && let Err(error) = job.check_counters(cx.level, &done.counters).and(job.check_stream(task, done))
         {
@@ -276,7 +276,7 @@ impl Job {
     ) -> Verdict {
         let same = |seen: &Arc<wire::Incident>| seen.attempt == Some(attempt.into());
         if let Some(at) = self.incidents.iter().rposition(same) {
-            // The cause of a worker's end may be known only later.
+            // The reason why the worker ended may arrive later, so update the existing incident.
             let (known, why) = (&mut self.incidents[at], task::cut(gone.why, limits::INCIDENT_BYTES));
             if cx.level < limits::TEAMS_LEVEL || known.kind() != Incident::Gone || known.detail == why {
                 return Verdict::Repeated;

@@ -87,7 +87,7 @@ impl Master {
         }
     }
 
-    /// Number of slots that a job could have.
+    /// Number of slots that a job could use: all slots of suitable workers, limited by its user's quota.
     fn slots_of(&self, job: &ActiveJob) -> u64 {
         let suits = |worker: &&Worker| !worker.draining && worker.can_run(job.offer, &job.record.spec.requires);
         let slots =

@@ -25,7 +25,7 @@ pub struct Config {
     /// A job fails when no worker has offered its build for this long.
     pub unserved: Duration,
     /// A job fails when an operation, such as planning or publishing, has been retried for this long. A stream fails
-    /// when its reader has not asked for this long.
+    /// when its reader has sent no request for this long.
     pub outage: Duration,
     /// Interval between sweeps of the store, which delete objects that zombies left, even of jobs that ended long ago.
     pub sweep: Duration,

@@ -1,10 +1,11 @@
 //! Finds the tasks that kill their workers.
 //!
-//! Each death of a worker counts against all tasks that ran there. A task with [`SUSPECT`] deaths then runs alone, and only the
-//! deaths that follow can fail its job, so its neighbours are not blamed. A worker that was deleted or reclaimed has not died.
-//! Kubernetes may name the cause only after the worker has left, so the leader remembers its attempts for a while.
+//! When a worker dies, the death is recorded for every task that was running on it. After [`SUSPECT`] deaths, a task is
+//! a suspect and runs alone on a worker. Only deaths while it runs alone add to its blame, so tasks that merely shared
+//! a worker with it are not blamed. Deleting or reclaiming a worker is not a death. Kubernetes may report the cause
+//! only after the worker has left, so the leader remembers the worker's attempts for a while.
 //!
-//! A new leader counts from 0.
+//! The counts are not replicated, so a new leader starts from 0.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,10 +22,10 @@ use crate::control::limits::{FAILURES, TEAMS_LEVEL};
 
 /// Number of deaths after which a task runs alone.
 const SUSPECT: u32 = 2;
-/// The blame for a crash of the worker's container, and for a worker that has only fallen silent, as a lost machine does too.
+/// Blame for one death. A crash of the container weighs more than silence, which may only mean a lost machine.
 pub(super) const CRASH: u32 = 2;
 pub(super) const SILENCE: u32 = 1;
-/// The blame at which a task fails its job.
+/// Total blame at which a task fails its job.
 const MAX_BLAME: u32 = 3 * CRASH;
 /// How long the attempts of a worker are remembered after it has left.
 const REMEMBERED: Duration = Duration::from_secs(60);
@@ -33,7 +34,7 @@ const REMEMBERED: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Deaths {
     count: u32,
-    /// The sum for those at which it ran alone.
+    /// Total blame for the deaths that occurred while the task ran alone.
     blame: u32,
     pub(super) last: Duration,
 }
@@ -50,7 +51,7 @@ pub(super) struct Departure {
     name: String,
     uid: String,
     at: Duration,
-    /// Each attempt, with the blame that it has got for this worker.
+    /// The unfinished attempts, each with the blame that it has received for this departure so far.
     attempts: Vec<(wire::Task, u32)>,
     was_alone: bool,
     was_signalled: bool,
@@ -58,7 +59,7 @@ pub(super) struct Departure {
 }
 
 impl Master {
-    /// Remembers attempts that end with their worker. Call it before they are given up.
+    /// Remembers the unfinished attempts of a departing worker. Call this before the attempts are given up.
     pub(super) fn note_departure(&mut self, id: u64, attempts: &[AttemptId]) {
         let running = attempts.iter().filter_map(|attempt| Some((*attempt, self.scheduler.attempt(*attempt)?)));
         let unfinished = running.filter(|(_, running)| !running.reported);
@@ -76,14 +77,14 @@ impl Master {
         self.departures.retain(|_, departure| self.now.mono < departure.at + knob!(REMEMBERED, 1000, 5000));
     }
 
-    /// The workers that have left attempts for a reason that is not known yet, by the UIDs of their pods. Each comes with
-    /// whether a signal has ended it.
+    /// Departed workers whose reason for leaving is not known yet. Maps the UID of each pod to the worker's
+    /// incarnation, and to whether a signal stopped the worker.
     pub(crate) fn unexplained(&self) -> BTreeMap<String, (u64, bool)> {
         let open = self.departures.iter().filter(|(_, departure)| !departure.is_explained);
         open.map(|(id, departure)| (departure.uid.clone(), (*id, departure.was_signalled))).collect()
     }
 
-    /// Puts the reason why a worker has ended into the histories of its attempts, and blames their tasks.
+    /// Records why a worker ended in the histories of the affected jobs, and blames the tasks that it was running.
     pub(super) fn explain_departure(&mut self, id: u64, why: &str, blame: u32) {
         let Some(departure) = self.departures.get_mut(&id) else { return };
         departure.is_explained = true;
@@ -95,7 +96,7 @@ impl Master {
         self.blame(id, why, blame);
     }
 
-    /// Raises the blame that the attempts of a worker have got for its end.
+    /// Raises the blame of each unfinished attempt of a departed worker to at least `blame`.
     pub(super) fn blame(&mut self, id: u64, why: &str, blame: u32) {
         let Some(departure) = self.departures.get_mut(&id) else { return };
         let mut killers = Vec::new();
@@ -123,7 +124,8 @@ impl Master {
         }
     }
 
-    /// Fails the jobs of killing tasks once their last deaths are in the log. The history of a failed job takes no more events.
+    /// Fails the jobs whose tasks keep killing workers. Waits until the last death is in the log, because no events can
+    /// be added to the history of a failed job.
     pub(super) fn fail_killers(&mut self) {
         let recorded = Vec::from_iter(self.killers.extract_if(.., |attempt, _| !self.outbox.has_gone(*attempt)));
         recorded.into_iter().for_each(|(_, (job, error))| self.fail(job, error, false));

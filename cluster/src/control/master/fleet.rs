@@ -87,11 +87,11 @@ pub(super) struct Worker {
     pub(super) retiring: bool,
     /// Why the worker leaves or has ended, as reported by the code that manages its pod.
     pub(super) leave_reason: Option<String>,
-    /// Whether its tasks may have caused its end.
+    /// Whether the worker ended in a way that its tasks may have caused, such as running out of memory.
     pub(super) has_crashed: bool,
-    /// Whether it began to drain without an order of the leader.
+    /// Whether the worker began to drain without an order from the leader, as it does after a signal.
     pub(super) was_signalled: bool,
-    /// The last attempt that was to run alone on it (`deaths`).
+    /// The latest attempt that was assigned to run alone on this worker (see `deaths`).
     pub(super) suspect: Option<AttemptId>,
     /// Segments that the leader asked the worker to upload: (job, map).
     pub(super) uploading: BTreeSet<(u64, u32)>,
@@ -262,8 +262,8 @@ impl Fleet {
         Some(changed)
     }
 
-    /// Adds an assignment to a worker's next answer. `reads` and `writes` are the digests (`ids::tag`) of the task's input,
-    /// and of the part of a dataset that it makes.
+    /// Adds an assignment to a worker's next answer. `reads` and `writes` are the digests (`ids::tag`) of the task's
+    /// input object and of the dataset part that it writes.
     pub(super) fn assign(
         &mut self,
         id: u64,

@@ -1,18 +1,20 @@
-//! Tells idle workers of slow attempts that they can help. The leader keeps no record of this: a worker asks again while
-//! it wants help, and helpers give their slots up to tasks by themselves (`node/worker/sharing`).
+//! Asks idle workers to help with slow attempts. The leader keeps no state for this: a worker repeats its request while
+//! it wants help, and helpers release their slots on their own when tasks need them (`node/worker/sharing`).
 
 use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 
 use super::Master;
 
-/// Maximum number of workers that hear of one request.
+/// Maximum number of workers to which one request for help is forwarded.
 const MAX_CALLED: usize = 256;
-/// Maximum calls in one answer, and jobs that are read from a poll. Each call has a spec of at most 64 KiB.
+/// Maximum calls for help in one answer, and maximum slow jobs read from one poll. Each call contains a spec of at most
+/// 64 KiB.
 const MAX_CALLS: usize = 8;
 
 impl Master {
-    /// Calls helpers for the attempts of these jobs on a worker. Helpers would evade a quota, so its user gets none.
+    /// Asks idle workers to help worker `id` with its attempts of these jobs. Users with a quota of cores get no
+    /// helpers, because helpers would bypass the quota.
     pub(super) fn call_helpers(&mut self, id: u64, jobs: &[u64]) {
         let Some(address) = self.state.worker(id).and_then(|worker| Some(&worker.info.as_ref()?.address)) else {
             return;

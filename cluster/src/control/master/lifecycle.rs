@@ -35,12 +35,12 @@ enum Operation {
     ProposeFailure,
 }
 
-/// What decides the next operation of a job, besides its record.
+/// Facts outside of a job's record that determine its next operation.
 #[derive(Clone, Copy)]
 struct Situation {
-    /// Its tasks can run, but this leader does not have its plan.
+    /// The job is active, but this leader has not loaded its plan.
     lacks_plan: bool,
-    /// It has a pass that is not archived.
+    /// The job has a pass that is not archived.
     has_pass: bool,
 }
 
@@ -59,7 +59,7 @@ pub(super) struct Lifecycle {
     pub(super) plan: Option<Arc<Plan>>,
     /// The error with which the job must fail, and whether the cause is that its decided output cannot be published.
     fatal: Option<(JobError, bool)>,
-    /// The progress with which the retry of a job with steps begins.
+    /// For a retry of a job with steps: the progress of the failed job, from which the retry resumes.
     resumed: Option<Progress>,
     published: bool,
     /// Digest of the stored history.
@@ -215,7 +215,7 @@ impl Master {
         }
     }
 
-    /// Sets the progress from which the first pass of a retry is chosen; `None` for the first step.
+    /// Sets the progress from which a retried job with steps resumes. With `None`, it starts at its first step.
     pub fn resume(&mut self, job: u64, progress: Option<Progress>) {
         self.lifecycles.get_mut(&job).into_iter().for_each(|lifecycle| lifecycle.resumed.clone_from(&progress));
     }

@@ -182,8 +182,8 @@ pub enum Effect {
         /// The answer, with the sequence number of the poll.
         answer: wire::PollAnswer,
     },
-    /// List a job's inputs, split them, and put the plan into the store. For the retry of a job with steps, which has no
-    /// plan: call [`Master::resume`], and answer with any plan.
+    /// List a job's inputs, split them, and put the plan into the store. A retried job with steps needs no plan: call
+    /// [`Master::resume`] instead, and then report a dummy plan.
     Plan(Arc<Job>),
     /// Read a job's plan from the store.
     LoadPlan(Arc<Job>),
@@ -218,9 +218,10 @@ pub struct Master {
     scheduler: Scheduler,
     lifecycles: BTreeMap<u64, Lifecycle>,
     missing_segments: MissingSegments,
-    /// Workers that have just left attempts, by incarnation.
+    /// Workers that recently left with unfinished attempts, by incarnation.
     departures: BTreeMap<u64, deaths::Departure>,
-    /// The last attempts of tasks that keep killing their workers, each with its job and the error with which that must fail.
+    /// Tasks that keep killing their workers. Maps the last attempt of each to its job and the error that fails the
+    /// job.
     killers: BTreeMap<AttemptId, (u64, JobError)>,
     /// Current problems of the pools of workers.
     pool_notices: Vec<pool::Notices>,
@@ -288,7 +289,7 @@ impl Master {
         self.finish()
     }
 
-    /// Assigns tasks and sends what the last input led to.
+    /// Assigns tasks, and returns the effects that the last input caused.
     fn finish(&mut self) -> Vec<Effect> {
         self.fail_killers();
         self.assign_tasks();

@@ -60,7 +60,7 @@ pub(super) enum Proposal {
     /// The current operation of this job.
     Operation(u64),
     Worker,
-    /// A job's change of build.
+    /// The restart of a job on another build.
     Restart,
 }
 
@@ -89,7 +89,7 @@ impl Outbox {
         self.known.len()
     }
 
-    /// Whether the change that gives up this attempt waits or is in flight.
+    /// Whether a `Gone` change for this attempt is queued or in flight.
     pub(super) fn has_gone(&self, attempt: AttemptId) -> bool {
         self.known.contains(&(attempt, ChangeKind::Gone))
     }

@@ -131,7 +131,7 @@ impl Master {
         metrics
     }
 
-    /// The tables with entries about jobs, each with their number.
+    /// Name and entry count of each table in which the leader keeps data about jobs.
     pub(crate) fn held(&self) -> Vec<(&'static str, usize)> {
         let of_workers = self.fleet.iter().map(|(_, one)| one.attempts.len() + one.lists_read.len()).sum();
         let own = [
@@ -179,7 +179,7 @@ impl Master {
             .collect()
     }
 
-    /// Describes the worker that a job needs, if there is none.
+    /// Describes the kind of worker that a job needs, if the cluster has no such worker.
     fn missing_worker(&self, id: u64) -> Option<String> {
         let job = self.scheduler.job(id).filter(|job| job.unserved_since.is_some())?;
         let (app, requires) = (job.record.spec.app.as_ref()?, &job.record.spec.requires);

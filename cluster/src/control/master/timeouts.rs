@@ -72,7 +72,8 @@ impl Master {
         self.scheduler.job_mut(job).into_iter().for_each(|job| job.read_at = Some(self.now.mono));
     }
 
-    /// Fails a stream whose reader is gone. It would keep its segments and its place in the user's quota for ever.
+    /// Fails a stream whose reader is gone. Otherwise the job would keep its segments and count towards its user's
+    /// quota forever.
     fn check_reader(&mut self, id: u64) {
         let Some(job) = self.scheduler.job_mut(id).filter(|job| job.record.is_stream()) else { return };
         if self.now.mono >= *job.read_at.get_or_insert(self.now.mono) + self.config.outage {
@@ -82,8 +83,8 @@ impl Master {
         }
     }
 
-    /// Handles a job that no worker can run. After a lease, in which a worker may restart, the job begins again on another
-    /// build if there is one. After `Config::unserved` it fails.
+    /// Handles a job that no worker can run. Waits for one lease, since a worker may be restarting, and then restarts
+    /// the job on another build if there is one. Fails the job after `Config::unserved`.
     fn check_served(&mut self, id: u64) {
         let Some(job) = self.scheduler.job_mut(id) else { return };
         let (now, record) = (self.now.mono, job.record.clone());

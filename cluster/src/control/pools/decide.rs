@@ -24,7 +24,8 @@ const MIN_UPTIME: Duration = Duration::from_secs(30);
 /// Time from the end of a pool's pause until its failures are forgotten, unless more pods fail. A worker that keeps
 /// running clears them earlier.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
-/// A pool is stuck if it has no worker, and for this long a pod has had a reason to wait, or its pods have failed.
+/// A pool without workers is stuck once a pod has been pending with a reason for this long, or once its pods have been
+/// failing for this long.
 const STUCK: Duration = Duration::from_secs(120);
 /// Maximum length of a reason's text, in bytes.
 const MAX_TEXT_BYTES: usize = 256;
@@ -247,7 +248,7 @@ pub fn decide(view: View<'_>, memory: &mut Memory) -> (Vec<Action>, Vec<PoolStat
         let mut status = status(pool, decided, &pods);
         let (all, draining) = ending.get(pool.name.as_str()).copied().unwrap_or_default();
         status.ending += all;
-        // While a pool gets no pods, as when spot nodes are sold out, the next one grows too.
+        // If a pool is stuck, for example because spot nodes are sold out, its demand also goes to the next pool.
         let waits = pods.iter().filter(|member| member.pod.reason.is_some()).map(|member| member.age);
         let fails = memory.pauses.get(&pool.name).map(|pause| view.now.saturating_sub(pause.began));
         let is_stuck = status.ready == 0 && waits.chain(fails).any(|time| time >= knob!(STUCK, 500, 6000));

@@ -43,7 +43,7 @@ pub struct Pool {
 }
 
 impl Pool {
-    /// Whether its workers can have this app.
+    /// Whether the pool's workers are allowed to offer this app.
     pub(crate) fn may_offer(&self, app: &str) -> bool {
         self.runs_programs || !is_program(app)
     }
@@ -95,13 +95,15 @@ pub enum Phase {
 }
 
 impl Pod {
-    /// Whether its status names nothing but an exit code. That is so after an eviction for its own disk: for good if the worker
-    /// has exited with 0 (<https://github.com/kubernetes/kubernetes/issues/120182>), and it can be so at first if it was killed.
+    /// Whether the pod's status gives no reason besides an exit code. A pod that was evicted for its disk usage can
+    /// look like this: permanently if the worker exited with 0
+    /// (<https://github.com/kubernetes/kubernetes/issues/120182>), and briefly if the worker was killed.
     pub(crate) fn has_only_exited(&self) -> bool {
         !self.leaving && self.reason.as_ref().is_some_and(|reason| matches!(&*reason.word, "Completed" | "Error"))
     }
 
-    /// Whether its tasks may have ended it. Runtimes differ in their words for a crash, so this lists the other causes.
+    /// Whether the worker's tasks may have caused the pod to end. Container runtimes report crashes under different
+    /// reasons, so this lists the reasons that are not crashes.
     pub(crate) fn has_crashed(&self) -> bool {
         match self.reason.as_ref().map_or("", |reason| &reason.word) {
             decide::OUT_OF_MEMORY | "Evicted" => true,

@@ -26,7 +26,7 @@ pub(super) fn by_preference(pools: &[Pool]) -> Vec<&Pool> {
 }
 
 impl Pool {
-    /// Its status without pods: the settings of its file, and those that override them.
+    /// The pool's status, ignoring its pods: the settings from its file, with the users' overrides applied.
     pub(crate) fn limits(&self, decided: Option<&wire::PoolRecord>) -> PoolStatus {
         status(self, decided, &[])
     }

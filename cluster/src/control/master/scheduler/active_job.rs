@@ -19,7 +19,8 @@ use crate::control::master::fleet::Worker;
 
 /// Maximum waiting reduces that are searched for one that may run on a worker.
 const MAX_SEARCHED: usize = 64;
-/// How long a suspect waits for an empty worker. The successor of the worker that died is one.
+/// How long a suspect task (see `deaths`) waits for a worker without other tasks. The replacement of the dead worker
+/// will be such a worker.
 const ISOLATION_WAIT: Duration = Duration::from_secs(60);
 
 /// How a job is split into tasks. The plan is in the store, under its digest.
@@ -86,15 +87,15 @@ pub(crate) struct ActiveJob {
     /// Number and total duration of accepted attempts, by stage.
     durations: BTreeMap<Stage, (u32, Duration)>,
     pub(crate) outputs: MapOutputs,
-    /// The deaths of the workers that its tasks ran on.
+    /// For each task, the deaths of the workers that were running it.
     pub(in crate::control::master) deaths: BTreeMap<(Stage, u32), Deaths>,
     /// When maps began to wait while reducers of the same job held slots.
     pub(super) starved_since: Option<Duration>,
     /// When the leader noticed that no worker has the build and the capabilities that the job needs.
     pub(crate) unserved_since: Option<Duration>,
-    /// When the leader last proposed to begin the job again on another build.
+    /// When the leader last proposed to restart the job on another build.
     pub(crate) restart_proposed_at: Duration,
-    /// When the reader of a stream last asked, or this leader first saw the job.
+    /// When the reader of a stream last requested a part. Initially, when this leader first checked the job.
     pub(crate) read_at: Option<Duration>,
 }
 
@@ -131,7 +132,7 @@ impl ActiveJob {
         }
     }
 
-    /// Updates the record, and the id of its build, which changes when the job begins again.
+    /// Updates the record, and the id of its build, which changes when the job restarts.
     pub(crate) fn update(&mut self, record: &Arc<Job>, offer: u32) {
         if self.offer != offer {
             (self.offer, self.spec, self.unserved_since) = (offer, record.encoded_spec(), None);
@@ -177,7 +178,7 @@ impl ActiveJob {
     pub(super) fn may_start_reducers(&self) -> bool {
         let maps = self.record.maps.len() as u64;
         let done = maps - u64::from(self.record.maps_missing());
-        // They would take the places of a limited job's maps.
+        // If the job limits its running tasks or its concurrency, early reducers would take capacity from its maps.
         let may_be_early = self.record.spec.max_running_tasks == 0 && self.record.spec.concurrency == 0;
         self.record.maps_missing() == 0 || (may_be_early && done * 100 >= maps * u64::from(self.slow_start_percent))
     }
@@ -219,7 +220,8 @@ impl ActiveJob {
         self.attempts.entry((task.stage, task.partition)).or_default().push(attempt);
         self.running += 1;
         self.stragglers.remove(&task);
-        // Restarts the backoff at the next failure. After other failures, workers are avoided only once.
+        // If a worker caused the last failure, clear its time, so that the next failure restarts the backoff. After
+        // other failures, keep the time, so that the task avoids workers only for one period.
         if self.record.task(task.stage, task.partition).is_some_and(|record| record.workers_failure().is_some()) {
             self.failed_at.remove(&(task.stage, task.partition));
         }
@@ -278,7 +280,8 @@ impl ActiveJob {
         self.deaths.get(&(task.stage, task.partition)).is_some_and(Deaths::is_suspect)
     }
 
-    /// Whether a suspect waits, and could have this worker for itself. One that has failed takes its turn.
+    /// Whether a suspect task is queued and can run alone on this worker. A task that waits for a retry after a failure
+    /// is excluded: it is scheduled in the normal order.
     pub(super) fn may_run_alone(&self, task: TaskId, worker: &Worker) -> bool {
         let waits = match task.stage {
             Stage::Survey => self.survey_waits,
@@ -289,7 +292,8 @@ impl ActiveJob {
         waits && !has_failed && worker.can_run(self.offer, &self.record.spec.requires)
     }
 
-    /// Whether to keep a task off this worker for now: it should run alone, or it failed there before, or everywhere.
+    /// Whether to keep a task off this worker for now: because the task should run alone, because it failed on this
+    /// worker before, or because its backoff has not expired.
     fn avoids(&self, stage: Stage, partition: u32, worker: &Worker, rules: Rules) -> bool {
         if let Some(deaths) = self.deaths.get(&(stage, partition)).filter(|deaths| deaths.is_suspect()) {
             let is_early = stage == Stage::Reduce && self.record.maps_missing() > 0;
@@ -304,7 +308,8 @@ impl ActiveJob {
         })
     }
 
-    /// Why a task waits for its retry, if its worker was at fault: its disk, or its connection to the store.
+    /// Why a task is being retried, if its worker caused the failure, for example by a full disk or an unreachable
+    /// store.
     pub(crate) fn waits_for(&self) -> Option<String> {
         self.failed_at.keys().chain(self.attempts.keys()).find_map(|&(stage, partition)| {
             let failure = self.record.task(stage, partition)?.workers_failure()?;

@@ -1,4 +1,4 @@
-//! What a worker is told about a task, and which objects it then has.
+//! Builds the message that assigns a task, and identifies the objects that the task leaves in its worker's cache.
 
 use bytes::Bytes;
 use gristmill_proto::internal::v1 as wire;

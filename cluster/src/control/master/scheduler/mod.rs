@@ -179,7 +179,7 @@ impl Scheduler {
     /// Takes the next task for worker `id` out of its queue; `None` if no task suits the worker.
     pub(super) fn take_task(&mut self, id: u64, worker: &Worker, access: &Access, rules: Rules) -> Option<TaskId> {
         let jobs = || self.shares.jobs(|user| access.quota(user).cores);
-        // A task that may have killed workers needs one for itself. Idle workers are rare, so it gets them first.
+        // A task that may have killed workers needs a worker to itself. Empty workers are rare, so such tasks go first.
         let suits = |task: &&TaskId| self.jobs.get(&task.job).is_some_and(|job| job.may_run_alone(**task, worker));
         let mut suspects = self.suspects.iter().take_while(|_| worker.is_empty()).filter(suits);
         if let Some(task) = suspects.find(|task| jobs().any(|job| job == task.job)) {
@@ -225,7 +225,7 @@ impl Scheduler {
         self.shares.ended(&job.record.principal);
         // If the user was at the quota, another task of theirs may start, on any worker.
         self.has_new_tasks |= access.quota(&job.record.principal).cores > 0;
-        // A small job may start its next task beyond the slots.
+        // If the user has no running attempt left, a small job of theirs may start a task even if all slots are taken.
         self.has_new_tasks |= self.shares.running(&job.record.principal) == 0;
         self.has_new_tasks |= ended.share > 0;
         job.held_units -= u64::from(ended.share);

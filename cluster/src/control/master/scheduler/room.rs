@@ -1,7 +1,8 @@
 //! Which tasks of a job can start, within its own limits: `max_running_tasks` and `concurrency`.
 //!
-//! Each map of a job with `concurrency` holds a share of its units until it ends. Shares follow the number of slots, so those of
-//! later maps shrink as the cluster grows. Workers repeat them in their polls, so a new leader knows what is taken.
+//! A job's `concurrency` is a number of units. Each map holds a share of these units until it ends. The size of a share
+//! depends on the number of slots, so later maps get smaller shares as the cluster grows. Workers report the shares in
+//! every poll, so a new leader learns how many units are held.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use gristmill_engine::knob;
 
 use super::ActiveJob;
 
-/// A `concurrency` is divided for at least this many slots, so that the first workers of a pool leave some to the next.
+/// Shares are computed for at least this many slots, so that the first workers of a pool leave units for later ones.
 const MIN_SLOTS: u64 = 4;
 
 impl ActiveJob {
@@ -38,7 +39,8 @@ impl ActiveJob {
         self.record.spec.concurrency == 0 || self.held_units < u64::from(self.record.spec.concurrency)
     }
 
-    /// The share of a map that was just taken from its queue, if the job can use this many slots.
+    /// Number of units for a map that was just taken from its queue. `slots` is the number of slots that the job can
+    /// use.
     pub(crate) fn next_share(&self, slots: u64) -> u32 {
         let (units, running) = (u64::from(self.record.spec.concurrency), self.running_maps() as u64);
         let others = (self.maps_wait.len() as u64).min(self.room().saturating_sub(1));
@@ -47,9 +49,9 @@ impl ActiveJob {
         u32::try_from(of_free.min(units.div_ceil(width)).max(1)).unwrap_or(u32::MAX)
     }
 
-    /// Number of tasks that further slots could run. Maps that only wait for units count, because more slots mean smaller shares.
-    /// `early` is the number of reducers, over all jobs, that may still start before their maps are done. Subtracts the
-    /// reducers of this job from it.
+    /// Number of tasks that could start if there were more slots. This includes maps that only wait for units, because
+    /// more slots make the shares smaller. `early` is the number of reducers, over all jobs, that may still start
+    /// before their maps are done. This job's early reducers are subtracted from it.
     pub(super) fn waiting_tasks(&self, now: Duration, early: &mut u64) -> u64 {
         if !self.is_released(now) {
             return 0;
