@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use gristmill::engine::sync::lock;
 
 fn pytest(arguments: &[&str]) {
-    // Each run uses all cores, and prints as it goes.
+    // One run at a time: each uses all cores and prints directly to the terminal.
     static TURN: Mutex<()> = Mutex::new(());
     let _turn = lock(&TURN);
     let mut run = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/python/tests/run"));

@@ -42,7 +42,7 @@ impl Random {
     }
 }
 
-/// Number of words in the vocabulary, as a power of 2.
+/// Base-2 logarithm of the vocabulary size.
 const VOCABULARY_BITS: u64 = 17;
 
 /// Appends the word with this rank: 2 to 14 letters. Frequent words are shorter.

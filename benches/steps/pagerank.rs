@@ -1,4 +1,4 @@
-//! PageRank over arrays, on two threads: the hand-written peer of `examples/chains`. Pages are small numbers.
+//! PageRank over arrays, on two threads: the hand-written baseline for `examples/chains`. Page ids are small integers.
 //!
 //! `pagerank EDGES ROUNDS OUTPUT`
 

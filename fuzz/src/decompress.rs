@@ -2,7 +2,7 @@
 //! an input, the codec's own crate must decode it to the same content. For LZ4, whose crate stops in the middle of some
 //! frames, the reference is `lz4`.
 //!
-//! Input: codec and whether the rest is compressed already, size of reads, changes, the rest.
+//! Input: codec and whether the payload is already compressed, read size, corruptions, payload.
 
 use std::io::{self, Cursor, Read, Write};
 
@@ -18,7 +18,7 @@ const MAX_CONTENT: u64 = 1 << 20;
 /// codec limits it.
 const LARGEST: usize = 16 << 20;
 
-/// Codecs without a reference.
+/// Codecs without a reference decoder.
 const UNCHECKED: [Compression; 4] =
     [Compression::Deflate, Compression::Snappy, Compression::Lz4Blocks, Compression::Lzw];
 
@@ -53,7 +53,7 @@ pub fn run(data: &[u8]) {
     }
 }
 
-/// Decodes `file`. Any outcome is fine that takes little memory.
+/// Decodes `file` and checks only the allocation limit. Decoding may succeed or fail.
 fn unchecked(kind: Compression, file: &[u8], step: usize) {
     let largest = largest_while(|| drop(decode(kind, file.to_vec(), step)));
     assert!(largest <= LARGEST, "{kind}: one allocation of {largest} bytes");
@@ -126,8 +126,8 @@ fn is_padded(kind: Compression, file: &[u8]) -> bool {
     kind == Compression::Gzip && file.ends_with(&[0])
 }
 
-/// Whether only this decoder rejects a file. The crates accept an empty file, and one that ends inside a frame; the
-/// reference for LZ4 verifies no checksum.
+/// Whether the error comes from a check that the reference decoder lacks. The crates accept empty files and files that
+/// end inside a frame; the LZ4 reference verifies no checksums.
 fn is_stricter(kind: Compression, error: &io::Error) -> bool {
     kind == Compression::Lz4
         || matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::Unsupported)

@@ -93,7 +93,7 @@ fn outcome(job: &dyn Job, text: &[u8], options: &Options, threads: usize) -> Res
     Ok(without(&bytes, file.path().to_string_lossy().as_bytes()))
 }
 
-/// The part of an error that does not depend on how the input is cut.
+/// Reduces an error to the details that do not depend on how the input is split into chunks.
 fn class(error: Error) -> String {
     match error {
         Error::BadRecord { offset, reason, excerpt, .. } => format!("{offset}: {reason}: {excerpt}"),

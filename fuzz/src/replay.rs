@@ -1,5 +1,4 @@
-//! Replays the corpora, file by file, with a test for each target. A file with which a fuzzer found a bug is named
-//! after the bug.
+//! Replays the corpora, file by file, with one test per target. An input that exposed a bug is named after that bug.
 
 use std::fs;
 use std::path::Path;

@@ -1,6 +1,6 @@
-//! Fuzzes records of several lines: rows of CSV, elements of XML, and records between two marks. They must not depend
-//! on how the text is cut into chunks. Except for elements, they must also be those that a naive parser finds. The
-//! same text also goes through the other dialects of CSV, the layouts of JSON, and the decoder of stored rows.
+//! Fuzzes multi-line records: CSV rows, XML elements, and records between two marks. The records must not depend on how
+//! the text is cut into chunks. Except for XML elements, they must also match the output of a naive parser. The same
+//! text also goes through the other CSV dialects, the JSON layouts, and the decoder of stored rows.
 //!
 //! Input: format, chunk size, text.
 
@@ -38,7 +38,8 @@ pub fn run(data: &[u8]) {
     as_json(text);
 }
 
-/// Whether a quote follows a space. Chunks then take from the header whether it opens a cell, which a bare chunk cannot.
+/// Whether a quote follows a space. The header decides whether such a quote opens a cell. A bare chunk has no header,
+/// so it may parse the text differently.
 fn may_be_spaced(text: &[u8]) -> bool {
     text.windows(2).any(|pair| pair[0] == b' ' && b"\"'".contains(&pair[1]))
 }

@@ -1,7 +1,7 @@
-//! Fuzzes the decoder of runs and segments, with arbitrary bytes, with blocks under valid checksums, with damage to
-//! what the writer wrote, and with merges of several segments.
+//! Fuzzes the decoder of runs and segments with arbitrary bytes, arbitrary blocks with valid checksums, corrupted
+//! writer output, and merges of several segments.
 //!
-//! Input: number of the case, then its own input.
+//! Input: a byte that selects the case, then the input of that case.
 
 use gristmill_engine::fuzz::{self, Block};
 use gristmill_engine::spill::merge::Merge;
@@ -12,7 +12,7 @@ use crate::memory::largest_while;
 
 /// Largest allocation of a reader for any input, in bytes: twice a block of ordinary size.
 const ORDINARY: usize = 256 << 10;
-/// Memory per stored byte. In LZ4 a stored byte can stand for 255 raw ones, and buffers grow to twice what is needed.
+/// Memory allowed per stored byte. One LZ4 byte can expand to 255 bytes, and buffers grow to twice the needed size.
 const EXPANSION: usize = 2 * 255;
 
 /// Reads, writes and damages segments.
@@ -82,8 +82,8 @@ fn foreign(mut data: Bytes<'_>) {
     let _ = read(data.0, offset, len);
 }
 
-/// Reads arbitrary blocks under valid checksums. If only the totals are wrong, the segment with the right totals must
-/// be accepted, and its records must not change by being written and read again.
+/// Reads arbitrary blocks with valid checksums. If only the totals are wrong, the segment must be accepted once they
+/// are corrected, and its records must survive a write and read round trip.
 fn sealed(mut data: Bytes<'_>) {
     let mut blocks = Vec::new();
     while !data.is_empty() && blocks.len() < 8 {
@@ -122,8 +122,8 @@ fn records(data: &mut Bytes<'_>) -> Vec<Record> {
     records
 }
 
-/// A written segment must read the same. If bytes are changed or missing, it must be rejected, and the records before
-/// the error must be as written.
+/// An intact segment must round-trip. A corrupted or truncated segment must be rejected, and the records read before
+/// the error must match the written ones.
 fn damaged(mut data: Bytes<'_>) {
     let changes = data.byte() % 4;
     let changes: Vec<_> = (0..changes).map(|_| (data.number(), data.byte())).collect();

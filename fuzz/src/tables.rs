@@ -1,9 +1,9 @@
-//! The files of a table that a writer parses: its manifest, an intent, and the footer or header of a part.
+//! Fuzzes the table files that a writer parses: the manifest, an intent, and the footer or header of a part.
 
 use gristmill_engine::output::commit::Manifest;
 use gristmill_engine::output::table::{Addition, Append, Schema, Table, is_part};
 
-/// Takes the bytes for each of them. A manifest that is accepted must give one that is accepted too.
+/// Parses the bytes as each kind of file. A commit on top of a valid manifest must produce a valid manifest.
 pub fn run(bytes: &[u8]) {
     for name in ["part-0.csv", "part-0.csv.gz", "part-0.parquet"] {
         Schema::of_part(name, bytes.len() as u64, bytes.into()).iter().for_each(|schema| drop(schema.to_part()));

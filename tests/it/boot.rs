@@ -46,7 +46,7 @@ impl Three {
         three
     }
 
-    /// Whether the master `asked` answers, which takes a quorum, and reports exactly the members at these addresses.
+    /// Whether the master `asked` answers, which requires a quorum, and lists exactly the members at these addresses.
     fn members(&self, asked: usize, at: &[usize]) -> bool {
         let status = self.folder.run(&format!("cluster status -o json --at {}", self.at[asked]));
         let told = |n: usize| status.out.contains(&format!("\"{}\"", self.at[n]));

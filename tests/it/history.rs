@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::process::Process;
 use crate::program::{Ended, Folder, ended, until};
 
-/// A process with nodes, its address, and the program for commands.
+/// A node's process, its address, and the program that runs client commands.
 struct Node {
     process: Process,
     address: String,
@@ -70,7 +70,7 @@ fn kinds(events: &Value) -> Vec<&str> {
 /// Waits until the masters have moved all ended jobs from their state to the store.
 fn archived(folder: &Folder) {
     until("all jobs to be archived", || {
-        // The cluster's id is hexadecimal, so it comes before `store-id`.
+        // The cluster's id is hexadecimal, so its folder sorts before `store-id`.
         let home = folder.path().join("store/.gristmill").join(&folder.names("store/.gristmill")[0]);
         let names = fs::read_dir(home).unwrap().map(|e| e.unwrap().file_name().into_string().unwrap());
         names.filter(|name| !name.starts_with('.')).all(|name| name == "history" || name == "logs")

@@ -1,5 +1,6 @@
-//! Users may build a struct whose fields are all public by a literal, so a further field breaks their programs. This file
-//! has such a literal for each released struct. It is never changed: new public structs are `#[non_exhaustive]`.
+//! Users can build a struct with a literal if all of its fields are public, so adding a field breaks their programs.
+//! This file has such a literal for each released struct. It is never changed: new public structs are
+//! `#[non_exhaustive]`.
 
 use gristmill::engine;
 use regex::Regex;
@@ -90,7 +91,7 @@ fn each_struct_with_only_public_fields_has_a_literal_or_is_non_exhaustive() {
     let field = Regex::new(r"(?m)^    (pub\S* )?(\w+):").unwrap();
     let words = |text: &str| Vec::from_iter(text.split_whitespace()).join(" ");
     let (literals, mut count) = (words(include_str!("literals.rs")), 0);
-    // That file is hidden from the documentation.
+    // `sealed.rs` is hidden from the documentation.
     let is_documented = |(path, _): &(std::path::PathBuf, _)| !path.ends_with("sealed.rs");
     for (path, text) in
         ["engine/src", "src/client", "sim/src/harness"].into_iter().flat_map(sources).filter(is_documented)

@@ -1,8 +1,9 @@
 //! Runs the program as its users do, and checks its output and the files that it writes.
 //!
-//! `program` runs it to its end, `process` runs it in the background, `tools` has other programs, `http` parts for
-//! test servers, and `share` chooses cases. The other modules are named after their subject: `boot` tests how nodes start and stop, and `kubernetes`
-//! real pods. The engine has its own tests in its crate.
+//! `program` runs it to completion, and `process` runs it in the background. `tools` locates external
+//! programs, `http` has building blocks for test servers, and `share` selects a subset of cases. The
+//! other modules are named after their subject: `boot` tests how nodes start and stop, and `kubernetes`
+//! tests real pods. The engine has its own tests in its crate.
 
 #[cfg(feature = "cluster")]
 mod boot;

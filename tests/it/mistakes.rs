@@ -1,4 +1,4 @@
-//! Mistakes that new users make. Each message names the way out.
+//! Mistakes that new users make. Each error message says how to fix the mistake.
 
 use crate::cluster::nodes::{Cluster, Node, REGISTERED};
 use crate::program::{Folder, ended, folder, until};

@@ -1,5 +1,5 @@
-//! Runs a node in a process beside the test. The process ends with the test, even if the test fails; then the end of
-//! its log is printed.
+//! Runs a node as a background process. The process is killed when the test ends. If the test failed, the end of the
+//! node's log is printed.
 
 use std::fs::{self, File};
 use std::os::unix::process::ExitStatusExt as _;
@@ -34,7 +34,7 @@ impl Process {
         Self { child, log }
     }
 
-    /// Runs `gristmill` with these arguments in a folder, beside a log of this name.
+    /// Runs `gristmill` with these arguments in a folder, and writes its log to `NAME.log` there.
     pub(crate) fn start(folder: &Folder, name: &str, arguments: &str) -> Self {
         Self::of(folder.gristmill(arguments), folder.path().join(format!("{name}.log")))
     }

@@ -1,5 +1,5 @@
-//! Runs the program in a folder of its own, and returns its exit code and output. Most tests use it; `process` is for
-//! programs that run beside the test.
+//! Runs the program in a folder of its own, and returns its exit code and output. Most tests use this module; `process`
+//! is for programs that run in the background.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -18,7 +18,7 @@ pub(crate) const TEXT: &str = "the cat and the dog\nthe end\n";
 /// The output of `wordcount` for [`TEXT`].
 pub(crate) const COUNTS: &str = "and\t1\ncat\t1\ndog\t1\nend\t1\nthe\t3\n";
 
-/// The file in a test's folder with the milliseconds by which the clocks of its processes are ahead.
+/// A file in the test's folder that holds the clock offset of its processes, in milliseconds (positive is ahead).
 pub(crate) const CLOCK: &str = "clock";
 
 /// Timeouts of nodes in most tests, in milliseconds (`server/src/failpoint.rs`). The lease is long, so that no worker
@@ -35,7 +35,7 @@ pub(crate) fn program() -> PathBuf {
     std::env::var_os("GRISTMILL_PROGRAM").map_or_else(|| env!("CARGO_BIN_EXE_gristmill").into(), PathBuf::from)
 }
 
-/// Whether tests that measure take their full time.
+/// Whether measuring tests run at full length (`GRISTMILL_LONG=1`).
 #[cfg(feature = "cluster")]
 pub(crate) fn long() -> bool {
     std::env::var_os("GRISTMILL_LONG").is_some_and(|wanted| wanted == "1")
@@ -120,7 +120,7 @@ impl Folder {
 
     pub(crate) fn gristmill(&self, args: &str) -> Command {
         let mut command = self.command(program());
-        // Tests wait for their nodes themselves, and some ask dead ones.
+        // Do not wait for a cluster: tests wait for their nodes themselves, and some call dead nodes on purpose.
         command.env("GRISTMILL_WAIT", "0");
         command.args(args.split_whitespace());
         command
@@ -237,8 +237,8 @@ pub(crate) fn until(what: &str, happened: impl FnMut() -> bool) {
     until_every(Duration::from_millis(2), what, happened);
 }
 
-/// Like [`until`], with at least this pause between two checks. A check that starts a program is followed by a pause of
-/// twice its length, so that a waiting test does not keep a core busy.
+/// Like [`until`], with at least `pause` between checks. After a slow check, such as one that starts a program, it
+/// sleeps twice as long as the check took (up to 200 ms), so that a waiting test does not keep a core busy.
 pub(crate) fn until_every(pause: Duration, what: &str, mut happened: impl FnMut() -> bool) {
     let begun = Instant::now();
     let mut checked = begun;

@@ -151,7 +151,7 @@ fn raft_commands_list_and_remove_members_and_transfer_leadership() {
     let at = heir.address.clone();
     let ended = f.run(&format!("raft remove 123 --at {at}"));
     assert!(ended.code == Some(1) && ended.err.contains("node 0000000000000123 is not a member"), "{ended:?}");
-    // The two remaining masters can remove a lost one. If an election comes between, the outcome is unknown.
+    // The two remaining masters can remove a lost master. If an election interrupts this, the outcome is unknown.
     cluster.masters[other].kill();
     let (lost, mut is_unknown) = (&ids[other], false);
     until("the removal", || {

@@ -1,6 +1,7 @@
-//! Slow tests run only a share of their cases. CI draws a new `GRISTMILL_SEED` each time, and its full run sets `GRISTMILL_ALL_CASES`.
+//! Slow tests run only a subset of their cases. CI picks a new `GRISTMILL_SEED` each time, and its full run sets
+//! `GRISTMILL_ALL_CASES`.
 
-/// Chooses the shares of a run.
+/// The seed that selects which cases run.
 pub(crate) fn seed() -> usize {
     let seed = std::env::var("GRISTMILL_SEED").map_or(0, |seed| seed.parse().unwrap());
     println!("GRISTMILL_SEED={seed}");

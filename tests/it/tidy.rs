@@ -87,7 +87,7 @@ fn the_python_package_has_small_folders_whose_imports_point_one_way() {
     for (path, text) in files("python/gristmill", "py") {
         let room = path.strip_prefix(&package).unwrap().iter().next().unwrap().to_str().unwrap();
         assert!(text.starts_with("\"\"\""), "{} does not begin with a docstring", path.display());
-        // Most of that file is the reference of the manual.
+        // `dataset.py` is exempt, because most of it is the manual's API reference.
         assert!(text.lines().count() <= 600 || path.ends_with("dataset.py"), "split {}", path.display());
         for found in import.captures_iter(&text) {
             assert!(place(&found[1]) <= place(room), "{} imports {}, which lies above it", path.display(), &found[1]);
@@ -99,7 +99,7 @@ fn the_python_package_has_small_folders_whose_imports_point_one_way() {
     assert!(counts.values().all(|count| *count <= 15), "divide a folder: {counts:?}");
 }
 
-/// The modules of `code/src/python`, and those within each. Each may use only those before it.
+/// The modules of `code/src/python`, and the submodules of each. A module may use only those listed before it.
 const PYTHON_MODULES: [(&str, &str); 9] = [
     ("", "frame codec plan steps output input install interpreter calls task runner"),
     ("codec", "marshal tags key cells pickle values pairs"),
@@ -201,7 +201,7 @@ fn the_tests_that_hold_promises_exist() {
 fn each_planted_bug_fits_one_place_of_the_sources() {
     let mut patches = files("sim/bugs", "patch");
     patches.sort();
-    // They are applied together. Each text starts with a line break, so that a hunk matches only whole lines.
+    // The patches are applied together. Each text starts with a line break, so that a hunk matches only whole lines.
     let mut patched = BTreeMap::new();
     for (path, patch) in patches {
         let name = path.file_stem().unwrap().to_str().unwrap();
@@ -340,8 +340,8 @@ fn dependencies(package: &str) -> Vec<String> {
     String::from_utf8(tree.stdout).unwrap().lines().map(name).collect()
 }
 
-/// The network, consensus and cryptography are for programs that need them. An app for one machine, and the crates
-/// below it, do not depend on them.
+/// An app for one machine, and the crates below it, must not depend on crates for networking, consensus
+/// or cryptography.
 #[test]
 fn dependencies_point_one_way() {
     let one_machine =
@@ -364,7 +364,7 @@ fn dependencies_point_one_way() {
     }
 }
 
-/// Failpoints kill nodes on purpose, so only the tested program contains them.
+/// Failpoints kill nodes on purpose, so only test builds contain them.
 #[test]
 fn releases_contain_no_failpoints() {
     let features = |kinds: &str| {

@@ -1,4 +1,4 @@
-//! Certificates: `gristmill certs` creates them, nodes check the roles of their callers by them, and reload them at
+//! Certificates: `gristmill certs` creates them. Nodes use them to check the roles of callers, and reload them at
 //! runtime. Users still need a token.
 
 use std::fs;
@@ -26,7 +26,7 @@ use crate::cluster::nodes::{logged_in, users};
 use crate::process::Process;
 use crate::program::{COUNTS, Folder, PATIENCE, TEXT, until};
 
-/// The flags for trusting the authority of one folder and showing a certificate of another.
+/// Flags that trust the CA in the folder `authority`, and present the certificate `name` from `folder`.
 fn flags(authority: &str, folder: &str, name: &str) -> String {
     format!("--tls-ca {authority}/ca.pem --tls-cert {folder}/{name}.pem --tls-key {folder}/{name}-key.pem")
 }

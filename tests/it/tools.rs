@@ -1,7 +1,7 @@
 //! Other programs that tests call. They are in `tools` below cargo's target folder.
 //!
-//! Tests install Python packages there themselves. A test that needs anything else is marked as ignored, with what it needs,
-//! and fails without it. `.ci/tools` installs these tools.
+//! Tests install Python packages there themselves. A test that needs any other tool is marked `#[ignore]` with the
+//! tool's name, and fails without it. `.ci/tools` installs these tools.
 
 use std::path::{Path, PathBuf};
 #[cfg(any(feature = "cluster", feature = "scripts"))]

@@ -1,4 +1,4 @@
-//! The wording of help and messages: what a newcomer must see first, and counts of one.
+//! The wording of help and messages: the text that a newcomer must see first, and singular forms for a count of one.
 
 use crate::program::folder;
 

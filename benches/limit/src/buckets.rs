@@ -18,7 +18,7 @@ pub struct Group<'a, T> {
 }
 
 impl<T: Copy + Send + Sync> Buckets<T> {
-    /// `items_of(thread)` yields that thread's items, each after its bucket.
+    /// `items_of(thread)` yields that thread's items as `(bucket, item)` pairs.
     ///
     /// # Safety
     /// It must yield exactly `counts[thread][bucket]` items for each bucket. Zero bytes must be a valid `T`.

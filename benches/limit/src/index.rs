@@ -24,7 +24,7 @@ const INITIAL_SLOTS: usize = 1 << 16;
 const GROWTH: usize = 2;
 /// 1 GiB of address space for each thread.
 const ARENA_LEN: usize = 1 << 28;
-/// The chunks of a word double from 4 to 256 documents. The offset of the next chunk follows each chunk.
+/// A word's chunks double in size from 4 to 256 documents. Each chunk is followed by the offset of the next.
 const FIRST_CHUNK_LEN: usize = 4;
 const MAX_CHUNK_LEN: usize = 256;
 const OUTPUT_GROUPS: usize = 256;
@@ -41,7 +41,7 @@ pub fn run(list: &str, root: &str, output: &str) -> ! {
     let next = AtomicUsize::new(0);
     let indexes = parallel(0..THREADS, |_| index_documents(&root, &paths, &next));
 
-    // The value of a short word holds 32 bits for each thread: its slot there plus 1, or 0 if it is absent.
+    // A short word's value packs 32 bits per thread: its slot in that thread's table plus 1, or 0 if absent.
     let pack_slot = |thread: usize, slot: usize, _: &Postings| (slot as u64 + 1) << (32 * thread);
     let tables = [&indexes[0].short, &indexes[1].short];
     let mut partitions = parallel(0..THREADS, |half| Partition::merge(tables, half, pack_slot));
@@ -137,7 +137,7 @@ impl Sink for Index {
         let (document, arena, mut arena_used) = (self.current_document, self.arena.start(), self.arena_used);
         assert!(arena_used <= ARENA_LEN - BATCH_WORDS * (MAX_CHUNK_LEN + 1), "the arena is full");
         for (&key, &hash) in keys.iter().zip(hashes) {
-            // SAFETY: `reserve` keeps the table half empty, and the arena has room for one chunk a word.
+            // SAFETY: `reserve` keeps the table half empty, and the arena has room for one chunk per word.
             unsafe {
                 self.short.upsert(key, hash, Postings { last: document, count: 1, head: 0, tail: 0 }, |postings| {
                     if postings.last != document {

@@ -60,7 +60,7 @@ fn entry(record: &Record, number: usize) -> Entry {
 fn write_part(records: &[Record], entries: &[Entry], path: &str) {
     let mut file = or_exit(File::create(path), path);
     let mut buffer = vec![[0; RECORD_BYTES]; RECORDS_PER_WRITE];
-    // SAFETY: `partition` numbered the entries after these records.
+    // SAFETY: `partition` built the entries from these records, so each record number is in bounds.
     let record_of = |entry: Entry| unsafe { records.get_unchecked(entry as u32 as usize) };
     for (write, batch) in entries.chunks(RECORDS_PER_WRITE).enumerate() {
         for (offset, (&entry, target)) in batch.iter().zip(&mut buffer).enumerate() {

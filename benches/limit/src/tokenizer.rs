@@ -56,7 +56,7 @@ unsafe fn scan<S: Simd>(text: *const u8, len: usize, sink: &mut impl Sink) {
     let (mut edge_count, mut batched, mut in_word) = (0, 0, 0);
     for block in (0..len).step_by(BLOCK_BYTES) {
         let end = (block + BLOCK_BYTES).min(len);
-        // SAFETY: The text is padded. A block has at most one edge a byte, and at most one edge is left over.
+        // SAFETY: The text is padded. A block has at most one edge per byte, and at most one edge is left over.
         edge_count += unsafe { find_edges::<S>(text, block, end, &mut in_word, edges.as_mut_ptr().add(edge_count)) };
         if end == len && edge_count % 2 == 1 {
             edges[edge_count] = len as u32;
@@ -64,7 +64,7 @@ unsafe fn scan<S: Simd>(text: *const u8, len: usize, sink: &mut impl Sink) {
         }
         // With an iterator and `continue`, the compiler reloads the vector constants for every word.
         for word in 0..edge_count / 2 {
-            // SAFETY: Edges ascend and lie within the padded text. `batched` is reset at the length of its arrays.
+            // SAFETY: Edges ascend and lie within the padded text. `batched` is reset when the batch arrays are full.
             unsafe {
                 let start = *edges.get_unchecked(2 * word) as usize;
                 let word_len = *edges.get_unchecked(2 * word + 1) as usize - start;
@@ -94,7 +94,7 @@ unsafe fn scan<S: Simd>(text: *const u8, len: usize, sink: &mut impl Sink) {
 /// Writes the offsets in `at..end` where words start or end, and returns their number. `in_word` is 1 within a word.
 ///
 /// # Safety
-/// As for `Simd::tokenize`. `edges` needs room for one offset a byte, and for 64 more.
+/// As for `Simd::tokenize`. `edges` needs room for one offset per byte, plus 64.
 #[inline(always)]
 unsafe fn find_edges<S: Simd>(text: *const u8, mut at: usize, end: usize, in_word: &mut u64, edges: *mut u32) -> usize {
     let mut transitions = |mask: u64| mask ^ (mask << 1 | std::mem::replace(in_word, mask >> 63));

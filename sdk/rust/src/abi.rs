@@ -115,11 +115,11 @@ pub unsafe fn given(at: *mut u8, len: usize) -> Vec<u8> {
     if len == 0 {
         return Vec::new();
     }
-    // SAFETY: allocated by `realloc` below, with an alignment of 1; the caller gives them up.
+    // SAFETY: `realloc` below allocated these bytes with an alignment of 1, and the caller transfers ownership.
     unsafe { Vec::from_raw_parts(at, len, len) }
 }
 
-/// A text that the host passed.
+/// Takes ownership of a string that the host passed.
 ///
 /// # Safety
 /// As for [`given`].

@@ -28,7 +28,7 @@ pub enum Stage {
     Reduce,
 }
 
-/// A task, as [`App::begin`] gets it.
+/// The task description passed to [`App::begin`].
 #[derive(Clone, Copy, Debug)]
 pub struct Task<'t> {
     /// The stage to run.
@@ -79,7 +79,7 @@ pub trait App: Sized {
     fn reduce(&mut self, key: &[u8], values: Values<'_>, out: &mut Vec<u8>) -> Result<(), String>;
 }
 
-/// Adds to a counter of the job. The amount only counts if the task succeeds.
+/// Adds to a counter of the job. The amount is discarded unless the task succeeds.
 pub fn count(group: &str, name: &str, amount: i64) {
     abi::count(group, name, amount);
 }

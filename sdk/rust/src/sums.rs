@@ -8,7 +8,7 @@ const INLINE: usize = 16;
 /// Number of keys that are looked up together.
 const ASKED: usize = 128;
 
-/// A key in the table: a short one as a whole, padded with zeros, and the beginning of a long one.
+/// A table entry. `head` holds a whole short key, padded with zeros, or the prefix of a long key.
 #[derive(Clone, Copy, Default)]
 #[repr(align(32))]
 struct Slot {
@@ -31,12 +31,12 @@ struct Asked {
 /// Sums of numbers by key. Call [`Sums::hand_on`] at the end of the map: sums that are still held then are lost.
 ///
 /// The table uses open addressing, with 32 bytes per slot, and is at most half full. Short keys are looked up in
-/// groups, so that the processor waits for several slots at once.
+/// batches, so that their cache misses overlap.
 pub struct Sums {
     slots: Vec<Slot>,
     shift: u32,
     used: usize,
-    /// Long keys, one after the other.
+    /// The concatenated bytes of all long keys.
     long: Vec<u8>,
     asked: [Asked; ASKED],
     waiting: usize,
@@ -58,8 +58,8 @@ fn eight(bytes: &[u8]) -> u64 {
 }
 
 impl Sums {
-    /// A table for about this many keys, with 64 to 128 bytes for each. When it is full, all sums are emitted and it
-    /// starts again.
+    /// Creates a table for about `keys` keys, using 64 to 128 bytes per key. When the table is full, it
+    /// emits all sums and is cleared.
     pub fn new(keys: usize) -> Self {
         let slots = (2 * keys).clamp(1 << 10, 1 << 26).next_power_of_two();
         let shift = u64::BITS - slots.trailing_zeros();
@@ -99,12 +99,13 @@ impl Sums {
         let slots = &self.slots[..];
         // Entries after the first `n` are left over from an earlier group, and loading them is harmless.
         let sums = asked.iter().map(|asked| slots[asked.home as usize & (slots.len() - 1)].sum);
-        // The total is of no use, but computing it loads all slots into the cache at once.
+        // The total is unused; computing it prefetches all the slots into the cache.
         std::hint::black_box(sums.fold(0, u64::wrapping_add));
         asked[..n].iter().for_each(|asked| self.find(asked, &[], out));
     }
 
-    /// Looks up a key. `key` has the bytes of a long one, and is empty for a short one.
+    /// Adds to a key's sum, inserting the key if it is new. `key` holds a long key's bytes, and is
+    /// empty for short keys.
     fn find(&mut self, asked: &Asked, key: &[u8], out: &mut Pairs) {
         let last = self.slots.len() - 1;
         let mut at = asked.home as usize & last;

@@ -1,5 +1,5 @@
-//! Controls a browser: Chromium without a window, through the WebDriver protocol, and through Chromium's own commands
-//! where WebDriver has none. The browser and its files are removed when the test ends, even if it fails.
+//! Controls headless Chromium through the WebDriver protocol, and through Chromium's own commands where WebDriver has
+//! no equivalent. The browser and its files are removed when the test ends, even if it fails.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
@@ -46,7 +46,7 @@ pub(super) struct Browser {
     driver: Driver,
 }
 
-/// The process of chromedriver, which starts the browser, and the folder of both.
+/// The chromedriver process, which starts the browser, and the temporary folder that both use.
 struct Driver {
     process: Child,
     folder: Folder,
@@ -114,7 +114,7 @@ impl Browser {
         let wanted = json!({
             "goog:chromeOptions": {"args": flags},
             "goog:loggingPrefs": {"browser": "ALL", "performance": "ALL"},
-            // The test itself answers the questions that pages ask before they send a form.
+            // The test itself handles the confirmation dialogs that pages show before they submit a form.
             "unhandledPromptBehavior": "ignore",
         });
         let runtime = Runtime::new().unwrap();
@@ -219,7 +219,7 @@ impl Browser {
         self.until(&format!("a click at {css}"), |page| page.wait(page.element(css).click()).is_ok());
     }
 
-    /// Types into a field behind its text, or adds a file to a field for files.
+    /// Appends text to an input field, or adds a file to a file input.
     #[track_caller]
     pub(super) fn types(&self, css: &str, text: impl AsRef<Path>) {
         let text = text.as_ref().to_str().unwrap();
@@ -244,8 +244,8 @@ impl Browser {
         self.wait(self.client.accept_alert()).unwrap();
     }
 
-    /// Checks everything since the last call: the console has no errors except these, no request went to another
-    /// origin, and each page came with its policy.
+    /// Checks the browser's logs since the last call: the console has no errors except those in `but`, no request went
+    /// to another origin, and each page had the Content-Security-Policy header.
     #[track_caller]
     pub(super) fn is_quiet(&mut self, but: &[&str]) {
         let said =

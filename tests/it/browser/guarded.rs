@@ -34,7 +34,7 @@ def map(key, value):
 
 pub(super) const FORM: &str = "Content-Type: application/x-www-form-urlencoded\r\n";
 
-/// All requests of pages that change the state of the cluster. `JOB` stands for a running job.
+/// Every state-changing request that the pages send. `JOB` is a placeholder for the id of a running job.
 const CHANGES: &[(&str, &str, &str)] = &[
     ("POST", "/ui/login", "user=admin&password=the+second+password"),
     ("POST", "/ui/logout", ""),
@@ -71,7 +71,7 @@ const ELSEWHERE: &[&str] = &[
     "Sec-Fetch-Site: none\r\n",
 ];
 
-/// The session cookie of an answer, as a header. Scripts cannot read it, and only requests of this origin send it.
+/// The response's session cookie, as a request header. Asserts that it is `HttpOnly` and `SameSite=Strict`.
 fn cookie(head: &str) -> String {
     let line = head.lines().find_map(|line| line.strip_prefix("set-cookie: ")).unwrap_or_else(|| panic!("{head}"));
     let (value, attributes) = line.split_once("; ").unwrap();
@@ -128,7 +128,7 @@ fn forged_requests_from_other_origins_change_nothing() {
     let after = page(&format!("/ui/jobs/{job}"));
     assert!(after.contains("1 running") && after.contains("badge mapping"), "{after}");
     assert_eq!(page("/ui/").matches("href=\"/ui/jobs/").count(), 1, "a forged request submits no job");
-    // An invalid form is shown again, with values that can be sent.
+    // An invalid form is shown again, filled with valid values.
     for key in
         ["", "x", "%C3%A9%C3%A9%C3%A9%C3%A9%C3%A9%C3%A9%C3%A9%C3%A9%C3%A9%C3%A9%C3%A9%C3%A9%C3%A9%C3%A9%C3%A9%C3%A9"]
     {

@@ -80,12 +80,12 @@ fn followed(page: &Browser, node: &Node, what: &str, path: &str) {
     );
 }
 
-/// The number of tasks, one of which does not end, and the number of jobs.
+/// The number of tasks (one of which never ends) and the number of jobs.
 fn numbers() -> (usize, usize) {
     std::env::var("GRISTMILL_MANY").map_or((60, 150), |tasks| (tasks.parse().unwrap(), 10_000))
 }
 
-/// Each file is one batch. The one that contains `sleep` takes an hour.
+/// Each file is one batch. The batch that contains `sleep` takes an hour.
 const CALM: &str = "import time
 
 

@@ -78,7 +78,7 @@ fn books(folder: &Folder) {
     }
 }
 
-/// Takes a picture of a page in each colour scheme: of a window of this size, or with `whole` of the full length.
+/// Takes a screenshot in each colour scheme, at the given window size. With `whole`, captures the full page height.
 fn drawn(page: &Browser, into: &Path, name: &str, (width, height): (u32, u32), whole: bool) {
     let metrics = json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 600});
     page.devtools("Emulation.setDeviceMetricsOverride", metrics);

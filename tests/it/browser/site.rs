@@ -1,4 +1,4 @@
-//! Builds the manual's site, which fails at a broken link, and searches it as a reader does.
+//! Builds the manual's site and uses its search as a reader would. A broken link fails the build.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;

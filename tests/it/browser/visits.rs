@@ -38,7 +38,7 @@ def reduce(key, values):
     return sum(values)
 ";
 
-/// A cluster whose administrator sends the commands.
+/// A cluster on which commands run as the administrator.
 pub(super) struct Mill {
     pub(super) master: Node,
     pub(super) workers: Vec<Node>,
@@ -119,7 +119,7 @@ fn texts() -> Vec<(&'static str, String)> {
     names.into_iter().enumerate().map(|(n, name)| (name, "rye corn oats\n".repeat(20 + n))).collect()
 }
 
-/// Records each width of the bar of the maps, until the page is loaded again.
+/// Records every width that the map progress bar takes, until the page is reloaded.
 const WATCH: &str = "window.widths = [];
     const look = () => {
       const width = document.querySelector('#bars .done').getAttribute('width');

@@ -204,7 +204,7 @@ async fn a_watch_and_a_submission_outlive_the_leader() {
 
 #[tokio::test]
 async fn a_session_outlives_its_first_token() {
-    // The node's clock is behind, so that the client takes its token of 30 minutes for one of 3.
+    // Set the node's clock back, so that the client believes that its 30-minute token expires in 3 minutes.
     let folder = Folder::new();
     folder.file(CLOCK, (-27 * 60_000).to_string());
     let (_node, client) = served(&folder).await;

@@ -85,9 +85,9 @@ async fn called(channel: &Channel, call: &str, token: &str) -> (Code, String) {
     }
 }
 
-/// For each call: who may make it, and the status that they get for an empty message. Roles are given by their first
-/// letters: admin, operator, reader and user; 'x' is a user without a role. '*' is everybody, with or without a login.
-/// 'n' stands for nodes, which have the cluster's secret.
+/// For each call: the roles that may make it, and the status that they get for an empty message. Roles are given by
+/// their first letters: admin, operator, reader and user; 'x' is a user without a role. '*' is everybody, with or
+/// without a login. 'n' is a node, which has the cluster's secret.
 const TABLE: &[(&str, &str, Code)] = &[
     ("gristmill.v1.Jobs/Submit", "au", Code::InvalidArgument),
     ("gristmill.v1.Jobs/Get", "aoru", Code::NotFound),
@@ -164,7 +164,7 @@ const TABLE: &[(&str, &str, Code)] = &[
     ("grpc.reflection.v1.ServerReflection/ServerReflectionInfo", "*", Code::InvalidArgument),
 ];
 
-/// Calls that would break the next ones, because they end the session or replace its key.
+/// Calls that would break later calls, because they end the session or replace its key.
 const NOT_MADE: &[&str] = &["Access/Logout", "Users/RotateKeys"];
 
 /// Calls with a rate limit, which can be tried only a few times.

@@ -312,7 +312,7 @@ async fn a_call_is_forwarded_only_once() {
         let plain = [ask(&first, false).await, ask(&second, false).await];
         let passed = [ask(&first, true).await, ask(&second, true).await];
         let refused = passed.iter().filter(|answer| **answer == Err(tonic::Code::Unavailable)).count();
-        // The leader may change at first.
+        // Leadership may still change shortly after startup, so this is retried.
         if plain == [Ok(()), Ok(())] && refused == 1 && passed.contains(&Ok(())) {
             return;
         }

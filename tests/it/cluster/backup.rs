@@ -186,7 +186,7 @@ fn jobs_that_ended_after_the_backup_are_not_resumed() {
     let mut master = Node::start(&folder, "master", "m1", "");
     let mut labourer = worker(&folder, "w1", &master, " --processes isolated");
     let before = Client::of(&folder, &master, "");
-    // Two tasks that do not end take both slots, so the jobs behind them wait.
+    // Two endless tasks occupy both slots, so later jobs stay queued.
     folder.file("hold.sh", "#!/bin/sh\nsleep 1000000\n");
     let held = [0, 1].map(|n| {
         let flags = "-mapper hold.sh -file hold.sh -reducer NONE --priority 100";

@@ -1,4 +1,4 @@
-//! What a cluster tells about jobs that have ended: the list, logs of failed tasks, and `debug-task`.
+//! What a cluster reports about jobs that have ended: the job list, logs of failed tasks, and `debug-task`.
 
 use serde_json::Value;
 
@@ -28,13 +28,13 @@ fn submit(folder: &Folder, node: &Node, arguments: &str, code: i32) -> String {
 fn the_list_has_the_whole_status_of_archived_jobs() {
     let folder = Folder::new();
     let mut node = serve(&folder);
-    // These names make a status longer than the first read of its history.
+    // These long names make the job's status too large for the first read of its history file.
     let names: Vec<String> = (0..30).map(|n| format!("long/{n:0>200}")).collect();
     names.iter().for_each(|name| drop(folder.file(&format!("store/{name}"), "word\n")));
-    // A job gets the output only when the job before it is archived.
+    // A job can take over the output only after the previous job is archived, so the first three get archived.
     let [short, long, lost, _] = ["in/", &names.join(" "), "in/", "in/"]
         .map(|inputs| submit(&folder, &node, &format!("wordcount {inputs} -o out --overwrite"), 0));
-    // A new process has nothing in its cache.
+    // Restart the node to clear its cache.
     node.kill();
     let (cluster, number) = lost.split_once('-').unwrap();
     std::fs::remove_file(folder.path().join(format!("store/.gristmill/{cluster}/history/{number}"))).unwrap();

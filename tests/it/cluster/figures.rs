@@ -123,7 +123,7 @@ fn measure_the_master_with_many_tasks() {
     );
 }
 
-/// Three masters with the default timeouts. `GRISTMILL_LONG=1` makes it a minute of idleness and 100 kills.
+/// Three masters with the default timeouts. With `GRISTMILL_LONG=1`, idles for a minute and kills the leader 100 times.
 #[test]
 fn measure_idle_masters_and_the_loss_of_their_leader() {
     let mut cluster = Cluster::on(Folder::timed("lease=10000"), None, 3, 1);

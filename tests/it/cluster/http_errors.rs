@@ -1,4 +1,4 @@
-//! Errors over HTTP: unknown paths, advice that appears once, and the login that the OpenAPI document declares.
+//! HTTP errors: unknown paths, hints that must not be duplicated, and the login that the OpenAPI document declares.
 
 use serde_json::{Value, json};
 

@@ -1,5 +1,5 @@
-//! Files as people and their programs save them. Each gives the result of the clean file, or a message that names the
-//! cause, and `submit` gives the same bytes and messages as `run`.
+//! Input files with real-world quirks. Each must give the same result as the clean file, or a message that names the
+//! cause. `submit` must give the same bytes and messages as `run`.
 
 use super::nodes::{Node, parts};
 use crate::program::{Folder, ended, gzip};

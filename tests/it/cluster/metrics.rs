@@ -172,7 +172,7 @@ fn metrics_need_a_right_except_at_their_own_address() {
     let (code, why) = get(at, &user(at, &admin, "bob", "blind"));
     assert!(code == 403 && why.contains("cluster.read"), "{code}: {why}");
     assert_eq!(get(at, &user(at, &admin, "ann", "reader")).0, 200);
-    // The address without tokens serves metrics and health only.
+    // The unauthenticated address serves only metrics and health checks.
     until("the master to be ready", || http(&open_at, "GET", "/readyz", "", "").0 == 200);
     for (path, code) in
         [("/metrics", 200), ("/healthz", 200), ("/readyz", 200), ("/v1/jobs", 404), ("/v1/openapi.json", 404)]

@@ -22,11 +22,11 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 const FAILPOINT: &str = "failpoint";
 /// Log line of a worker once a master has registered it.
 pub(crate) const REGISTERED: &str = "registered as worker";
-/// Errors of masters that elect a leader, or that were paused for a second: a retry may succeed.
+/// Errors from masters that are electing a leader or were paused for a second. A retry may succeed.
 const TRANSIENT: [&str; 5] =
     ["cannot check permissions", "no quorum within", "is not the leader", "leadership change", "no connection within"];
 
-/// A node with its folder. It may have no process.
+/// A node and its folder, with or without a running process.
 pub(crate) struct Node {
     pub(crate) name: String,
     pub(crate) address: String,
@@ -61,7 +61,7 @@ impl Node {
         node
     }
 
-    /// Like [`Node::start`], at this address, and with a command in front of the program.
+    /// Like [`Node::start`], but listens at `address` and prefixes the command line with `before`.
     pub(super) fn start_at(
         folder: &Folder,
         address: &str,
@@ -173,7 +173,7 @@ impl Drop for Node {
     }
 }
 
-/// A free port outside of the system's range for outgoing connections, so that a restarted node gets it back.
+/// A free port outside the ephemeral range, so that a restarted node can bind it again.
 pub(crate) fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     // Other test processes begin at other ports.
@@ -187,8 +187,8 @@ pub(crate) fn free_port() -> u16 {
     }
 }
 
-/// Whether a port is free. Binds without listening: a process that another thread starts meanwhile inherits
-/// the socket until it runs its program, and a listening socket would keep the node from its port.
+/// Whether a port is free. Binds without listening: a child that another thread forks meanwhile inherits the socket
+/// until it calls `exec`, and a listening socket would prevent the node from binding the port.
 fn is_free(port: u16) -> bool {
     let socket = socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None).unwrap();
     sockopt::set_socket_reuseaddr(&socket, true).unwrap();
@@ -232,7 +232,7 @@ pub(crate) struct Client {
     /// The addresses of all masters.
     addresses: Vec<String>,
     flags: &'static str,
-    /// The token of an administrator, where users must log in.
+    /// An administrator's token, if the cluster requires logins.
     token: Option<String>,
     turn: usize,
 }
@@ -255,8 +255,7 @@ impl Client {
         }
     }
 
-    /// Tries one master after the other until one reaches the cluster. Each attempt times out after
-    /// `each`.
+    /// Runs a command against each master in turn until it reaches the cluster. Each attempt times out after `each`.
     pub(crate) fn ask(&mut self, arguments: &str, each: Duration, within: Duration) -> Ended {
         let begun = Instant::now();
         loop {
@@ -439,7 +438,7 @@ impl Cluster {
         has_fired(&self.folder)
     }
 
-    /// Waits until only outputs and histories are left of jobs, in the store and on the workers' disks.
+    /// Waits until the jobs' temporary files are gone from the store and from the workers' disks.
     ///
     /// A worker or leader that was paused may write after its job was cleaned up. A new leader deletes such files at
     /// once, an existing leader only every ten minutes. So if a master has reported such a pause, the masters are

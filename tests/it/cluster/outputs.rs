@@ -58,7 +58,7 @@ impl Watch {
     }
 }
 
-/// Whether an output is complete. If it is replaced during the check, the result does not count.
+/// Checks that an output is complete. A failure is ignored if the output was replaced during the check.
 fn look(output: &Path) -> Result<(), String> {
     // The inode number of a deleted folder may be reused, so the creation time is compared too.
     let folder = || fs::metadata(output).map(|meta| (meta.ino(), meta.created().ok())).ok();

@@ -1,4 +1,4 @@
-//! Checks that docs/reference/rights.md is up to date, and what `RUST_LOG` adds to a log: never a secret.
+//! Checks that docs/reference/rights.md is up to date, and that `RUST_LOG` never exposes a secret in a log.
 
 use gristmill::engine::control::rights::{BUILT_IN, CALLS, Needs, RIGHTS, Right};
 use serde_json::json;

@@ -104,7 +104,7 @@ fn a_job_begins_again_on_another_build_when_its_own_is_gone() {
     until("the first step to be kept", || cluster.folder.path().join("store/kept/1/_SUCCESS").exists());
     cluster.workers[0].kill();
     until("the job to say what it waits for", || cluster.ask(&format!("job show {job}")).out.contains("has build"));
-    // The same program with another build ID, which follows the name of its note.
+    // Copy the program with a different build ID. The ID follows the name `GNU` in its ELF note.
     let mut bytes = std::fs::read(program()).unwrap();
     let note = bytes.windows(8).position(|note| note == b"\x03\0\0\0GNU\0").unwrap();
     bytes[note + 8] ^= 1;

@@ -2,7 +2,7 @@
 
 use crate::program::{Ended, Folder, ended};
 
-/// Runs statements as a Python function, and as a script. `setting` is a variable, and `flags` are flags of both.
+/// Runs statements as a Python function and as a script, both with the environment variable `setting` and with `flags`.
 fn both(f: &Folder, statements: &str, setting: (&str, &str), flags: &str) -> [Ended; 2] {
     let body = statements.replace('\n', "\n    ");
     f.file("in", "x\n");

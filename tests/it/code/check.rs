@@ -1,4 +1,4 @@
-//! `check`: wrong jobs of Python functions and scripts are caught and their function is named; correct jobs pass.
+//! `check` catches buggy Python and script jobs and names the faulty function. Correct jobs pass.
 
 use crate::program::{Ended, Folder, ended};
 use crate::share::share;
@@ -28,7 +28,7 @@ fn scripts(flags: &[&str]) -> Ended {
     ended(f.gristmill("check streaming -input in").args(flags).output().unwrap())
 }
 
-/// Asserts the first line of the report, and the size of its input.
+/// Asserts the first line of the report, and the size of the failing input that it shows.
 #[track_caller]
 fn is_caught(done: &Ended, mistake: &str, records: &str) {
     let start = format!("{mistake}\ninput, {records}:\n");
@@ -69,7 +69,7 @@ fn wrong_combine_functions_are_named() {
     for (combine, reduce, records) in share([
         // Counts the counts.
         ("return len(values)", "return len(values)", "2 records"),
-        // Must run exactly once.
+        // Correct only if it runs exactly once.
         ("return sum(n * n for n in values)", "return sum(values)", "1 record"),
         // Fails on its own output.
         ("return str(sum(values))", "return sum(int(n) for n in values)", "1 record"),
@@ -104,7 +104,7 @@ fn a_reduce_that_takes_the_first_value_depends_on_order() {
     let code = format!("{MAP}def reduce(key, values):\n    return values[0]\n");
     is_caught(&python(&code, ""), "reduce (job.py, line 4) depends on the order of values", "2 records");
     passes(&python(&code, "--allow order"));
-    // One value of each key has only one order.
+    // With one value per key, there is only one possible order.
     passes(&python(&code, "--limit 3"));
 }
 
@@ -145,7 +145,7 @@ fn correct_jobs_pass() {
         format!("{in_batches}{SUM}"),
         format!("{cached}{SUM}"),
         format!("{MAP}def reduce(key, values):\n    yield from sorted(values)[-2:]\ncombine = reduce\n"),
-        // Only the order of lines, or of an object's fields, depends on that of the values.
+        // The order of the values affects only the order of lines, or of an object's fields.
         format!("{MAP}def reduce(key, values):\n    yield from values\n"),
         format!("{MAP}def reduce(key, values):\n    return {{str(n): values.count(n) for n in values}}\n"),
     ]) {

@@ -35,7 +35,7 @@ fn a_packed_virtual_environment_runs_the_functions() {
     f.file("job.py", LOUD);
     f.environment("packed", "!");
     f.pack("packed");
-    // The archive comes before a folder of the same name.
+    // The archive takes precedence over a folder of the same name.
     f.environment("env", "?");
     let done = run(&f, "--archives packed.tar.gz#env --python ./env/bin/python");
     assert_eq!((done.code, done.out.as_str()), (Some(0), "A!\n"), "{}", done.err);

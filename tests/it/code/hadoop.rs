@@ -8,7 +8,7 @@ use regex::Regex;
 use crate::program::{COUNTS, Ended, Folder, ended, folder, program};
 
 impl Folder {
-    /// Runs `hadoop` with arguments that are separated by spaces. The folder `hdfs` stands for HDFS.
+    /// Runs `hadoop` with space-separated arguments. The folder `hdfs` serves as HDFS.
     fn hadoop(&self, args: &str) -> Ended {
         let mut command = self.gristmill("hadoop");
         command.args(args.split_whitespace());
@@ -170,13 +170,13 @@ fn jobs_read_and_write_hdfs_and_log_as_hadoop_does() {
     let ended = f.hadoop(&format!("jar /opt/hadoop-streaming.jar {JOB}"));
     assert_eq!((ended.code, ended.out.as_str()), (Some(0), ""), "{}", ended.err);
     assert_eq!(f.read("hdfs/out/words/part-00000"), COUNTS);
-    // The manifest in _SUCCESS is no record.
+    // `fs -cat` must not print the manifest in `_SUCCESS`.
     assert_eq!(f.hadoop_out("fs -cat /out/words/*"), COUNTS);
     f.hadoop_out("fs -touchz /out/words/_SUCCESS");
     f.hadoop_out("fs -getmerge /out/words words");
     assert_eq!(f.read("words"), COUNTS);
     assert_eq!(f.out("cat hdfs/out/words"), COUNTS);
-    // Each record begins with its time, level and class: mrjob joins other lines to the record before.
+    // Each log record begins with its time, level and class. mrjob appends any other line to the previous record.
     let begins = Regex::new(r"(?m)^\d{4}-\d\d-\d\d \d\d:\d\d:\d\d,\d{3} (INFO|WARN|ERROR) \S+: ").unwrap();
     let records: Vec<&str> = begins.split(&ended.err).skip(1).map(str::trim_end).collect();
     let job = records.iter().find_map(|record| record.strip_prefix("Running job: ")).unwrap();
@@ -188,7 +188,7 @@ fn jobs_read_and_write_hdfs_and_log_as_hadoop_does() {
     assert!(counters.ends_with("\n\tWords\n\t\tlines=2"), "{counters}");
 }
 
-/// As mrjob's `mapper_raw` does.
+/// mrjob's `mapper_raw` calls `hadoop` this way.
 #[test]
 fn tasks_call_hadoop_through_a_link() {
     let f = with_job();
@@ -196,7 +196,7 @@ fn tasks_call_hadoop_through_a_link() {
     std::fs::create_dir(f.path().join("bin")).unwrap();
     symlink(program(), f.path().join("bin/hadoop")).unwrap();
     let mut command = f.gristmill("hadoop jar streaming.jar -input in -output /out -mapper map.sh");
-    // Cargo names the program's folder in this variable, which would make it readable.
+    // Cargo puts the program's folder in `LD_LIBRARY_PATH`, which would make that folder readable in the sandbox.
     command.env("PATH", format!("{}/bin:/usr/bin:/bin", f.path().display())).env_remove("LD_LIBRARY_PATH");
     let ended = f.in_hdfs(command);
     assert_eq!(ended.code, Some(0), "{}", ended.err);

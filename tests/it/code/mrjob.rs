@@ -35,7 +35,7 @@ impl Scripts {
         self.f.run(&format!("run mrjob --python {} {arguments}", self.python.display()))
     }
 
-    /// Runs a script here and with one of mrjob's runners, and returns their common result.
+    /// Runs a script with Gristmill and with one of mrjob's runners, checks that the results match, and returns them.
     #[track_caller]
     fn same(&self, runner: &str, script: &str, input: &str, options: &str) -> String {
         let arguments = format!("{script} -r {runner} --no-conf --no-bootstrap-mrjob {options} {input}");
@@ -43,7 +43,7 @@ impl Scripts {
         theirs.args(arguments.split_whitespace()).env("PYTHONHASHSEED", "0").env("TMPDIR", self.f.path());
         let (theirs, ours) = (ended(theirs.output().unwrap()), self.run(&format!("{script} {input} -- {options}")));
         assert_eq!((theirs.code, ours.code), (Some(0), Some(0)), "{script}: {}\n{}", theirs.err, ours.err);
-        // mrjob reads parts in the order of their folder, which changes the order of lines and the rounding of sums.
+        // mrjob reads parts in directory order, which changes the order of lines and the rounding of sums.
         let fraction = regex::Regex::new(r"\d+\.\d+").unwrap();
         let sorted = |text: &str| {
             let text = fraction.replace_all(text, |x: &regex::Captures| format!("{:.7}", x[0].parse::<f64>().unwrap()));

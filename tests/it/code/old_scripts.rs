@@ -25,7 +25,7 @@ fn outputs_are_compressed_by_settings() {
         assert_eq!(f.names(name), ["_SUCCESS", part]);
         assert!(std::fs::read(f.path().join(name).join(part)).unwrap().starts_with(magic), "{name}");
         assert_eq!(f.out(&format!("cat {name}")), "a\t1\nb\t2\n");
-        // Another job reads the parts by their content.
+        // Another job detects the compression of the parts from their content.
         assert_eq!(f.part(&["-input", name, "-mapper", "cat"]), "a\t1\nb\t2\n");
     }
     let old = ["-jobconf", "mapred.output.compress=true", "-input", "in", "-mapper", "cat", "-reducer", "NONE"];

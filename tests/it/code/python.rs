@@ -51,7 +51,7 @@ fn functions_of_all_supported_forms_count_words() {
         "from collections import Counter\ndef map_batch(key, values):\n    c = Counter()\n    for v in values: c.update(v.split())\n    return c\n"
             .to_string()
             + SUM,
-        // The names and signatures of older files.
+        // The function names and signatures of older job files.
         "def map_function(line):\n    return [(w, 1) for w in line.split()]\ndef reduce_function(pair):\n    key, values = pair\n    return (key, sum(values))\n"
             .to_string(),
         "def map_function(key, line):\n    return [(w, 1) for w in line.split()]\n\
@@ -169,14 +169,14 @@ fn rows_are_dictionaries_however_the_table_was_saved() {
     let code = "def map(key, value):\n    yield value['text'], len(value)\n";
     let done = f.python(code, &["one", "--input-format", "csv"]);
     assert_eq!(done.out, "a, b; c\t1\nfine\t1\n", "{}", done.err);
-    // Rows with other numbers of cells are as in csv.DictReader.
+    // Rows with too few or too many cells are handled as in `csv.DictReader`.
     f.file("ragged", "a|b\n1\n2|3|4|5\n");
     let code = "def map(key, value):\n    yield value['a'], [value['b'], value.get(None)]\n";
     let done = f.python(code, &["ragged", "--input-format", "csv:|"]);
     assert_eq!(done.out, "1\t[null, null]\n2\t[\"3\", [\"4\", \"5\"]]\n", "{}", done.err);
 }
 
-/// Each file has its own header. The file of 12 MB is split into several map tasks, within cells that have line ends.
+/// Each file has its own header. The 12 MB file is split into several map tasks, in the middle of multi-line cells.
 #[test]
 fn each_task_gets_the_header_of_its_file() {
     let f = Folder::new();
@@ -324,7 +324,7 @@ fn an_error_is_reported_even_if_the_end_of_its_interpreter_is_noticed_first() {
     f.file("job.py", "import time\nprint('loading', flush=True)\ntime.sleep(0.5)\nraise KeyError('late')\n");
     let mut job = Process::start(&f, "job", "run python job.py in");
     job.says("loading");
-    // The error and the interpreter's end are both waiting when the job continues.
+    // Pause the job, so that the error and the interpreter's exit are both pending when it resumes.
     job.signal(Signal::STOP);
     std::thread::sleep(Duration::from_millis(1500));
     job.signal(Signal::CONT);
@@ -439,7 +439,7 @@ fn imported_names_are_not_taken_for_the_jobs_functions() {
     let code = "from functools import reduce\ndef map(key, value):\n    for w in value.split(): yield w, 1\n\
         def reducer(key, values):\n    return reduce(lambda a, b: a + b, values)\n";
     assert_eq!(f.made(code, &[]), "a\t1\nb\t2\n");
-    // A parameter with a default does not count as the second parameter of the older signature.
+    // A parameter with a default is ignored when the signature is detected, so `map_function` gets only the line.
     let code = "def map_function(line, sep=' '):\n    return [(w, 1) for w in line.split(sep)]\n";
     assert_eq!(f.made(code, &[]), "a\t1\nb\t1\nb\t1\n");
     // The file may have the name of a standard module.
@@ -450,7 +450,7 @@ fn imported_names_are_not_taken_for_the_jobs_functions() {
     }
 }
 
-/// Batches end at the same records, whenever the input arrives.
+/// Batch boundaries do not depend on when the input arrives.
 #[test]
 fn batches_do_not_depend_on_timing() {
     let f = Folder::new();
@@ -482,7 +482,7 @@ fn strings_and_lists_are_not_taken_for_pairs() {
     assert_eq!(f.made("def map(key, value):\n    return ('a', 1), ('b', 2)\n", &[]), "a\t1\nb\t2\n");
 }
 
-/// Groups above 4 MiB are not held in memory, but code that works for a sample must work for them.
+/// Groups above 4 MiB are not held in memory, but code that works on small groups must work on them too.
 #[test]
 fn values_can_be_used_like_a_list_whatever_the_size_of_the_group() {
     for times in [1, 50_000] {

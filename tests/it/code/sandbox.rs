@@ -36,7 +36,7 @@ fn executable_by_all() -> &'static Path {
         std::fs::set_permissions(folder.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
         let path = folder.path().join("gristmill");
         // Copy the program in another process. If this process opened the copy for writing, programs that other tests
-        // start could inherit the open file, and the kernel executes no file that is open for writing.
+        // start could inherit the descriptor, and executing the copy would fail with ETXTBSY.
         assert!(std::process::Command::new("cp").arg(program()).arg(&path).status().unwrap().success());
         (folder, path)
     };
@@ -157,9 +157,9 @@ fn calls_that_change_the_machine_are_refused() {
         refused(user, "sh -c 'unshare -U true'", &[], "Operation not permitted");
         let pair = "import socket; socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)";
         refused(user, &format!("python3 -c '{pair}'"), &[], "Operation not permitted");
-        // Memory that belongs to no process would not be counted.
+        // A memfd belongs to no process, so it would escape the memory limit.
         refused(user, "python3 -c 'import os; os.memfd_create(\"x\")'", &[], "Operation not permitted");
-        // There are no capabilities, except that root may read all files, and no way to gain any.
+        // The script has no capabilities, except that root may read all files, and it cannot gain any.
         let done = mapped(&folder(user), user, "grep -E CapEff|CapBnd|NoNewPrivs|Seccomp: /proc/self/status", &[]);
         let user_is_root = user.is_none() && rustix::process::geteuid().is_root();
         let reads_all = if user_is_root { "0000000000000004" } else { "0000000000000000" };
@@ -207,7 +207,7 @@ fn no_child_process_outlives_its_task() {
     }
 }
 
-/// A task takes over the supervisor of an earlier one, unless that one has left something behind.
+/// A task reuses the supervisor of an earlier task, unless that task left files, processes or other changes behind.
 #[test]
 fn no_task_sees_what_an_earlier_one_left() {
     for user in users() {

@@ -1,5 +1,5 @@
-//! Python jobs with steps on one machine: steps in a row, joins and repeated steps, their results beside plain code,
-//! and the messages about their mistakes.
+//! Python jobs with steps on one machine: sequential steps, joins and repeated steps. Compares their results with plain
+//! code, and checks the error messages for mistakes.
 
 use std::collections::BTreeMap;
 
@@ -92,8 +92,8 @@ steps = [step(inputs=['left', 'right', 'empty'], map=split, reduce=join)]";
     assert_eq!(got, want);
 }
 
-/// A join of lines such as `1 a`. A number after that pads the value to this many MiB. Keys are of two types that compare
-/// equal, and values are pickled.
+/// A join of lines such as `1 a`. An optional third field pads the value by that many MiB. The keys are floats on the
+/// left and ints on the right, which compare equal. Values are pickled.
 fn join(how: &str) -> String {
     format!(
         "inputs = ['left', 'right']
@@ -229,7 +229,7 @@ def add(part, sizes): yield 'all', sum(sizes)
 def show(key, sums): return [len(sums), sum(sums)]
 steps = [step(map=split, reduce=grow), step(map=size, reduce=add), step(reduce=show)]"
     );
-    // Two parts of 6 MB each, with an escape in every byte of the values.
+    // Two parts of 6 MB each, in which every byte of the values needs escaping.
     assert_eq!(result(&f, &code, "in"), format!("all\t[2, {}]\n", 1999 * 1000 * 3000u64));
 }
 

@@ -236,7 +236,7 @@ fn keys_go_to_the_parts_of_hadoops_hash() {
     assert_eq!(f.parts(&["-D", "mapred.reduce.tasks=5", "-input", "in", "-mapper", "cat", "-reducer", "cat"]), want);
 }
 
-/// The example of Hadoop's own documentation: parts by the first two fields, sorted by all four.
+/// The example from Hadoop's documentation: partition by the first two fields, and sort by all four.
 #[test]
 fn keys_are_divided_and_sorted_by_fields() {
     let f = folder("11.12.1.2\n11.14.2.3\n11.11.4.1\n11.12.1.1\n11.14.2.2\n");

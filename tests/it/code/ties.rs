@@ -35,7 +35,7 @@ fn equal_keys_of_a_small_file_have_the_order_of_hadoop() {
     assert_eq!(values(&[lines(40, 12, "")], &top), ["22 31 30 29 3 39 20 16 25 33"]);
 }
 
-/// These keys give so many bad pivots that the last 16 lines are left to the heapsort.
+/// These keys cause so many bad pivots that the sort falls back to heapsort for the last 16 lines.
 #[test]
 fn keys_that_defeat_the_quicksort_have_the_order_of_hadoop() {
     let keys = "01 49 50 48 49 50 48 49 50 47 45 43 41 39 37 35 33 31 29 27 25 23 21 19 17 15 13 11 09 07 05 03 \

@@ -83,7 +83,7 @@ fn apps_emit_pairs_counters_and_logs() {
     assert!(done.err.contains("group:lines 2") && done.err.contains("map task 0: hello"), "{}", done.err);
     assert_eq!(f.wasm(&app, &["--map-only"]).out, "one\t1\n");
     f.file("in", b"a\0b\0".as_slice());
-    // In formats other than lines, the length of each record comes before it.
+    // In formats other than lines, each record is prefixed with its length.
     let length = map("(call $pair (i32.add (local.get $at) (i32.const 4)) (i32.load (local.get $at)))");
     assert_eq!(f.wasm(&length, &["--input-format", "nul"]).out, "a\t1\n");
 }
@@ -192,7 +192,7 @@ fn misbehaving_apps_are_stopped() {
     let much = map("(call $return (i32.const 0) (call $alloc (i32.const 200000000)) (i32.const 200000000))");
     let done = f.wasm(&much, &["--attempts", "1", "--task-memory", "1GiB"]);
     assert!(done.err.contains("a call may return at most 128 MiB"), "{}", done.err);
-    // Recursion without end.
+    // Infinite recursion.
     let deep = module(
         r#"(func $deep (param i32) (result i32) (i32.add (i32.const 1) (call $deep (local.get 0))))
         (func (export "map") (param i32 i32) (result i32) (call $deep (i32.const 0)))"#,
@@ -317,7 +317,8 @@ fn the_interface_in_the_docs_is_current() {
     assert!(page.contains(&std::fs::read_to_string(root.join("code/src/wasm/app.wit")).unwrap()));
 }
 
-/// A command of the Rust among the tools, which CI installs if rustup cannot add the target, or else of the usual one.
+/// A command for a Rust tool. Prefers the toolchain in the tools folder, which CI installs if rustup cannot add the
+/// target, and falls back to the one in `PATH`.
 fn rust(tool: &str) -> Command {
     let own = crate::tools::folder().join("rust/bin");
     let usual = std::env::var_os("PATH").unwrap_or_default();

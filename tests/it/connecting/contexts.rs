@@ -10,7 +10,7 @@ use crate::program::{Folder, until};
 fn flags_variables_and_contexts_count_in_the_order_of_the_help() {
     let folder = Folder::new();
     let [at, flagged, master, named, current] = std::array::from_fn(|_| address());
-    // The file as the first release wrote it.
+    // The config file, in the format of the first release.
     let contexts = json!({"flagged": {"at": flagged}, "named": {"at": named}, "current": {"at": current}});
     folder.file("config.json", json!({"current": "current", "contexts": contexts}).to_string());
     let variables = [("GRISTMILL_MASTER", master.as_str()), ("GRISTMILL_CONTEXT", "named")];
@@ -31,8 +31,8 @@ fn flags_variables_and_contexts_count_in_the_order_of_the_help() {
     assert!(places.is_sorted(), "{help}");
 }
 
-/// Runs a command that must reach the cluster at once, and returns what it printed. Only an election, which a stalled
-/// machine may cause at any time, is a reason to repeat it.
+/// Runs a command that must reach the cluster at the first attempt, and returns what it printed. Retries only after an
+/// election, which a stalled machine may cause at any time.
 fn answer(folder: &Folder, arguments: &str, input: &str) -> String {
     let mut printed = String::new();
     until("an answer", || {

@@ -34,7 +34,7 @@ fn without_a_server_commands_name_the_address_and_what_to_do() {
     fails(&fed(command, ""), 2, &["GRISTMILL_WAIT"]);
 }
 
-/// The commands are patient, so each would time out if it waited for the mistake to pass.
+/// The commands have a long `GRISTMILL_WAIT`, so the test would time out if they treated these errors as transient.
 #[test]
 fn mistakes_in_addresses_and_certificates_are_reported_without_a_wait() {
     let folder = Folder::new();

@@ -1,7 +1,7 @@
 //! How commands and nodes reach a cluster, and what they say if they cannot.
 //!
-//! `starting` has clusters that are not there yet, `mistakes` wrong addresses and certificates, `contexts` masters
-//! that die, and `submitting` what `submit` says about inputs and Ctrl-C.
+//! `starting` tests clusters that are not up yet, `mistakes` tests wrong addresses and certificates, `contexts` tests
+//! masters that die, and `submitting` tests the messages of `submit` about inputs and Ctrl-C.
 
 mod contexts;
 mod mistakes;
@@ -21,7 +21,7 @@ fn address() -> String {
     format!("127.0.0.1:{}", free_port())
 }
 
-/// A command with contexts of its own, which waits for its cluster as long as a slow machine needs.
+/// A command with its own config file for contexts. It waits long enough for its cluster even on a slow machine.
 fn patient(folder: &Folder, arguments: &str) -> Command {
     let mut command = folder.gristmill(arguments);
     command.env("GRISTMILL_WAIT", PATIENCE.as_secs().to_string());
@@ -36,7 +36,7 @@ fn fed(command: Command, input: &str) -> Ended {
     running.wait()
 }
 
-/// Runs a patient command, which must succeed, and returns what it printed.
+/// Runs a `patient` command, which must succeed, and returns what it printed.
 fn out(folder: &Folder, arguments: &str, input: &str) -> String {
     let ended = fed(patient(folder, arguments), input);
     assert_eq!(ended.code, Some(0), "{arguments}: {ended:?}");

@@ -38,7 +38,7 @@ fn the_examples_of_master_and_worker_form_a_cluster_with_logins() {
         Process::of(patient(&folder, &arguments), folder.path().join(format!("{n}.log")))
     };
     let mut nodes: Vec<Process> = examples.iter().enumerate().rev().map(start).collect();
-    // The first attempt must find the first user.
+    // The first login attempt must succeed, although the first user may not exist yet when it starts.
     let mut login = Running::start(patient(&folder, &format!("login admin --password-stdin --at {first}")));
     login.feed(PASSWORDS);
     let login = login.wait();

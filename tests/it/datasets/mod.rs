@@ -1,4 +1,4 @@
-//! Datasets of Rust over the types that users bring. `table` has the results; this file has what is refused.
+//! Rust Datasets over user-defined types. `table` checks results; this file tests the cases that are rejected.
 
 mod table;
 

@@ -1,5 +1,5 @@
-//! Each operation, over each kind of keys and values, at three sizes, on this machine and on a simulated cluster, gives
-//! what plain code gives. `GRISTMILL_SEED` chooses a share of the large and the simulated cells; `GRISTMILL_LONG=1` runs all.
+//! Compares each operation with plain code, for each kind of key and value, at three sizes, locally and on a simulated
+//! cluster. `GRISTMILL_SEED` selects a subset of the large and the simulated cases; `GRISTMILL_LONG=1` runs all.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ impl<T: Record + Ord + Clone + Debug + Send + Sync> Kind for T {}
 
 /// A key of a result, and the rest as text.
 type Row<K> = (K, String);
-/// An operation's name, whether its result has an order, and the operation over two datasets and over two vectors.
+/// An operation's name, whether its result is ordered, and its implementations over two datasets and over two vectors.
 type Operation<K, V> = (
     &'static str,
     bool,
@@ -50,7 +50,7 @@ fn sorted<K: Kind, V: Kind>(pairs: &[(K, V)], descends: bool) -> Vec<Row<K>> {
     pairs.into_iter().map(row).collect()
 }
 
-/// A join that keeps the unmatched pairs of these sides.
+/// A reference join. `keeps` says whether the unmatched pairs of the left and the right side are kept.
 fn joined<K: Kind, V: Kind>(left: &[(K, V)], right: &[(K, V)], keeps: [bool; 2]) -> Vec<Row<K>> {
     let (lefts, rights, mut rows) = (groups(left), groups(right), Vec::new());
     for (key, value) in left {
@@ -148,7 +148,8 @@ fn operations<K: Kind, V: Kind>() -> [Operation<K, V>; 22] {
     ]
 }
 
-/// Runs the cells of a kind. `key` and `value` make those with a number; two numbers may give equal keys.
+/// Runs all cases for one key and value type. `key` and `value` build them from a number; two numbers
+/// may give equal keys.
 fn check<K: Kind, V: Kind>(key: fn(usize) -> K, value: fn(usize) -> V) {
     let is_long = std::env::var_os("GRISTMILL_LONG").is_some();
     let (folder, chosen) = (Folder::new(), crate::share::seed() + std::any::type_name::<(K, V)>().len());
@@ -160,7 +161,7 @@ fn check<K: Kind, V: Kind>(key: fn(usize) -> K, value: fn(usize) -> V) {
         let left: String = (0..size).map(|n| format!("{} {n}\n", n * 7919 % keys)).collect();
         let right: String = (keys / 2..keys + 2).map(|n| format!("{n} {n}\n")).collect();
         let [x, y] = [&left, &right].map(|text| Vec::from_iter(text.lines().flat_map(pair)));
-        // Equal keys may look different, so results have the rank of each in its place.
+        // Equal keys may print differently, so results show each key's rank instead of the key.
         let ranks = Arc::new(Vec::from_iter(groups(&[&x[..], &y].concat()).into_keys()));
         let line = move |(key, rest): Row<K>| format!("{} {rest}", ranks.binary_search(&key).unwrap());
         let mut settings = Settings::default();
@@ -179,7 +180,7 @@ fn check<K: Kind, V: Kind>(key: fn(usize) -> K, value: fn(usize) -> V) {
                 }
                 assert!(got == wanted, "{name} of {size}: {:?}", got.iter().zip(&wanted).find(|(a, b)| a != b));
             }
-            // A test maps its input many times, in small pieces.
+            // `Test` maps its input many times, in small pieces, so the largest size is skipped.
             if size < 30_000 && is_chosen {
                 let test = Test::new(on_datasets(&named_d, &named_e).map(line.clone())).input("left", &left);
                 let reads_both = name.ends_with("join") || ["union", "concat", "map_with"].contains(&name);
@@ -278,7 +279,8 @@ fn parquet_keeps_dates_and_decimals_and_may_be_empty() {
     let path = |name| folder.file("in", "").with_file_name(name);
     from_iter([sale(0), sale(1)]).write_parquet(path("sales")).unwrap();
     assert_eq!(read_parquet::<Sale>(path("sales")).collect().unwrap(), [sale(0), sale(1)]);
-    // Only a column of decimals gives all numbers the same places, and only one of times has this form of UTC.
+    // Checks the column types: only a decimal column has a fixed scale, and only a timestamp column
+    // prints UTC like this.
     let as_text = read_parquet::<BTreeMap<String, serde_json::Value>>(path("sales"))
         .map(|row| format!("{} {}", row["at"], row["prices"]));
     assert_eq!(as_text.first().unwrap().unwrap(), r#""1970-01-01T00:00:00+00:00" ["0.00"]"#);

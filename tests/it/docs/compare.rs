@@ -1,8 +1,8 @@
-//! Compares the result of a command with its page.
+//! Compares a command's result with the output that its page shows.
 //!
-//! The page shows all lines of standard output. Of standard error it may leave lines out, because progress depends on
-//! the machine. Lines are equal if they differ only in [`VARYING`] values and in the width of spaces. In the page, `…`
-//! stands for any text within a line.
+//! The page shows all lines of standard output. It may omit lines of standard error, because progress depends on the
+//! machine. Lines are equal if they differ only in [`VARYING`] values and in the amount of whitespace. In the page, `…`
+//! matches any text within a line.
 
 use std::sync::LazyLock;
 

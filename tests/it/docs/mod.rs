@@ -16,9 +16,9 @@ use crate::program::PATIENT;
 use page::Step;
 pub(crate) use shell::Shell;
 
-/// The page that kills nodes, and so waits until a lease ends.
+/// The page that kills nodes, and therefore waits for a lease to expire.
 const CLUSTER: &str = "docs/guides/cluster.md";
-/// Timeouts of its nodes: the lease that it names, and elections that a busy machine rarely causes.
+/// Node timeouts for that page: the lease that it documents, and an election timeout that a busy machine rarely hits.
 const CLUSTER_TIMES: &str = "election=1000,lease=10000";
 /// The page that installs the package.
 const TUTORIAL: &str = "docs/tutorial.md";
@@ -95,7 +95,7 @@ fn needs_tools(page: &str) -> bool {
     page::steps(&read(page)).unwrap().iter().any(|(_, step)| matches!(step, Step::Needs(_)))
 }
 
-/// The wheel takes the place of the clone, which pip would compile.
+/// Installs a prebuilt wheel instead of the clone, which pip would have to compile.
 #[test]
 #[ignore = "needs a wheel from packaging/build: set GRISTMILL_WHEEL"]
 fn the_tutorial_runs_as_printed() {

@@ -1,8 +1,9 @@
 //! Reads the examples of a page from its fenced blocks.
 //!
-//! A block `sh` has commands, which must succeed. A block `console` has commands after `$ `, each followed by its
-//! output. A command continues after a line that ends in `\` or `|`. `python/tests/test_manual.py` runs the blocks
-//! `pycon`. Any other block needs one of the first two marks. A mark is an HTML comment in the line before the block:
+//! An `sh` block has commands, which must succeed. A `console` block has commands after `$ `, each
+//! followed by its output. A command continues after a line that ends in `\` or `|`.
+//! `python/tests/test_manual.py` runs the `pycon` blocks. Any other block needs one of the first two
+//! marks below. A mark is an HTML comment on the line before the block:
 //!
 //! | mark | effect |
 //! |---|---|

@@ -1,8 +1,8 @@
 //! A reader's terminal: one bash that runs the commands of a page, with a home folder of its own.
 //!
-//! Commands run as printed, except for their places: ports become free ones, the machines 10.0.0.N become addresses of
-//! the loopback, and `/mnt` becomes a temporary folder. Like a reader, the shell waits until nodes that it has started
-//! are ready, and repeats a command that met an election.
+//! Commands run as printed, except for addresses and paths: ports become free ports, the hosts 10.0.0.N become loopback
+//! addresses, and `/mnt` becomes a temporary folder. Like a reader, the shell waits until the nodes that it has started
+//! are ready, and retries a command that failed because of an election.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -37,7 +37,7 @@ static ADDRESS: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"(localhost|127\.
 struct Node {
     pid: String,
     log: PathBuf,
-    /// What it logs once it is ready.
+    /// The text that the node logs once it is ready.
     awaited: &'static str,
 }
 
@@ -47,7 +47,7 @@ pub(crate) struct Shell {
     /// The ports that replace those of the page.
     ports: BTreeMap<String, u16>,
     nodes: Vec<Node>,
-    /// How many of `nodes` have been ready.
+    /// Number of `nodes` that are known to be ready.
     ready: usize,
     /// How many commands have run.
     commands: usize,
@@ -93,14 +93,14 @@ impl Shell {
         let mut shell = Self { bash, folder, ports: BTreeMap::new(), nodes: Vec::new(), ready: 0, commands: 0 };
         // If the test is killed, the shell's input ends, and the trap kills the nodes.
         shell.send("set -o pipefail; trap 'kill -9 0' EXIT");
-        // A context stands for the default address, whose port is replaced too.
+        // The default port is replaced too, so add a context that points commands to the new address.
         let default = shell.relocated(DEFAULT);
         shell.send(&format!("gristmill context add default {default}"));
         shell
     }
 
     fn send(&mut self, line: &str) {
-        // A shell that has ended is noticed when its answer is missing.
+        // Ignore write errors: a dead shell is detected later, when no exit code arrives.
         let _ = writeln!(self.bash.stdin.as_mut().unwrap(), "{line}");
     }
 
@@ -113,7 +113,7 @@ impl Shell {
         fs::write(self.here(name), text).unwrap();
     }
 
-    /// A command with the ports, machines and shared folder of this test.
+    /// Rewrites a command to use this test's ports, hosts and shared folder.
     fn relocated(&mut self, command: &str) -> String {
         let mount = format!(" {}/", self.folder.path().join("mnt").display());
         let command = command.replace("10.0.0.", "127.0.1.").replace(" /mnt/", &mount);
@@ -159,7 +159,7 @@ impl Shell {
     /// Starts a node, but does not wait for it: it may wait for nodes that the next commands start.
     fn start_node(&mut self, command: &str, role: &str) -> Result<Ended, String> {
         let log = command.split_whitespace().skip_while(|word| *word != "2>").nth(1).map(|name| self.here(name));
-        // The log of an earlier start says "ready" already.
+        // Remove the log of an earlier start, which already says "ready".
         let _ = log.as_ref().map(fs::remove_file);
         let (ended, pid) = match role != "worker" && !command.contains("--listen") {
             true => self.execute(&command.replacen(role, &format!("{role} --listen {DEFAULT}"), 1))?,

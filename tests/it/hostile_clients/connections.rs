@@ -20,8 +20,8 @@ struct Slow {
 }
 
 impl Slow {
-    /// Connects 64 clients of three kinds in turn. They send a head without an end, the preface of HTTP/2 with a wrong
-    /// continuation, and a method without an end.
+    /// Connects 64 clients, alternating between three kinds: an endless request head, an HTTP/2 preface with a wrong
+    /// continuation, and an endless method name.
     fn many(served: &Served) -> Vec<Self> {
         let kinds: [&[u8]; 3] = [b"GET /v1/cluster HTTP/1.1\r\nX: y\r\nX: ", b"PRI * HTTP/2.0\r\n", b"P"];
         let one = |n: usize| {
@@ -120,7 +120,7 @@ fn slow_heads_on_reused_connections_time_out() {
         let _ = slow.write_all(ask.as_bytes());
         while !answer.ends_with(b"\r\n\r\n") {
             if slow.read_exact(&mut byte).is_err() {
-                // The first head arrived too late.
+                // The first head missed the time limit, so retry on a new connection.
                 slow = served.connect();
                 return false;
             }
@@ -153,7 +153,7 @@ fn ten_thousand_idle_connections_are_accepted_and_then_closed() {
     let used = served.status("VmRSS");
     let mut idle: Vec<TcpStream> = Vec::new();
     while idle.len() < MANY {
-        // If the kernel's queue of new connections is full, a client can connect only a second later.
+        // Connect in batches: if the kernel's accept queue overflows, a client retries only after a second.
         idle.extend((0..100).map(|_| served.connect()));
         until("the node to accept the connections", || served.files() > idle.len());
     }
@@ -169,7 +169,7 @@ fn ten_thousand_idle_connections_are_accepted_and_then_closed() {
     let mut idle: Vec<TcpStream> = Vec::new();
     while idle.len() < MANY {
         idle.extend((0..100).map(|_| served.connect()));
-        // The node refuses this at once, but only after it has accepted the connections before it.
+        // Wait for the node to catch up: it rejects this request only after accepting all earlier connections.
         served.said_to(b"no request\r\n\r\n");
     }
     idle.into_iter().for_each(|stream| drop(rest(stream)));
@@ -183,7 +183,7 @@ fn connections_beyond_the_limit_are_closed_at_once() {
     held.iter().for_each(|stream| stream.set_nonblocking(true).unwrap());
     let is_open = |mut stream: &TcpStream| stream.read(&mut [0; 1]).is_err_and(|e| e.kind() == ErrorKind::WouldBlock);
     until("connections beyond the limit to be closed", || held.iter().map(is_open).filter(|open| *open).count() <= 40);
-    // The node's own connections count as well.
+    // The node's own connections also count towards the limit.
     assert!(held[..30].iter().all(is_open), "the node closed connections below the limit");
     drop(held);
     served.is_well();

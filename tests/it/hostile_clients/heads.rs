@@ -18,7 +18,7 @@ const BAD: Expected = Refusal(&[400]);
 /// The head or a part of it is too long.
 const LONG: Expected = Refusal(&[400, 414, 431]);
 
-/// A request with a body and these headers. `@` stands for the node's address.
+/// A request with a body and these headers. `@` is a placeholder for the node's address.
 fn post(headers: &str, body: &str) -> Vec<u8> {
     format!("POST /v1/jobs HTTP/1.1\r\nHost: @\r\nContent-Type: application/json\r\n{headers}\r\n{body}").into()
 }
@@ -135,7 +135,7 @@ enum Outcome {
     End,
 }
 
-/// Sends a request over its own connection, with more frames behind the head.
+/// Sends a request over its own connection, with the frames in `more` after the HEADERS frame.
 fn ask(served: &Served, headers: &[(&str, &str)], ends: bool, more: &[u8]) -> Outcome {
     let mut stream = served.connect();
     let head = frame(1, if ends { 5 } else { 4 }, 1, &block(headers));
@@ -200,8 +200,8 @@ fn invalid_http2_heads_are_refused() {
     let longer = ask(&served, &put, false, &frame(0, 1, 1, b"longer"));
     assert!([Outcome::Reset, Outcome::End].contains(&longer), "{longer:?}");
     assert_eq!(served.ask("GET", "/v1/data/x", "", b"").0, 404);
-    // A frame that is too large, a head in pieces without an end, and streams that are reset as soon as they are
-    // opened.
+    // An oversized frame, an endless series of CONTINUATION frames, and streams that are reset as soon
+    // as they are opened.
     let frames = frame(1, 4, 3, &block(&sound));
     let resets: Vec<u8> = (0..500)
         .flat_map(|n| [of(&frames, 2 * n + 3), of(&frame(3, 0, 3, &[0, 0, 0, 8]), 2 * n + 3)].concat())
@@ -222,7 +222,7 @@ fn invalid_http2_heads_are_refused() {
     served.is_well();
 }
 
-/// The frame with the number of another stream.
+/// A copy of the frame with another stream id.
 fn of(frame: &[u8], stream: u32) -> Vec<u8> {
     [&frame[..5], &stream.to_be_bytes(), &frame[9..]].concat()
 }

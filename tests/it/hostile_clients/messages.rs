@@ -17,7 +17,7 @@ use super::bodies::{call, channel};
 const AT_ONCE: usize = 32;
 /// Calls of each kind.
 const EACH: usize = 100;
-/// Longest wait for the end of a call, which the node should give up after 3 s.
+/// Longest wait for a call to end. The node should abort the call after 3 s.
 const WITHIN: Duration = Duration::from_secs(30);
 
 /// Pseudo-random numbers, the same in each run.
@@ -132,7 +132,7 @@ fn calls() -> Vec<(&'static str, Vec<u8>)> {
     ]
 }
 
-/// A message behind its gRPC prefix, which is sometimes damaged too.
+/// Adds the gRPC prefix to a message, and sometimes damages the prefix too.
 fn framed(random: &mut Random, message: &[u8]) -> Bytes {
     let mut frame = [&[0][..], &(message.len() as u32).to_be_bytes(), message].concat();
     if random.below(10) == 0 {
@@ -177,7 +177,7 @@ async fn damaged_messages_get_regular_answers() {
     served.is_well();
 }
 
-/// Counts an answer by its status, and a call without an answer as late. No answer may lack a status.
+/// Tallies a response by its status, or a missing response as late. Panics if a response has no status.
 fn count(answer: Option<Option<i32>>, path: &str, answers: &mut [usize; 17], late: &mut usize) {
     match answer {
         Some(Some(status)) => answers[status as usize] += 1,

@@ -49,7 +49,7 @@ fn values() -> Value {
 /// The release `mill`.
 pub(super) struct Installation {
     client: Client,
-    /// The address of the Service. Certificates name `localhost`, so it is relayed.
+    /// The local address of a relay to the Service. The relay is needed because the certificates name `localhost`.
     at: String,
     pub(super) token: String,
     namespace: Namespace,
@@ -96,7 +96,7 @@ impl Installation {
         self.kubectl("rollout status statefulset/mill --timeout 5m");
     }
 
-    /// A command with its default timeouts, which the harness does not repeat. `AT` in `arguments` stands for the address.
+    /// A command that uses the default timeouts and is not retried. `AT` in `arguments` expands to the address flags.
     pub(super) fn command(&self, arguments: &str) -> Command {
         let mut command = self.folder.gristmill(&arguments.replace("AT", &format!("--at {} --tls-ca ca.pem", self.at)));
         command.env("GRISTMILL_TOKEN", &self.token).env_remove("GRISTMILL_WAIT").env_remove("GRISTMILL_TIMES");

@@ -36,7 +36,8 @@ fn map_reduce_jobs_run_with_the_rights_of_the_chart() {
     let jobs = cluster.json("jobs");
     let states: Vec<&Value> = jobs.as_array().unwrap().iter().map(|job| &job["state"]).collect();
     assert_eq!(states, ["cancelled", "completed", "completed"]);
-    // Objects outlive an installation. In a first term, earlier versions wrote this id for every cluster.
+    // A MapReduceJob outlives its installation, so its status may come from another cluster. Some releases wrote this
+    // all-zero id for every cluster in its first term.
     cluster.create("held", "suspend: true");
     let own = cluster.reaches("held", "Suspended");
     let left = json!({"status": {"cluster": "0000000000000000", "term": 99, "phase": "Pending"}});

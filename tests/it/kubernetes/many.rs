@@ -1,5 +1,6 @@
-//! Starts 500 workers at once, whose pods no node runs. Measures how long that takes, how many pods are pending at a time, and how many calls
-//! the API server gets. Prints figures, and asserts those that do not depend on the machine.
+//! Starts 500 workers at once, with pods that are never scheduled. Measures how long that takes, how
+//! many pods are pending at a time, and how many calls the API server gets. Prints figures, and asserts
+//! those that do not depend on the machine.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -67,7 +68,7 @@ async fn works(channel: Channel, pod: String, uid: String, index: usize) {
 async fn five_hundred_workers_start_without_flooding_the_api_server() {
     let namespace = Namespace::new();
     let (folder, port) = (&namespace.folder, free_port());
-    // It adds TLS and credentials, so that the master's requests can be read on their way.
+    // `kubectl proxy` adds TLS and credentials, so the master can send plain requests that the relay can read.
     let mut proxy = folder.command("kubectl");
     proxy.args(["proxy", "--port", &port.to_string()]);
     let _proxy = Process::of(proxy, folder.path().join("proxy.log"));

@@ -70,7 +70,7 @@ impl Namespace {
         serde_json::from_str(&self.kubectl(&format!("get {object} --ignore-not-found -o json"))).unwrap_or_default()
     }
 
-    /// The objects of a kind, which a selector may follow.
+    /// The objects of a kind. `kind` may be followed by a selector.
     pub(super) fn list(&self, kind: &str) -> Vec<Value> {
         self.get(kind)["items"].as_array().cloned().unwrap_or_default()
     }
@@ -132,7 +132,7 @@ pub(super) fn uid(object: &Value) -> String {
     object["metadata"]["uid"].as_str().unwrap().into()
 }
 
-/// Passes the connections to a new local address on to `to`, and shows `sent` what their clients send.
+/// Listens on a new local address and forwards its connections to `to`. Calls `sent` with the bytes that clients send.
 pub(super) fn relay(to: SocketAddr, sent: impl Fn(&[u8]) + Send + Sync + 'static) -> SocketAddr {
     listen(move |mut client| {
         let mut server = TcpStream::connect_timeout(&to, Duration::from_secs(2))?;

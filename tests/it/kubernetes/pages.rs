@@ -5,8 +5,8 @@ use super::namespace::{Namespace, name};
 use crate::docs::{Shell, follow_in, read};
 use crate::program::{Folder, PATIENT};
 
-/// What a reader does by hand: chooses values for a small cluster, fills in placeholders, types passwords, and starts the
-/// forwarding again when its pod has ended.
+/// Automates a reader's manual steps: chooses values for a small cluster, fills in placeholders, types passwords, and
+/// restarts port forwarding when its pod has ended.
 const READER: &str = r#"
 helm() {
   if [ "$1" = install ]; then set -- "${@/storageClass=longhorn/storageClass=}" -f "$SMALL"; fi

@@ -8,7 +8,7 @@ use super::harness::{ALL, Installation};
 use super::namespace::{NEXT, name, uid, until};
 use crate::program::{Ended, ended, long};
 
-/// Interval between the calls of the client that keeps asking.
+/// Interval between the calls of the polling client.
 const ASKING: Duration = Duration::from_millis(200);
 
 /// Sets a flag when it is dropped, also by a panic.
@@ -20,8 +20,8 @@ impl Drop for Over<'_> {
     }
 }
 
-/// Prints the longest time without an answer, which includes any time without a leader. `GRISTMILL_LONG=1` makes it ten
-/// restarts and five upgrades.
+/// Prints the longest time without an answer, which includes any time without a leader. With `GRISTMILL_LONG=1`, runs
+/// ten restarts and five upgrades.
 #[test]
 #[ignore = "needs Kubernetes: run k8s/tests/cluster/test"]
 fn no_call_and_no_job_fails_while_masters_restart_and_are_upgraded() {

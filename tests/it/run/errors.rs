@@ -44,7 +44,7 @@ fn an_input_deleted_or_truncated_before_it_is_read_fails_the_job() {
     for (name, change) in [("gone", fs::remove_file as fn(_) -> _), ("short", |path| fs::write(path, "short"))] {
         let f = Folder::new();
         let path = f.file("in.txt", "line of text\n".repeat(1000));
-        // The one thread reads standard input first, so it waits when the file is listed but not yet read.
+        // The only thread reads standard input first, so it blocks after `in.txt` is listed but before it is read.
         let running = f.start("run wordcount - in.txt -o out --threads 1");
         until("the hidden folder", || !f.hidden().is_empty());
         change(path).unwrap();
@@ -75,7 +75,8 @@ fn an_input_truncated_after_it_was_mapped_fails_the_job() {
     let pipe = f.path().join("pipe");
     assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
     let running = f.start("run sort in.txt pipe -o out --threads 1");
-    // A pipe can be opened for writing once it has a reader. The one thread opens it after it has mapped the file.
+    // Opening the pipe for writing succeeds once it has a reader. The job's only thread opens it after
+    // mapping the file.
     let open = || File::options().write(true).custom_flags(libc::O_NONBLOCK).open(&pipe).ok();
     let mut last = None;
     until("the pipe to be read", || {
@@ -106,7 +107,7 @@ fn as_nobody(f: &Folder, args: &str) -> Command {
     let program = f.path().join("program");
     if !program.exists() {
         // Copy the program in another process. If this process opened the copy for writing, programs that other tests
-        // start could inherit the open file, and the kernel executes no file that is open for writing.
+        // start could inherit the descriptor, and executing the copy would fail with ETXTBSY.
         let copied = Command::new("cp").arg(env!("CARGO_BIN_EXE_gristmill")).arg(&program).status().unwrap();
         assert!(copied.success());
         open(&program, 0o755);
@@ -374,7 +375,7 @@ fn closed_standard_streams_fail_only_commands_that_print() {
         assert!(ended.err.contains("standard output: Bad file descriptor"), "{args}: {ended:?}");
         f.out("run wordcount in.txt -o made --overwrite");
     }
-    // An error has its exit code even if the message cannot be written.
+    // The exit code is set even if the error message cannot be written.
     let mut full = f.gristmill("run wordcount none");
     let full = full.stderr(File::options().write(true).open("/dev/full").unwrap());
     assert_eq!(full.output().unwrap().status.code(), Some(1));

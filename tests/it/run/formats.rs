@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::program::{Folder, ended};
 
-/// Chunk sizes, from some that cut every record to one that holds the whole input.
+/// Chunk sizes, from smaller than a record to larger than the whole input.
 const CHUNKS: [&str; 4] = ["1", "2", "7", "1m"];
 
 /// A text whose length is a multiple of three, with words that cross the borders of records.

@@ -206,7 +206,7 @@ fn progress_is_shown_on_a_terminal_unless_disabled() {
     // Let the job run until the bar has appeared, because it may be drawn late.
     let (mut person, program) = terminal();
     let mut command = f.faulty("run faulty --slow 600000 in.txt -o endless");
-    // Without TERM, as in a service, the terminal is taken for one that cannot draw.
+    // Without TERM, as in a service, the program assumes a dumb terminal and draws no bar.
     let child = command.env("TERM", "xterm").stderr(program).stdout(Stdio::null()).spawn().unwrap();
     drop(command);
     let running = Running::adopt(child);

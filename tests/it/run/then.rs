@@ -20,7 +20,7 @@ fn each_job_reads_the_result_of_the_one_before() {
     assert_eq!(f.read("two words/part-00000"), "end\t1\nthe\t3\n");
     assert_eq!(done.err.matches("wrote").count(), 2, "{}", done.err);
     assert_eq!(f.names("counts").len(), 3);
-    // A job may name inputs of its own, also those that earlier jobs write.
+    // A job may name its own inputs, including the outputs of earlier jobs.
     assert_eq!(run_then(&f, "-o first", &["top --k 1 -o second", "sort first"]).out, COUNTS);
     let done = run_then(&f, "", &["sort first"]);
     assert!(done.code == Some(2) && done.err.contains("nothing reads the result before it"), "{done:?}");

@@ -79,8 +79,8 @@ async fn invalid_keys_are_listed_separately() {
     store.check_access().await.unwrap();
 }
 
-/// Nodes start over such a bucket, listings report the key, and a job over the key's folder fails and names it. A job
-/// that selects its inputs with a pattern does not need the key.
+/// With an invalid key in the bucket, nodes still start, listings report the key, and a job over the key's folder fails
+/// and names it. A job whose input pattern does not match the key succeeds.
 #[test]
 fn jobs_over_folders_with_invalid_keys_fail_and_name_the_key() {
     let folder = Folder::new();
@@ -102,7 +102,8 @@ fn jobs_over_folders_with_invalid_keys_fail_and_name_the_key() {
     assert_eq!(done.code, Some(0), "{done:?}");
 }
 
-/// Web consoles create an empty object `logs/` as a folder. As a file it could be neither read nor removed.
+/// Web consoles represent a folder as an empty object such as `logs/`. If listed as a file, it could
+/// not be read or removed.
 #[tokio::test(flavor = "multi_thread")]
 async fn folders_of_web_consoles_are_not_listed_as_files() {
     let store = open(Emulator::google(), "console", Emulator::google().address, limits());
@@ -166,7 +167,7 @@ async fn permanent_errors_are_not_retried(emulator: &'static Emulator) {
 }
 in_each_cloud!(permanent_errors_are_not_retried);
 
-/// Azure answers 409, with which it also reports that a blob exists.
+/// Azure reports an archived blob with 409, the same status as for a blob that already exists.
 async fn reads_of_archived_objects_fail_with_that_reason(emulator: &'static Emulator) {
     let (through, _) = proxy::start(emulator.address, |request, _| {
         (request.method == "GET").then_some(Fault::Says(409, "BlobArchived"))

@@ -1,4 +1,4 @@
-//! Where credentials for S3 come from. The machine's metadata service is a server of the test.
+//! Where credentials for S3 come from. A test server replaces the machine's metadata service.
 
 use super::emulators::{Emulator, KEYS};
 use crate::http::{Answer, listen, serve};

@@ -90,7 +90,7 @@ impl Emulator {
 
     /// A MinIO for one test, at this machine's address in the network of `node`.
     pub(crate) fn reachable_from(node: IpAddr) -> Self {
-        // This sends nothing.
+        // Connecting a UDP socket selects the local address without sending a packet.
         let route = UdpSocket::bind("0.0.0.0:0").and_then(|socket| socket.connect((node, 9)).and(socket.local_addr()));
         Self::minio(route.unwrap().ip())
     }
@@ -117,7 +117,8 @@ impl Emulator {
     pub(crate) fn restart(&mut self) {
         let ((program, data), at) = (self.minio.as_ref().unwrap(), self.address.to_string());
         self.shell = Some(spawn(program, &format!("server --address {at} {}", data.path().display())));
-        // MinIO opens its port once as a check, and closes it again. So one connection does not promise the next.
+        // MinIO briefly opens and closes its port at startup, so one successful connection does not
+        // mean that it is ready.
         until("MinIO", || matches!(http_once(&at, "GET", "/minio/health/cluster", "", ""), Ok((200, _))));
     }
 

@@ -1,5 +1,5 @@
-//! Stores in buckets, tested with MinIO and with emulators. They conform to the engine's `Store`, even if requests fail, and jobs over
-//! them have the output of local runs.
+//! Tests stores in buckets, with MinIO and with emulators. They must conform to the engine's `Store` even if requests
+//! fail, and jobs over them must give the same output as local runs.
 
 /// Makes a test for each cloud from an async function that takes its emulator.
 macro_rules! in_each_cloud {

@@ -16,7 +16,7 @@ const STALL: Duration = Duration::from_secs(20);
 pub(super) enum Fault {
     /// The proxy answers with this status, and the store does not see the request.
     Status(u16),
-    /// The same, with an error code of the service.
+    /// Like `Status`, with a service-specific error code.
     Says(u16, &'static str),
     /// The store sees the request without its conditions.
     Unconditional,
@@ -33,7 +33,7 @@ pub(super) enum Fault {
 /// The requests that the proxy saw, without their bodies, and the fault of each.
 pub(super) type Seen = Arc<Mutex<Vec<(Request, Option<Fault>)>>>;
 
-/// Starts a proxy in front of `to`. `plan` gets each request, and the number of earlier requests like it.
+/// Starts a proxy in front of `to`. `plan` gets each request, and how often the same request was sent before.
 pub(super) fn start(
     to: SocketAddr,
     plan: impl Fn(&Request, usize) -> Option<Fault> + Send + Sync + 'static,
@@ -55,7 +55,7 @@ pub(super) fn start(
     (address, seen)
 }
 
-/// The target of a request without its signature, by which repeated requests are recognised.
+/// The target of a request without its signature. Used to recognise repeated requests.
 fn meant(request: &Request) -> String {
     let (path, query) = request.target.split_once('?').unwrap_or((&request.target, ""));
     let signature =
@@ -97,7 +97,7 @@ fn pass_on(
     match fault {
         Some(Fault::Unheard) => Ok(()),
         Some(Fault::Cut | Fault::Stalls) => {
-            // Without a body, the head is cut.
+            // If the response has no body, cut it in the middle of the head.
             let part = if body < answer.len() { body + (answer.len() - body) / 2 } else { body / 2 };
             back.write_all(&answer[..part])?;
             if fault == Some(Fault::Stalls) {

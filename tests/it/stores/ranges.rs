@@ -4,7 +4,7 @@ use super::{Emulator, proxy};
 use crate::process::Process;
 use crate::program::{Folder, ended, gzip};
 
-/// Takes the requests for objects below `in/`. Returns their number, that of HEADs, and the bytes asked for.
+/// Drains the recorded requests. For objects below `in/`, returns the number of requests, HEADs and requested bytes.
 fn fetched(seen: &proxy::Seen) -> (usize, usize, u64) {
     let mut requests = std::mem::take(&mut *seen.lock().unwrap());
     requests.retain(|(request, _)| request.path().contains("/in/"));
@@ -70,7 +70,7 @@ fn jobs_fetch_only_the_ranges_that_they_read() {
             );
         }
     }
-    // With this little memory, the input is not read for the sample as a whole.
+    // Even with this little memory, sampling must not fetch the whole input a second time.
     let mut run =
         folder.gristmill(&format!("run sort {url}/in/lines --reducers 2 --memory 32MiB --threads 1 -o local"));
     assert_eq!(ended(run.envs(s3.variables(through)).output().unwrap()).code, Some(0));

@@ -1,4 +1,4 @@
-//! Buckets on a bad day: slow links, outages, proxies, and publishing that fails halfway.
+//! Buckets under bad conditions: slow links, outages, proxies, and publishing that fails halfway.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -34,7 +34,7 @@ fn an_output_whose_publishing_failed_is_not_read_as_if_it_were_whole() {
     assert_eq!(write(failing), Some(4));
     let refused = read();
     assert!(refused.code == Some(4) && refused.err.contains("out is an unfinished output"), "{refused:?}");
-    // The second time, new parts are left beside a whole output.
+    // The second write fails and leaves new parts beside the complete output, which must stay readable.
     for (through, code) in [(s3.address, 0), (failing, 4)] {
         assert_eq!((write(through), read().out.as_str()), (Some(code), COUNTS));
     }
@@ -72,7 +72,7 @@ fn the_inputs_that_a_worker_has_cached_take_no_memory() {
     until("300 mappings without resident pages", || {
         let maps = std::fs::read_to_string(format!("/proc/{}/smaps", node.pid().as_raw_nonzero())).unwrap();
         let resident = maps.split("/scratch/inputs/").skip(1).filter_map(|map| map.split("Rss:").nth(1));
-        // The last page, which is not full, stays.
+        // The last, partial page may stay resident.
         resident.filter(|rest| ["0 kB", "4 kB"].iter().any(|few| rest.trim_start().starts_with(few))).count() == 300
     });
 }

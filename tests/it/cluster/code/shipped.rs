@@ -1,4 +1,4 @@
-//! What `submit` takes along from the user's machine: Python environments, and the settings of `-conf`.
+//! What `submit` ships from the user's machine: Python environments, and the settings of `-conf`.
 
 use std::env::consts::ARCH;
 use std::fs;
@@ -15,7 +15,7 @@ fn cluster() -> Cluster {
     cluster
 }
 
-/// A relative path cannot lead to the user's folder on a worker, where tasks have folders of their own.
+/// On a worker each task runs in its own folder, so a relative path cannot reach the user's environment.
 #[test]
 fn virtual_environments_travel_to_workers() {
     let mut cluster = cluster();

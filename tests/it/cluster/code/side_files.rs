@@ -1,5 +1,5 @@
-//! Outputs of user code with more than plain parts, and map tasks of a number of lines: a cluster writes the same
-//! files as a local run.
+//! User code that writes files besides plain parts, and map tasks with a fixed number of lines. A cluster must write
+//! the same files as a local run.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,7 +7,7 @@ use std::fs;
 use crate::cluster::nodes::{Cluster, files, manifest, run_local};
 use crate::program::{Folder, gzip};
 
-/// Leaves its input as a file. The first attempt of all leaves another one, and fails.
+/// Copies its input to a side file. A task's first attempt also writes an extra file, and then fails.
 const LEAVE: &str = r#"#!/bin/sh
 cd "$mapreduce_task_output_dir"
 mkdir -p "$mapreduce_task_ismap"

@@ -40,7 +40,7 @@ fn save(folder: &Folder, code: &str) {
     folder.file("store/job.py", code);
 }
 
-/// Checks that `out` in the store equals the output of a local run, and that nothing is left of the steps.
+/// Checks that `out` in the store equals the output of a local run, and that no intermediate files remain.
 #[track_caller]
 fn is_as_local(cluster: &mut Cluster, arguments: &str) {
     run_local(&cluster.folder, &format!("run python job.py {arguments} -o ../local"));
@@ -92,7 +92,7 @@ fn a_worker_and_the_leader_die_in_each_step_and_only_lost_maps_run_again() {
     cluster.complete(&job);
     is_as_local(&mut cluster, "numbers");
     assert_eq!(shown(&mut cluster, &format!("job show {job}"))["counters"], json!({"mapped:records": 5000}));
-    // The attempts of each map, which begin with their term and counter.
+    // The attempts of each map task, ordered by term and counter.
     let mut attempts = BTreeMap::<_, BTreeSet<(Vec<u64>, String)>>::new();
     for line in cluster.ask(&format!("job logs {job} -o json")).out.lines() {
         let line: BTreeMap<String, Value> = serde_json::from_str(line).unwrap();

@@ -143,7 +143,7 @@ fn every_kind_of_user_code_writes_the_same_output_as_a_local_run() {
     cluster.wait_until_cleared();
 }
 
-/// Map tasks that begin in the middle of a file get its header too. A bad record of any task is kept.
+/// Map tasks that begin in the middle of a file also get its header. Bad records are kept, whichever task finds them.
 #[test]
 fn rows_and_values_are_parsed_in_every_map_task() {
     let mut cluster = cluster(1, 2, "--processes isolated");
@@ -172,7 +172,7 @@ fn rows_and_values_are_parsed_in_every_map_task() {
     assert!(bad.lines().count() == 1 && bad.contains("notes.jsonl"), "{bad}");
 }
 
-/// The reducers write the number of values of each key, which the reported numbers must match.
+/// The reducers write the number of values per key. The job's report must have the same numbers.
 #[test]
 fn reported_heaviest_keys_match_the_output() {
     let mut cluster = cluster(1, 2, "--processes isolated");
@@ -335,7 +335,7 @@ fn apps_are_pushed_in_versions_and_found_by_name() {
     let said = cluster.ask("app push words words.py").err;
     assert!(said.contains("words@1 created"), "{said}");
     assert!(cluster.ask("app push words words.py").err.contains("words@1 unchanged"));
-    // Everything behind `--` belongs to the app, so the address is passed in a variable.
+    // Everything after `--` belongs to the app, so the address is passed in an environment variable.
     let push = |cluster: &Cluster, what: &str| {
         let mut command = cluster.folder.command(program());
         command.env("GRISTMILL_MASTER", &cluster.masters[0].address);

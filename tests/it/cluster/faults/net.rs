@@ -62,7 +62,7 @@ impl Net {
         format!("{}.{}", self.prefix, host + 2)
     }
 
-    /// Prefix of a command that runs it on this host.
+    /// The command prefix that runs a program on this host.
     pub(crate) fn run_at(&self, host: usize) -> String {
         format!("ip netns exec {}", self.namespace(host))
     }

@@ -49,8 +49,8 @@ fn cluster() -> Cluster {
     cluster
 }
 
-/// Runs jobs until a node dies at this failpoint. Each node counts its own visits. If the leader changes in the middle
-/// of a job, no node may reach `@3` in this job. The next job then continues the count.
+/// Runs jobs until a node dies at this failpoint. Each node counts its own hits, so if the leader changes during a job,
+/// it is possible that no node reaches `@3`. The counts carry over to the next job.
 fn dies_at(cluster: &mut Cluster, point: &str) {
     eprintln!("at {point}");
     cluster.arm(point, "kill");

@@ -1,4 +1,4 @@
-//! Up to a bound, a cluster keeps all that one machine keeps. Beyond it, both fail with the same reason.
+//! Up to each limit, a cluster keeps the same data as a local run. Beyond it, both fail with the same error.
 
 use gristmill_cluster::control::limits::COUNTERS_LEVEL;
 use rustix::process::Signal;
@@ -8,7 +8,7 @@ use super::Both;
 use crate::cluster::api::{JSON, http};
 use crate::cluster::nodes::{Cluster, manifest};
 
-/// Both read lines of a group, a number of counters, and the length of their names. They count -1, 0, 1, 2, …
+/// Two jobs that add -1, 0, 1, 2, … to counters. An input line has a group, a number of counters and a name length.
 const COUNTING: [&str; 2] =
     ["python count.py --map-only --attempts 1", "streaming -file count.sh -mapper count.sh --max-attempts 1"];
 const PYTHON: &str = "import gristmill
@@ -21,7 +21,7 @@ awk '{ for (n = 0; n < $2; n++) { name = n; while (length(name) < $3 - 2) name =
     print "reporter:counter:" $1 "," name "," n - 1 } }' >&2
 "#;
 
-/// The files of [`COUNTING`].
+/// Writes the code files of [`COUNTING`].
 fn counting() -> Both {
     let both = Both::new();
     both.file("count.py", PYTHON);
@@ -135,7 +135,7 @@ fn skipped_records_are_told() {
     }
 }
 
-/// The specs of these jobs do not fit into one answer.
+/// The specs of these jobs do not fit into one response page.
 #[test]
 fn jobs_lists_all_pages() {
     let mut cluster = Cluster::of(1, 1);

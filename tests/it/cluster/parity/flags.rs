@@ -1,4 +1,4 @@
-//! `submit` takes each flag of `run`, or says why it cannot.
+//! `submit` accepts each flag of `run`, or rejects it with a reason.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::program::{COUNTS, Folder, TEXT};
 /// The flags of `run` that `submit` refuses, with values.
 const REFUSED: [&str; 6] = ["--chunk-size=1MiB", "--explain", "--memory=1g", "--temp-dir=.", "--threads=2", "--ui"];
 
-/// Reminds the author of a new flag of `run` to give it to `submit` too.
+/// Reminds the author of a new `run` flag to add it to `submit` too.
 #[test]
 fn submit_has_every_flag_of_run_or_refuses_it_with_the_reason() {
     let (folder, flag) = (Folder::new(), Regex::new(r"(?m)^(?:  -\w, | {6})--[\w-]+").unwrap());

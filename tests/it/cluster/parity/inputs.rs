@@ -1,4 +1,4 @@
-//! All steps of a job read the files that were there when it began, and no job reads the results that it replaces.
+//! All steps of a job read the files that existed when the job began, and no job reads the results that it replaces.
 
 use super::Both;
 use crate::program::until;
@@ -14,7 +14,7 @@ steps = [step(name='first', inputs='a', map=one, reduce=count),
     step(inputs=['first', 'a', 'b'], map={'a': one, 'b': one}, reduce=lambda key, *sides: [sum(side) for side in sides])]
 ";
 
-/// The files of [`TWICE`].
+/// Writes the code and the inputs of [`TWICE`].
 fn prepared() -> Both {
     let both = Both::new();
     both.file("job.py", TWICE.replace("GATE", both.folder.path().join("gate").to_str().unwrap()));

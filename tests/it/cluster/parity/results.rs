@@ -1,4 +1,4 @@
-//! Runs every kind of job by `run` and by `submit`, over 1 KB and above the sizes at which the engine changes its way.
+//! Runs every kind of job with `run` and `submit`, on 1 KB and above each size at which the engine changes strategy.
 //! The files of the outputs, the counters and the results of steps must be the same.
 //!
 //! To cover a new kind of job, add a row to [`JOBS`]; for a new format, also a file to [`Size::write`].
@@ -35,7 +35,7 @@ const SIZES: [Size; 5] = [
     // More than 256 small files, which share units of work and map tasks.
     Size { letter: 'f', rows: 600, width: 15, files: 260, flags: ["", ""] },
     // Above 16 MiB: jobs spill, scripts lose Hadoop's order of ties, steps get several parts, and a third of the rows
-    // are a group of more than 4 MiB.
+    // form one group of more than 4 MiB.
     Size { letter: 'l', rows: 9_000, width: 2_000, files: 1, flags: ["--memory 16MiB", ""] },
     // Above 64 MiB, joins sort and a cluster has several map tasks. Above 128 MiB, apps have several parts.
     Size { letter: 'x', rows: 2_100, width: 64 << 10, files: 1, flags: ["", ""] },
@@ -178,12 +178,12 @@ impl Size {
     fn jobs(&self) -> impl Iterator<Item = (Same, String)> {
         let own = JOBS.iter().filter(|(sizes, ..)| sizes.contains(self.letter));
         let own = own.map(|(_, same, job)| (*same, job.replace('@', &self.letter.to_string())));
-        // The smallest size is cheap.
+        // The smallest size is cheap, so it always runs all of its jobs.
         if self.letter == 's' { Vec::from_iter(own) } else { share(own) }.into_iter()
     }
 }
 
-/// The files of an output, with the manifest as JSON; or else only the lines of all parts.
+/// The files of an output and its manifest as JSON. With `Lines`, only the concatenated parts.
 fn content(output: &Path, same: Same) -> (BTreeMap<String, Vec<u8>>, Value) {
     let read = |path: &Path| (path.strip_prefix(output).unwrap().display().to_string(), std::fs::read(path).unwrap());
     let mut all = BTreeMap::from_iter(files(output).iter().map(|path| read(path)));

@@ -24,7 +24,7 @@ const FORMAT_1: Sample = Sample { version: 1, made_ms: 1_797_721_000_000, addres
 const FORMAT_2: Sample = Sample { version: 2, made_ms: 1_798_332_790_000, address: "127.0.0.1:20102" };
 const FORMAT_3: Sample = Sample { version: 3, made_ms: 1_798_547_947_000, address: "127.0.0.1:20103" };
 const FORMAT_4: Sample = Sample { version: 4, made_ms: 1_798_690_705_000, address: "127.0.0.1:20104" };
-/// Two tests start that node, at the same address.
+/// Serializes the two tests that start the format 4 node, because its address is fixed.
 #[cfg(feature = "scripts")]
 static FORMAT_4_TURN: std::sync::Mutex<()> = std::sync::Mutex::new(());
 /// The password of `admin` in all samples.
@@ -176,7 +176,7 @@ fn a_node_of_format_3_starts_and_retries_a_failed_job() {
     }
 }
 
-/// A later release may find the checkpoint stale, but must not fail at it or misread it.
+/// A later release may discard the checkpoint as stale, but must not fail on it or misread it.
 #[cfg(feature = "scripts")]
 #[test]
 fn a_checkpoint_of_format_3_gives_the_same_output() {
@@ -201,7 +201,7 @@ fn a_node_of_format_4_starts_with_its_unfinished_job() {
     }
 }
 
-/// A command that finds Python 3.11 with cloudpickle, which the sample has no copy of.
+/// Puts Python 3.11 with cloudpickle first in the command's `PATH`. The sample does not include them.
 #[cfg(feature = "scripts")]
 fn with_python_3_11(mut command: Command) -> Command {
     let path =
@@ -215,7 +215,7 @@ fn with_python_3_11(mut command: Command) -> Command {
 #[ignore = "needs Python 3.11, which .ci/tools installs"]
 fn the_stored_functions_of_a_dataset_of_format_4_run() {
     let (_turn, mut folder) = (gristmill::engine::sync::lock(&FORMAT_4_TURN), unpacked(&FORMAT_4));
-    // The job waits until its worker is lost.
+    // The job cannot continue until its old worker's lease expires, so use a short lease.
     folder.times = crate::program::BRIEF;
     let _node = Node::start_at(&folder, FORMAT_4.address, "", "serve", "node", &flags(&FORMAT_4));
     let at = format!("--at {}", FORMAT_4.address);
@@ -225,7 +225,7 @@ fn the_stored_functions_of_a_dataset_of_format_4_run() {
         folder.gristmill(&format!("worker --masters {} --node-secret node/node-secret {flags}", FORMAT_4.address));
     let _worker = crate::process::Process::of(with_python_3_11(worker), folder.path().join("big.log"));
 
-    // Unpacking has given its input another version.
+    // Unpacking the sample changed the version of the job's input, so the job fails and must be retried.
     let job = folder.read("waited.job");
     let failed = answered(|| folder.run(&format!("job watch {} {at}", job.trim())));
     assert!(failed.err.contains("has changed"), "{failed:?}");
@@ -234,7 +234,7 @@ fn the_stored_functions_of_a_dataset_of_format_4_run() {
     assert_eq!(folder.out("cat store/out/waited"), "2026-03-01\t3\n2026-03-02\t7\n");
 }
 
-/// A later release may make the calls again, but must not fail at the checkpoint or misread it.
+/// A later release may repeat the calls, but must not fail on the checkpoint or misread it.
 #[cfg(feature = "scripts")]
 #[test]
 fn saved_calls_of_format_4_give_the_same_result() {

@@ -1,5 +1,5 @@
-//! Results and errors do not depend on how records and pairs are batched: by interpreters that share a compressed file,
-//! or with pairs that are no longer grouped.
+//! Results and errors do not depend on how records and pairs are batched, whether several interpreters share a
+//! compressed file or a mapper stops grouping its pairs.
 
 use std::io::Write;
 
@@ -8,7 +8,7 @@ use crate::program::Folder;
 /// Number of records in an input of three slices.
 const RECORDS: usize = 9_000;
 
-/// Writes a file as it is, and with the ending `.gz`.
+/// Writes a plain file, and a gzipped copy with the suffix `.gz`.
 fn twins(f: &Folder, name: &str, text: &str) {
     let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     packed.write_all(text.as_bytes()).unwrap();
@@ -67,7 +67,7 @@ fn bad_records_of_a_compressed_file_have_their_places() {
     f.job(code, "in.gz --input-format json --skip-bad-records 2").refused("8500000");
 }
 
-/// Runs a job that maps `last` after so many new keys that its pairs are no longer grouped.
+/// Runs a job whose mapper emits enough distinct keys to turn off grouping, and then the pairs in `last`.
 fn after_new_keys(f: &Folder, last: &str, rest: &str) -> crate::program::Ended {
     f.file("in", "many\nlast\n");
     let code = format!(

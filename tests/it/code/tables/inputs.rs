@@ -1,4 +1,4 @@
-//! CSV in its dialects, JSON that is not JSON Lines, and compressed, binary and cut files.
+//! CSV dialects, JSON other than JSON Lines, and compressed, binary and truncated files.
 
 use std::io::Write as _;
 
@@ -83,7 +83,7 @@ fn json_in_any_layout_gives_its_records() {
     assert_eq!(rows("[{}]\n[1]\n", "json").silent(), "[{}]\n[1]\n");
 }
 
-/// `rye rye`, as a file of xz.
+/// `rye rye`, compressed with xz.
 const XZ: &[u8] = b"\xfd\x37\x7a\x58\x5a\x00\x00\x04\xe6\xd6\xb4\x46\x02\x00\x21\x01\x16\x00\x00\x00\x74\x2f\xe5\xa3\x01\x00\x07\x72\x79\x65\x20\x72\x79\x65\
     \x0a\x00\x81\x12\xfd\x0d\x87\x40\x52\xa1\x00\x01\x20\x08\xbb\x19\xd9\xbb\x1f\xb6\xf3\x7d\x01\x00\x00\x00\x00\x04\x59\x5a";
 

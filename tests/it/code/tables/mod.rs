@@ -1,5 +1,5 @@
-//! Rows in and out of jobs: `inputs` of CSV and JSON, `parquet` inputs, `outputs` for other tools, the `values` and keys of
-//! Python functions, their `batches`, and `skipping` what is bad.
+//! Rows in and out of jobs: `inputs` of CSV and JSON, `parquet` inputs, `outputs` for other tools, the `values` and
+//! keys of Python functions, their `batches`, and `skipping` bad records.
 
 mod batches;
 mod inputs;
@@ -23,7 +23,7 @@ fn outside() -> PathBuf {
 }
 
 impl Folder {
-    /// Runs a Python job once.
+    /// Runs a Python job without retries.
     fn job(&self, code: &str, args: &str) -> Ended {
         self.file("job.py", code);
         self.run(&format!("run python job.py --attempts 1 {args}"))
@@ -46,14 +46,14 @@ impl Ended {
         &self.out
     }
 
-    /// The same, for a job that has no note.
+    /// Like `result`, and asserts that standard error is empty.
     #[track_caller]
     fn silent(&self) -> &str {
         assert_eq!(self.err, "");
         self.result()
     }
 
-    /// The same, for a job whose messages have this text once.
+    /// Like `result`, and asserts that standard error contains `text` exactly once.
     #[track_caller]
     fn noted(&self, text: &str) -> &str {
         assert_eq!(self.err.matches(text).count(), 1, "{text}: {}", self.err);

@@ -91,7 +91,7 @@ fn keys_of_all_types_are_grouped_and_sorted_as_in_python() {
     assert_eq!(mapped(equal, "def reduce(key, values): return sum(values)").silent(), "1.10\t2\n2\t2\n");
 }
 
-/// Runs a join of two inputs of JSON both ways, and returns both ends.
+/// Joins two JSON inputs, once with a broadcast and once without, and returns both outcomes.
 fn joined(left: &str, right: &str, join: &str) -> [Ended; 2] {
     let f = Folder::new();
     f.file("a", left);
