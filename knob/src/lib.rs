@@ -1,8 +1,8 @@
-//! Bounds and durations that the simulator makes small in some runs, so that 200 KiB of input reach the code that 200 GB
-//! would. The idea is that of FoundationDB's knobs (Zhou et al., SIGMOD 2021, §4).
+//! Bounds and durations that the simulator shrinks in some runs, so that 200 KiB of input exercise the same code as 200
+//! GB would. The idea comes from FoundationDB's knobs (Zhou et al., SIGMOD 2021, §4).
 //!
-//! Code reads such a value through [`knob!`]. Outside of [`with`] that is always the usual value. The
-//! simulator runs a whole cluster on one thread, so its values are those of that thread.
+//! Code reads such a value through [`knob!`], which always returns the usual value outside of [`with`]. Overrides are
+//! thread-local, because the simulator runs a whole cluster on one thread.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -11,18 +11,18 @@ use std::time::Duration;
 /// A bound or a duration. Equal knobs have the same value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Knob {
-    /// The expression of its usual value.
+    /// The source text of the expression for the usual value.
     pub name: &'static str,
-    /// Its other values.
+    /// The small values that the simulator may use instead.
     pub small: Small,
 }
 
 /// The small values of a knob.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Small {
-    /// From the first to the second.
+    /// Any value between these two bounds, inclusive.
     Between(u64, u64),
-    /// From this fraction of the bytes of a job's input to all of them.
+    /// A value between the size of the job's input in bytes divided by this number, and the whole size.
     InputBy(u64),
 }
 
@@ -31,7 +31,7 @@ pub type Draw = Rc<dyn Fn(Knob) -> Option<u64>>;
 
 thread_local!(static DRAW: RefCell<Option<Draw>> = const { RefCell::new(None) });
 
-/// Runs `work` with the values of `draw` on this thread, or with the usual ones.
+/// Runs `work` with `draw` choosing the knob values on this thread. With `None`, knobs have their usual values.
 pub fn with<R>(draw: Option<Draw>, work: impl FnOnce() -> R) -> R {
     struct Restore(Option<Draw>);
     impl Drop for Restore {
@@ -44,15 +44,15 @@ pub fn with<R>(draw: Option<Draw>, work: impl FnOnce() -> R) -> R {
 }
 
 impl Knob {
-    /// Its value on this thread, unless that is the usual one.
+    /// Returns the knob's value on this thread, or `None` if the usual value applies.
     pub fn drawn(self) -> Option<u64> {
         DRAW.with_borrow(|draw| draw.as_ref()?(self))
     }
 }
 
-/// The type of a knob.
+/// A type that a knob's value can have.
 pub trait Value {
-    /// Converts a small value. That of a duration is in milliseconds.
+    /// Converts a small value to this type. Durations are given in milliseconds.
     fn of(small: u64) -> Self;
 }
 
@@ -73,7 +73,7 @@ macro_rules! numbers {
 }
 numbers!(u32, u64, usize);
 
-/// The value of a [`Knob`]: `knob!(MAX_REQUESTS, 1, 2)` or `knob!(TASK_BYTES, input / 8)`. Not for loops over records.
+/// Reads a [`Knob`]: `knob!(MAX_REQUESTS, 1, 2)` or `knob!(TASK_BYTES, input / 8)`. Do not use it in per-record loops.
 #[macro_export]
 macro_rules! knob {
     ($usual:expr, input / $by:literal) => {

@@ -169,7 +169,7 @@ impl<F: Files> Unfinished<F> {
 }
 
 impl<F: Files> Sealed<F> {
-    /// Gives a file that another node sent its final name.
+    /// Renames a snapshot received from another node to its final name.
     pub(crate) async fn adopt(self, meta: &SnapshotMeta) -> Result<Self, Error> {
         if self.name.starts_with(PREFIX) {
             return Ok(self);

@@ -33,7 +33,7 @@ pub async fn kv<K: Kv>(kv: K) {
     assert_eq!(kv.get(b"c").expect("get"), None, "the key was deleted last");
     kv.barrier().await.expect("barrier");
 
-    // The order of the calls counts, not the order of the polls.
+    // Operations take effect in the order of the calls, not in the order in which their futures are polled.
     let first = kv.write(batch(&[("k", Some("first"))]));
     let second = kv.write(batch(&[("k", Some("second"))]));
     let synced = kv.barrier();

@@ -1,5 +1,5 @@
-//! Follows the work that the leader assigns: notes the marks that only messages and plans show, and starts the faults that
-//! wait for a step.
+//! Observes the leader's assignments. Records the marks that are visible only in messages and job plans, and injects
+//! the faults that wait for a step.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,7 +33,8 @@ pub(crate) struct Assignments {
     pub(crate) newest: Duration,
     /// The build of each job and pass.
     builds: BTreeMap<u64, String>,
-    /// The version of each input that a worker has mapped, by its incarnation and the input's name.
+    /// The version of each input that a worker was last assigned to map, by the worker's incarnation and the input's
+    /// name.
     versions: BTreeMap<(u64, String), String>,
 }
 
@@ -42,7 +43,7 @@ impl Assignments {
         match observation {
             Observation::Poll(poll) => polled(poll, cluster),
             Observation::Answer(worker, answer) => {
-                // The lowest bits count the lists of one leader.
+                // The low 16 bits count how often the current leader has rebuilt the list.
                 if answer.segments.iter().any(|update| update.list as u16 > 0) {
                     sometimes("a list of maps is rebuilt");
                 }
@@ -104,7 +105,7 @@ impl Assignments {
     }
 }
 
-/// Number of tasks that the inputs of a plan have by default.
+/// Number of map tasks that the plan's inputs would get with the default task size.
 fn usual_tasks(plan: &wire::PlanFile) -> usize {
     let objects = Vec::from_iter(plan.objects.iter().map(|object| Object::new(object.name.as_str(), object.size)));
     divide(&objects, Format::Lines, Options::default().chunk as u64, knob!(TASK_BYTES, input / 16)).len()

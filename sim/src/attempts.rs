@@ -144,9 +144,9 @@ impl Attempts {
         is_dead.then(|| violation(4, what()))
     }
 
-    /// The leader fences a worker in its answer to a poll. It must never accept ends that were first reported in that
-    /// poll. This holds only if the answer came at once: otherwise the worker may have been removed after its report
-    /// was accepted.
+    /// Handles an answer that fences a worker. The leader must never accept attempts whose end was first reported in
+    /// the poll being answered. This holds only if the answer came at once: otherwise the worker may have been removed
+    /// after its report was accepted.
     fn fence(&mut self, incarnation: u64, sequence: u64) {
         let of_it = |attempt: &AttemptId| self.assignments.get(attempt).is_some_and(|of| of.incarnation == incarnation);
         let only_there = self.reported.iter().filter(|(_, reported)| **reported == (1, sequence, now()));

@@ -1,5 +1,5 @@
-//! The kinds of faults that a run has had so far. Exits, refusals, retries and repeated tasks need one of them as their cause
-//! (`invariants/causes`).
+//! Records which kinds of faults a run has had so far. Each exit, refusal, retry and repeated task must be explained by
+//! such a fault (`invariants/causes`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -28,7 +28,7 @@ pub(crate) enum Cause {
     Scratch,
     /// Somebody drains a worker, or changes its pool.
     Drain,
-    /// Workers are pods, which the leader drains by itself.
+    /// Workers are pods, which the leader may drain without any fault.
     Pool,
     /// A wall clock jumps.
     Clock,
@@ -36,21 +36,21 @@ pub(crate) enum Cause {
     Access,
     /// All keys that sign tokens are revoked.
     Keys,
-    /// A user is removed, and with it its quota.
+    /// A user is removed, which also removes its quota.
     Removal,
-    /// A job without a cluster adds to a table.
+    /// A job that runs outside the cluster appends to a table.
     Rival,
 }
 
-/// The faults after which a leader may have another view of the workers than the messages show.
+/// Faults after which the leader's view of the workers may differ from the observed messages.
 pub(crate) const OF_THE_LEADER: [Cause; 2] = [Cause::Master, Cause::Silence];
-/// The faults that change which workers there are, or which of them the leader knows.
+/// Faults that change the set of workers, or the leader's knowledge of it.
 pub(crate) const OF_NODES: [Cause; 5] = [Cause::Master, Cause::Silence, Cause::Worker, Cause::Drain, Cause::Pool];
 /// All faults of machines.
 pub(crate) const OF_MACHINES: [Cause; 7] =
     [Cause::Master, Cause::Silence, Cause::Worker, Cause::Drain, Cause::Pool, Cause::Store, Cause::Scratch];
 
-/// Clones share the record.
+/// The faults of a run so far. Clones share the record.
 #[derive(Clone, Default)]
 pub(crate) struct Causes(Arc<Mutex<Record>>);
 
@@ -88,7 +88,8 @@ impl Causes {
 }
 
 impl Fault {
-    /// Its kinds. An upgrade and a fault that waits for a step have theirs when they strike.
+    /// The causes that this fault adds when it is injected. Upgrades and faults that wait for a point or a step add
+    /// theirs later, when they take effect.
     pub(crate) fn causes(&self) -> &'static [Cause] {
         match self {
             Self::Kill { who: Target::W(_), .. } | Self::Wipe { who: Target::W(_), .. } | Self::KillRack { .. } => {
@@ -115,13 +116,13 @@ impl Fault {
 }
 
 impl DiskFault {
-    /// Whether a master may exit, or fail to start, because of it.
+    /// Whether this fault may make a master exit or fail to start.
     pub(crate) fn is_fatal(self) -> bool {
         !matches!(self, Self::Slow(_))
     }
 }
 
-/// The kind of the fault at one of the simulator's own points.
+/// The cause that a fault at `point` adds. `None` unless it is one of the simulator's own points.
 pub(crate) fn of_point(point: &str) -> Option<Cause> {
     match point {
         VOTE_GRANTED | ENTRIES_TAKEN | COPYING | NUMBERING => Some(Cause::Master),

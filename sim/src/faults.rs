@@ -289,7 +289,7 @@ async fn wipe(cluster: &Arc<Cluster>, who: crate::plan::Target, down: u32) {
     record(format!("{} loses its disk", name(cluster, node)));
     cluster.stop(node, Death::Power);
     SimRuntime::sleep(ms(down)).await;
-    // The end of all faults may have started it again.
+    // `heal` may have restarted the master meanwhile.
     cluster.stop(node, Death::Power);
     cluster.clone().replace(node).await;
     cluster.forgot_nothing(node);

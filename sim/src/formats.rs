@@ -1,4 +1,4 @@
-//! Writes inputs and reads outputs that are not plain lines, with other code than the engine's.
+//! Writes inputs and reads outputs in formats other than plain lines, without using the engine's code.
 
 use std::io::{Read as _, Write as _};
 
@@ -12,7 +12,7 @@ pub(crate) fn gzip(text: &str) -> Vec<u8> {
     encoder.write_all(text.as_bytes()).and_then(|()| encoder.finish()).expect("memory takes all bytes")
 }
 
-/// A column `text` whose cells have two lines each, so that a line break is often not the end of a row.
+/// Encodes `text` as CSV with one column, `text`. Each cell has two lines, so that many line breaks do not end a row.
 pub(crate) fn csv(text: &str) -> Vec<u8> {
     let lines = Vec::from_iter(text.lines());
     let rows = lines.chunks(2).map(|cell| format!("\"{}\"\n", cell.join("\n")));
@@ -28,7 +28,8 @@ pub(crate) fn unpacked(name: &str, part: &[u8]) -> Result<Vec<u8>, String> {
     }
 }
 
-/// The records of a part as lines, with tabs between their fields. The simulator's texts have no commas and quotes.
+/// The records of a part as lines of tab-separated fields. Assumes that fields contain no commas or quotes, which holds
+/// for the simulator's texts.
 pub(crate) fn lines(name: &str, part: &[u8]) -> Result<Vec<u8>, String> {
     let bytes = unpacked(name, part)?;
     let text = String::from_utf8_lossy(&bytes);
@@ -69,7 +70,7 @@ pub(crate) mod parquet {
     /// Rows in each row group.
     const GROUP: usize = 200;
 
-    /// A column `text` with a row for each line.
+    /// Encodes `text` as Parquet with one column, `text`, and a row for each line.
     pub(crate) fn of(text: &str) -> Result<Vec<u8>> {
         let schema = Arc::new(parse_message_type("message lines { required binary text (STRING); }")?);
         // With a dictionary, the file would be too small for several tasks.

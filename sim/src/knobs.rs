@@ -1,4 +1,4 @@
-//! Draws the small values of [knobs](gristmill_engine::knob), each from a random stream of its own.
+//! Draws the small values of [knobs](gristmill_engine::knob). Each knob has its own random stream.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -8,12 +8,13 @@ use gristmill_engine::knob::{self, Knob, Small};
 
 use crate::random::{Stream, below, stream};
 
-/// Knobs that are small whenever any is. They keep small tasks few and short, and waits shorter than a run.
+/// Knobs that are small in every run with knobs. They limit the number and the duration of small tasks, and keep waits
+/// shorter than a run.
 const ALWAYS: [&str; 6] =
     ["MAX_TASKS", "MAX_CHOSEN_PARTS", "MIN_CHARGED_BYTES", "SET_ASIDE", "LONGEST_SECONDS", "STUCK"];
 
-/// Runs `work` with the knobs of a seed for inputs of this many bytes, or with the usual ones. Also returns the small
-/// values that it has read.
+/// Runs `work` with the knob values that `seed` draws for `input` bytes of input, or with the usual values if it is
+/// `None`. Also returns the small values that `work` has read.
 pub(crate) fn with<R>(seed: Option<u64>, input: u64, work: impl FnOnce() -> R) -> (R, Vec<String>) {
     let read = Rc::<RefCell<BTreeMap<Knob, Option<u64>>>>::default();
     let draw = seed.map(|seed| -> knob::Draw {
@@ -28,7 +29,8 @@ fn draw(seed: u64, input: u64, Knob { name, small }: Knob) -> Option<u64> {
     let number = name.bytes().fold(0_u64, |number, byte| number.wrapping_mul(257).wrapping_add(byte.into()));
     let mut random = stream(seed, Stream::Knobs, number);
     let mut roll = |n| below(&mut random, n);
-    // Sizes are small more often than other knobs, which matter only if there are many chunks, tasks and parts.
+    // Shrink sizes more often than other knobs, because the others matter only if there are many chunks, tasks and
+    // parts.
     match small {
         Small::InputBy(most) => (roll(8) > 0).then(|| (input / (1 + roll(most))).max(1)),
         Small::Between(least, most) => {

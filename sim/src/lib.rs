@@ -10,8 +10,8 @@
 //!
 //! `scale` runs a large cluster. `paper` runs the scheduler alone on modelled machines, to predict how long jobs take on clusters of any size.
 //!
-//! The simulator implements no behaviour of masters or workers and of their state reads only sizes and digests. It does not
-//! cover gRPC, sled and the kernel; the process tests of the workspace do.
+//! The simulator implements no behaviour of masters or workers, and reads only sizes and digests of their state. It
+//! does not cover gRPC, sled and the kernel; the process tests of the workspace do.
 
 #![cfg_attr(not(feature = "campaigns"), allow(dead_code))]
 

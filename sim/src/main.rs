@@ -185,7 +185,7 @@ struct Progress {
 /// A campaign with at least this many runs fails if it never reached some mark.
 const RUNS_FOR_ALL_MARKS: u64 = 5_000;
 
-/// Maximum tasks of `scale`. A job with more than 20,000 would get larger ones.
+/// Maximum number of map tasks of `scale`. Beyond 20,000 tasks in one job, the engine would make the tasks larger.
 const MAX_TASKS: u32 = 400_000;
 
 fn summary(seed: u64, outcome: &Outcome) -> String {
@@ -365,7 +365,8 @@ fn estimate(of: Plan) -> Result<ExitCode, String> {
 }
 
 fn main() -> ExitCode {
-    // Panics of nodes are reported with their run, and panics of the simulator itself where they are caught.
+    // Print nothing on a panic. Panics of nodes are reported with their run, and panics of the simulator itself are
+    // reported where they are caught.
     std::panic::set_hook(Box::new(|_| {}));
     let cli = Cli::parse();
     let done = match cli.command {

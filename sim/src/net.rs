@@ -407,7 +407,8 @@ impl rpc::Net for Network {
         async move {
             let node = node.ok_or_else(|| CallError::NotSent(format!("unknown address {address}")))?;
             let serving = network.clone();
-            // The master learns that some polls were abandoned, as gRPC tells it if the connection is intact.
+            // For some polls, notify the master when the caller stops waiting, as gRPC does if the connection is
+            // intact.
             let (_waits, has_left) = oneshot::channel::<()>();
             let has_left = has_left.shared();
             let answer = network.exchange(node, request, move |offer, request| {

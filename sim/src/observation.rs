@@ -10,7 +10,7 @@ use crate::runtime::NodeId;
 /// lost.
 #[derive(Debug, Clone)]
 pub(crate) enum Observation {
-    /// A worker with these offers is registered as this incarnation.
+    /// A worker that offers these apps has registered as this incarnation.
     Registered(u64, Vec<wire::AppOffer>),
     /// A worker polls the leader.
     Poll(wire::Poll),
@@ -32,7 +32,7 @@ pub(crate) enum Observation {
     Note(NodeId, Note),
     /// A process has ended by itself, or could not start, for this reason.
     Exit(NodeId, String),
-    /// User code on the current node deals with a call.
+    /// An event in a call of user code on the current node.
     Call(Call, CallEvent),
 }
 
@@ -54,6 +54,6 @@ pub(crate) enum CallEvent {
     Ends {
         is_helper: bool,
     },
-    /// The attempt has the result, and has given it to its journal.
+    /// The attempt has received the result, and has appended it to its journal.
     IsKept,
 }

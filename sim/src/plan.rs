@@ -73,7 +73,7 @@ pub enum Fault {
     Point {
         /// Name of the point, such as `publish-copy`.
         point: String,
-        /// Number of nodes that pass the point unharmed before.
+        /// Number of nodes that pass the point unharmed first.
         after: u8,
     },
     /// A process is paused and then continues.
@@ -216,10 +216,11 @@ pub struct Plan {
     /// Whether the first job of the first user has steps.
     #[serde(default)]
     pub steps: bool,
-    /// Whether bounds and thresholds are small. The seed chooses which, and their values.
+    /// Whether bounds and thresholds are small. The seed chooses which ones, and their values.
     #[serde(default)]
     pub knobs: bool,
-    /// The feature level of an earlier release with which all nodes begin. They are upgraded when faults end, at the latest.
+    /// If set, all nodes start with an earlier release of this feature level. They are upgraded at the latest when the
+    /// faults end.
     #[serde(default)]
     pub level: Option<u32>,
     /// Whether workers are the pods of a pool, which the leader scales.
@@ -228,7 +229,7 @@ pub struct Plan {
     /// Whether somebody changes inputs while jobs run.
     #[serde(default)]
     pub writer: bool,
-    /// Whether somebody makes the calls that users do not, such as those for logs, backups and pools.
+    /// Whether an auditor makes the API calls that users do not, such as those for logs, backups and pools.
     #[serde(default)]
     pub auditor: bool,
     /// Length of the period in which faults start, in milliseconds.
@@ -267,7 +268,7 @@ fn time() -> impl Strategy<Value = u32> {
     prop_oneof![1..50_u32, 50..500_u32, 500..2_000_u32, 1_900..2_700_u32, 2_000..6_000_u32]
 }
 
-/// A fault at one of these points. Up to `after - 1` nodes pass the point unharmed before.
+/// A fault at one of these points. Up to `after - 1` nodes pass the point unharmed first.
 fn points(points: &[&str], after: u8) -> BoxedStrategy<Fault> {
     let points: Vec<String> = points.iter().map(ToString::to_string).collect();
     (prop::sample::select(points), 0..after).prop_map(|(point, after)| Fault::Point { point, after }).boxed()
@@ -378,7 +379,8 @@ fn plans_of(kinds: u32, time: u32) -> impl Strategy<Value = Plan> {
             let burst = (0..time / BURSTS, 0..200_u32).prop_map(|(n, after)| n * BURSTS + after);
             let timed = (prop_oneof![0..time, burst], proptest::strategy::Union::new(of));
             let timed = timed.prop_map(|(at, fault)| Timed { at, fault });
-            // Some runs have hardly any faults, because faults excuse much.
+            // Some runs have hardly any faults, because the invariants accept many failures once a fault can explain
+            // them.
             let count = |most| prop::collection::vec(timed.clone(), 0..most);
             prop_oneof![1 => count(2), 5 => count(time as usize / 500)].boxed()
         }

@@ -11,8 +11,8 @@ pub(crate) const VOTE_GRANTED: &str = "vote-granted";
 pub(crate) const ENTRIES_TAKEN: &str = "entries-taken";
 /// While a user submits a job, the leader is cut off from the other masters.
 pub(crate) const SUBMITTING: &str = "submitting";
-/// A reducer requests segments: the leader hears nothing from the other masters for a moment. It steps down, and then leads
-/// the same term again.
+/// A reducer requests segments: the leader briefly receives nothing from the other masters. It steps down, and then
+/// leads the same term again.
 pub(crate) const SHUFFLING: &str = "shuffling";
 /// On submission, the new job gets a number that starts with that of a running job (213 and 21), to find code that
 /// matches jobs by prefix.
@@ -27,7 +27,8 @@ pub(crate) const OUTPUT_DAMAGED: &str = "output-damaged";
 pub(crate) const SEGMENTS_MOVED: &str = "segments-moved";
 /// A worker has sent a piece of a segment: its process dies.
 pub(crate) const PIECE_SENT: &str = "piece-sent";
-/// A worker has finished a task, and stalls before it reports that: until a backup attempt is done, or its lease is over.
+/// A worker has finished a task: it stalls before reporting it, long enough for a backup attempt to finish or for its
+/// lease to expire.
 pub(crate) const FINISHED: &str = "finished";
 /// A master copies an output part to its published name: the store continues the copy for a second, but the master
 /// dies.
@@ -37,7 +38,7 @@ pub(crate) const ARCHIVING: &str = "archiving";
 /// The leader creates a pod: Kubernetes refuses it.
 pub(crate) const POD_CREATED: &str = "pod-created";
 
-/// Points whose fault is pending, each with the number of nodes that pass it unharmed before.
+/// Points whose fault is pending, each with the number of nodes that pass it unharmed first.
 #[derive(Clone)]
 pub(crate) struct Points(Arc<Mutex<Vec<(String, u8)>>>, Causes);
 

@@ -119,7 +119,7 @@ pub(crate) fn simulate(seed: u64, plan: &Plan, workload: &Workload) -> Outcome {
     Outcome { hash, violations, time, polls, jobs, restarts, marks: ended.marks, events }
 }
 
-/// Runs until every job has ended and is cleaned up, or until its time after healing is used up.
+/// Runs until every job has ended and is cleaned up, or until the time limit after healing expires.
 async fn story(
     cluster: &Arc<Cluster>,
     users: &Users,
@@ -146,12 +146,12 @@ async fn story(
     let healed = now();
     let rests = || users.ledger().busy == 0 && lock(watches).is_clean(&FinishedRun { users, cluster });
     let accepted = || users.ledger().jobs.values().map(|job| job.since).max().unwrap_or_default();
-    // Each new job or pass gets the whole time.
+    // The time limit restarts with each new job or pass.
     while now() < healed.max(lock(watches).assignments.newest).max(accepted()) + BOUND {
         if users.ledger().busy == 0 {
             cluster.kubernetes.iter().for_each(|pools| pools.remove_spot());
         }
-        // Look twice: a late put can arrive while the list is fetched, and the next sweep deletes its object.
+        // Check twice: a late put can arrive while the list is fetched, and its object stays until the next sweep.
         if rests() && users.list().await && users.take_census().await && rests() {
             record("all jobs have ended and are cleaned up");
             users.ledger().has_rested = true;

@@ -20,8 +20,8 @@ const TASK_BYTES: u64 = 64;
 /// Number of map tasks for each reducer of a job.
 const MAPS_OF_A_PART: u64 = 250;
 
-/// Runs 20 jobs with about this many map tasks in all, and with the faults of the seed's large plan. Also returns the time that the
-/// leading masters have taken by `clock`.
+/// Runs 20 jobs with about this many map tasks in all, and with the faults of the seed's large plan. Also returns the
+/// time spent in leading masters, measured by `clock`.
 pub fn run(seed: u64, workers: u32, tasks: u32, clock: fn() -> Duration) -> (Outcome, Duration) {
     let (age, quota, cores, level, pool, writer, auditor) = Default::default();
     let plan = Plan { age, quota, cores, level, pool, writer, auditor, ..tree(seed, false, true).current() };

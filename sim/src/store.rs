@@ -61,10 +61,10 @@ const COPIED: Duration = Duration::from_secs(1);
 /// Extra time for storing a history at the point `archiving`.
 const LATE: Duration = Duration::from_secs(1);
 
-/// A listing with this word in its prefix always fails. It is also in the error.
+/// Listing a prefix that contains this word always fails, with this word as the error message.
 pub(crate) const UNREACHABLE: &str = "unreachable";
 
-/// The attached buckets. Their objects are in the same memory, under their URLs.
+/// The attached buckets. Their objects live in the same in-memory store, with their URLs as names.
 static ATTACHED: LazyLock<[Attached; 5]> = LazyLock::new(|| {
     let (users, others) = (&["miller", "user"][..], &["operator"][..]);
     let roles = |names: &[&str]| names.iter().map(ToString::to_string).collect();
@@ -208,7 +208,8 @@ impl SharedStore {
         (part < weather.pending).then_some(Duration::from_micros(micros))
     }
 
-    /// Duration of the next copy, if the caller's process is to die before its end.
+    /// If the plan has a fault at this copy, schedules the caller's death during the copy, and returns the copy's
+    /// duration.
     fn dies_copying(&self) -> Option<Duration> {
         if self.publish == Publish::Rename || !self.points.reached(COPYING) {
             return None;
@@ -223,7 +224,7 @@ impl SharedStore {
         Some(COPIED)
     }
 
-    /// Waits for an earlier copy to the same target, and deletes it if it failed.
+    /// Waits for an earlier copy to the same target, and deletes the target if that copy failed.
     async fn settled(&self, to: &Name, done: Result<(), Error>) -> Result<(), Error> {
         if !matches!(&done, Err(e) if e.kind == Kind::AlreadyExists) {
             return done;
@@ -273,7 +274,7 @@ impl Store for SharedStore {
             sometimes("a job's history is stored late");
             SimRuntime::sleep(LATE).await;
         }
-        // A copy, so that the store does not keep a worker's file mapped.
+        // Copy the bytes, so that the store does not keep a worker's file mapped.
         let (change, name, bytes) = (Change::Put(name.clone()), name.clone(), Arc::new(bytes.bytes().to_vec()));
         self.change(change, |memory| async move { memory.put(&name, bytes).await }).await
     }

@@ -1,5 +1,5 @@
-//! The life of each attempt and of each worker, as their messages show it, and the notes of all nodes. Invariants compare
-//! the leader's decisions and reports with it at the end of a run.
+//! The life cycle of each attempt and worker, reconstructed from messages, and the notes of all nodes. At the end of a
+//! run, invariants compare the leader's decisions and reports with this timeline.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -39,19 +39,19 @@ pub(crate) struct Attempt {
     pub(crate) spec: JobSpec,
     /// The incarnation of its worker.
     pub(crate) worker: u64,
-    /// The number of the poll in whose answer it was assigned.
+    /// Sequence number of the poll whose answer assigned it.
     sequence: u64,
     pub(crate) assigned: Duration,
     /// When its worker first reported `end`.
     pub(crate) reported: Duration,
     pub(crate) end: Option<End>,
-    /// When the leader said that its end counts.
+    /// When the leader accepted its reported end.
     pub(crate) accepted: Duration,
-    /// When it was cancelled or discarded, its worker no longer had it, or its segments were missing.
+    /// When it became void: it was cancelled or discarded, its worker lost it, or its segments were reported missing.
     pub(crate) void: Duration,
     /// When its worker first reported that its segments are in the store.
     pub(crate) moved: Duration,
-    /// Each rise of the progress that its worker has reported, with its time, in parts per million.
+    /// Time and value, in parts per million, of each increase in its reported progress.
     pub(crate) progress: Vec<(Duration, u32)>,
 }
 
@@ -64,7 +64,7 @@ impl Attempt {
         if let Some(End::Failure(failure)) = &self.end { Some(failure) } else { None }
     }
 
-    /// The most that its worker has reported while it ran.
+    /// The highest progress that its worker has reported, in parts per million.
     pub(crate) fn progress_ppm(&self) -> u32 {
         self.progress.last().map_or(0, |(_, ppm)| *ppm)
     }
@@ -77,16 +77,16 @@ impl Attempt {
 
 #[derive(Default)]
 pub(crate) struct Worker {
-    /// `None` if it has never heard of its registration.
+    /// `None` if the worker never received the answer to its registration.
     pub(crate) node: Option<NodeId>,
     pub(crate) apps: Vec<wire::AppOffer>,
     /// Its newest poll.
     pub(crate) poll: wire::Poll,
-    /// The times from which it had a free slot, or none.
+    /// Whether it had a free slot, from each of these times on.
     free: Vec<(Duration, bool)>,
     /// Its attempts that the leader has not settled.
     open: BTreeSet<AttemptId>,
-    /// When the leader said that its drain is complete.
+    /// When the leader reported that its drain was complete.
     pub(crate) drained: Option<Duration>,
 }
 
@@ -95,7 +95,7 @@ impl Worker {
         self.free.first().map_or(Duration::ZERO, |(at, _)| *at)
     }
 
-    /// Whether it has asked for a task all this time.
+    /// Whether it had a free slot during the whole interval.
     pub(crate) fn was_free(&self, from: Duration, to: Duration) -> bool {
         let [first, after] = [from, to].map(|time| self.free.partition_point(|(at, _)| *at < time));
         first > 0 && self.free[first - 1..after].iter().all(|(_, is_free)| *is_free)
@@ -118,7 +118,7 @@ impl Timeline {
         }
     }
 
-    /// The machine of an incarnation that runs, and whose scratch has lost nothing.
+    /// The machine of an incarnation, if the incarnation still runs and its scratch has lost nothing.
     pub(crate) fn intact<'c>(&self, incarnation: u64, cluster: &'c Cluster) -> Option<&'c Machine> {
         Some(cluster.machine(self.workers.get(&incarnation)?.node?)).filter(|machine| machine.is_intact(incarnation))
     }

@@ -31,9 +31,9 @@ use crate::store::SharedStore;
 
 /// Wall-clock time at which each simulation starts, in milliseconds since 1970.
 const BEGINNING_MS: u64 = 1_700_000_000_000;
-/// How long a worker stalls at the point `finished`: less than its lease, or a little more.
+/// How long a worker stalls at the point `finished`: either less than its lease, or a little longer than it.
 const STALLS: [Duration; 2] = [Duration::from_millis(1_300), Duration::from_millis(2_150)];
-/// Fixed time that each piece of work takes, in addition to the time for its bytes.
+/// Fixed time that each piece of work takes, in addition to the time that depends on its size.
 const WORK: Duration = Duration::from_micros(200);
 /// Minimum number of bytes for which work on data is charged.
 const MIN_CHARGED_BYTES: u64 = 64 << 10;
@@ -67,7 +67,7 @@ pub(crate) struct Inner {
     pub(crate) piece: usize,
     pub(crate) points: Points,
     pub(crate) causes: Causes,
-    /// The kind of fault that the death of this process is.
+    /// The cause to record when this process dies.
     pub(crate) death: Cause,
     /// How far the machine's wall clock is ahead, in milliseconds.
     pub(crate) wall_offset_ms: Arc<AtomicI64>,

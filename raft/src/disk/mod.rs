@@ -33,7 +33,7 @@ pub struct Error {
 }
 
 impl Error {
-    /// An error met while doing `what` (as in "write to") at `place` (a path or the name of a store).
+    /// Creates an error for the operation `what` (such as "write to") on `place` (a path or the name of a store).
     pub fn new(what: &'static str, place: impl fmt::Display, source: io::Error) -> Self {
         Self { what, place: place.to_string(), source: Arc::new(source) }
     }
@@ -90,8 +90,8 @@ pub type Pair = (Vec<u8>, Vec<u8>);
 /// An ordered store of bytes with atomic batches and a durability barrier.
 ///
 /// The order of batches and barriers is the order of the *calls*; the returned futures only report completion and need
-/// not be polled for the work to go on. After an error of `write` or `barrier` the store must not be used again: what
-/// is on the disk is unknown then, and a later success would prove nothing.
+/// not be polled for the work to go on. After an error of `write` or `barrier` the store must not be used again: the
+/// content of the disk is unknown then, and a later success would prove nothing.
 pub trait Kv: Clone + Send + Sync + 'static {
     /// Applies `batch` as a whole, after every batch before it. It is readable when the future is done, durable after
     /// the next [`Kv::barrier`]. A crash may lose the newest batches, but leaves each batch complete or absent.

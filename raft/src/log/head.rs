@@ -80,9 +80,9 @@ impl Head {
         })
     }
 
-    /// Fails unless this head, found in the database, keeps everything that `mark` says was acknowledged.
+    /// Fails unless this head, read from the database, includes everything that `mark` records as acknowledged.
     pub(crate) fn check_against(&self, mark: &Head) -> Result<(), Error> {
-        // Two votes in one term for different nodes have no order: the marked one is lost.
+        // Votes for different nodes in the same term are unordered, so the comparison treats the marked vote as lost.
         let vote_kept = match (&mark.vote, &self.vote) {
             (Some(marked), Some(found)) => found >= marked,
             (marked, _) => marked.is_none(),

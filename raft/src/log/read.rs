@@ -19,7 +19,7 @@ pub(crate) struct Reader<'a, K> {
     end: u64,
     /// Hash that the next frame must refer to; `None` if it is unknown.
     expected: Option<Hash>,
-    /// Chunks that were fetched but not used yet, the next one last.
+    /// Chunks that were fetched but not used yet, in reverse order.
     fetched: Vec<(u64, u16, Vec<u8>)>,
     /// Key at which the next fetch starts.
     from: Vec<u8>,

@@ -57,7 +57,7 @@ pub(crate) struct Shared {
 struct State {
     /// The log after all of openraft's changes, including those that are not written yet.
     head: Head,
-    /// The head that was last made durable.
+    /// The most recent durable head.
     synced: Head,
     /// Consecutive entries up to the last one.
     tail: VecDeque<TailEntry>,
@@ -210,7 +210,7 @@ impl<Rt: AsyncRuntime, K: Kv> Store<Rt, K> {
         self.shared.lock().synced.write
     }
 
-    /// The head that was made durable last.
+    /// The most recent durable head.
     pub(crate) fn synced(&self) -> Head {
         self.shared.lock().synced.clone()
     }

@@ -207,8 +207,8 @@ impl<Rt: AsyncRuntime, K: Kv, F: Files> Writer<Rt, K, F> {
         Ok(())
     }
 
-    /// Writes the batch. If a caller waits for it, or purged entries cannot be removed before, also makes the batch
-    /// durable and notifies the callers.
+    /// Writes the batch. Also makes it durable and notifies the callers, if a caller waits for it or if it records a
+    /// new purge. Purged entries can only be removed once the purge is durable.
     async fn finish_group(&mut self) -> Result<(), Error> {
         let written = self.write();
         if self.waiting.is_empty() && self.purged == self.head.purged {
@@ -319,7 +319,7 @@ impl<Rt: AsyncRuntime, K: Kv, F: Files> Writer<Rt, K, F> {
     /// Writes the batch with its head, but does not make it durable. Work begins with the call.
     fn write(&mut self) -> impl Future<Output = Result<(), Error>> + Send + use<Rt, K, F> {
         self.head.write += 1;
-        // Never beyond the entries of this batch: a commit index without its entries would make the next start fail.
+        // Cap the commit index at the last entry: a commit index without its entries would make the next start fail.
         self.head.committed = self.shared.committed().min(self.head.last.as_ref().map(|tip| tip.id));
         let mut batch = std::mem::take(&mut self.batch);
         self.batch_bytes = 0;

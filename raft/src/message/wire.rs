@@ -196,7 +196,8 @@ pub(crate) struct Ballot {
     pub(crate) vote: Option<Vote>,
     #[prost(message, optional, tag = "2")]
     last: Option<LogId>,
-    /// Whether there is a `transfer_from`, for masters of earlier releases. Their own transfers count as ordinary elections.
+    /// Whether `transfer_from` is set. Only masters of earlier releases read this. Their own transfers lack
+    /// `transfer_from`, and are treated as ordinary elections.
     #[prost(bool, tag = "3")]
     transfer: bool,
     /// The vote of the leader that hands its leadership to the candidate.

@@ -54,7 +54,7 @@ pub async fn begin<Rt: AsyncRuntime, K: Kv, F: Files>(
     let in_snapshot = |source| Error::Snapshot { node, source };
     snapshot::remove_unfinished(&disks.files).await.map_err(in_snapshot)?;
 
-    // Without a vote in the state's term the node would stand for election in an earlier one.
+    // Record a vote in the state's term. Otherwise the node would stand for election in an earlier term.
     let vote = Some(Vote::new(term, identity.node));
     let created = open::create_voted(&disks.kv, &disks.files, identity.node, vote).await;
     created.map_err(|source| Error::Log { node, source })?;

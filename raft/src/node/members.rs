@@ -120,8 +120,8 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         Ok(())
     }
 
-    /// The voter that is best fit to lead after this node: among those heard from within twice the longest election
-    /// timeout, the one with the longest log. `None` if there is none, or if this node does not lead.
+    /// The best successor to this leader: of the voters heard from within twice the longest election timeout, the one
+    /// with the longest log. `None` if there is no such voter, or if this node does not lead.
     pub fn heir(&self) -> Option<Peer> {
         let receiver = self.inner.raft.metrics();
         let metrics = receiver.borrow_watched();
@@ -140,8 +140,8 @@ impl<E: Env, S: StateMachine> Node<E, S> {
     ///
     /// # Errors
     ///
-    /// [`Error::NotLeader`] if this node does not lead; [`Error::Refused`] if `to` is no voter; [`Error::Unknown`] if it
-    /// does not lead after `within`.
+    /// [`Error::NotLeader`] if this node does not lead; [`Error::Refused`] if `to` is not a voter; [`Error::Unknown`]
+    /// if `to` does not lead after `within`.
     pub async fn transfer_leadership(&self, to: u64, within: Duration) -> Result<(), Error> {
         if let Err(forward) = self.inner.raft.as_leader() {
             return Err(super::not_leader(forward));

@@ -138,7 +138,7 @@ async fn fill<Rt: AsyncRuntime, F: crate::disk::Files>(
     Err(Error::Refused(format!("received {found} bytes of a snapshot of {expected} bytes")))
 }
 
-/// Guard of the only snapshot transfer that a node accepts at a time. Dropping it allows the next one.
+/// Guard that limits a node to one incoming snapshot at a time. Dropping it allows the next transfer.
 struct Turn<'a>(&'a std::sync::atomic::AtomicBool);
 
 impl<'a> Turn<'a> {

@@ -195,7 +195,7 @@ async fn snapshot_by_size<E: Env, S: StateMachine>(
             openraft_rt::Select2::First(Ok(_)) if raft.trigger().snapshot().await.is_ok() => {}
             _ => return,
         }
-        // The next report counts from the new snapshot.
+        // Wait for the next update of the byte count, which restarts at the new snapshot.
         if unsaved.changed().await.is_err() {
             return;
         }

@@ -111,8 +111,8 @@ fn peer(members: &StoredMembership, id: u64) -> Peer {
     Peer { id, address: member.map(|member| member.address.clone()).unwrap_or_default() }
 }
 
-/// A leader is known once the vote for it is on this node's disk. A restarted node that led before still has such a vote
-/// for itself, but openraft names no leader then.
+/// A node knows a leader once the committed vote for that leader is on its disk. A former leader that restarts still
+/// has such a vote for itself, but openraft reports no leader in that case.
 fn leadership_of<Rt: AsyncRuntime>(server: &RaftServerMetrics<Types<Rt>>, me: u64) -> Leadership {
     let elected = server.vote.committed.then_some(server.vote.leader_id.voted_for);
     let leader = elected.filter(|id| server.current_leader == Some(*id));

@@ -62,7 +62,7 @@ fn have(folder: &Path) -> BTreeSet<u64> {
     have.expect("the node reads its state").split_whitespace().map(|n| n.parse().unwrap()).collect()
 }
 
-/// A mounted file system, until it is dropped.
+/// A mounted file system, which is unmounted on drop.
 struct Mount(PathBuf);
 
 impl Mount {
@@ -80,7 +80,7 @@ impl Mount {
 
 impl Drop for Mount {
     fn drop(&mut self) {
-        // Lazily, because a killed child may not have ended completely.
+        // Unmount lazily, because a killed child may not have exited completely.
         let _ = Command::new("umount").arg("-l").arg(&self.0).status();
     }
 }

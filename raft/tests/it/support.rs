@@ -14,7 +14,7 @@ use openraft_rt_tokio::TokioRuntime;
 /// A command that no build understands.
 pub(crate) const UNKNOWN: &[u8] = b"from a later release";
 
-/// All applied commands, in order. Commands with the same first eight bytes count once. [`UNKNOWN`] is rejected.
+/// All applied commands, in order, deduplicated by their first eight bytes. [`UNKNOWN`] is rejected.
 #[derive(Debug, Default, Clone, PartialEq)]
 pub(crate) struct Ledger {
     pub(crate) commands: Vec<Vec<u8>>,

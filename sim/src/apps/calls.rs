@@ -1,5 +1,6 @@
-//! Test app with slow calls, like a Dataset of Python. It calls a function for each line, offers the calls to helpers, waits for
-//! their results, and saves these in the job's checkpoint. Each call takes virtual time, and is observed for invariant 26.
+//! Test app with slow calls, like a Python Dataset. It calls a function for each line, offers the calls to helpers,
+//! waits for their results, and saves the results in the job's checkpoint. Each call takes virtual time, and is
+//! observed for invariant 26.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::path::Path;
@@ -28,16 +29,16 @@ use crate::observation::{Call, CallEvent, Observation};
 use crate::random::below;
 use crate::runtime::{SimRuntime, blocking, here};
 
-/// Pools know this name as that of a program.
+/// Pools treat an app of this name as a program, which only workers with `runs_programs` may run.
 pub(crate) const NAME: &str = "python";
-/// Interval at which waiting code looks for a result, and whether it was stopped.
+/// Interval at which waiting code polls for a result and checks its stop flag.
 const LOOK: Duration = Duration::from_millis(50);
-/// A line that is too long for helpers in some runs.
+/// Makes a line too long to be offered to helpers, in runs with a small limit.
 pub(crate) const LONG: &str = "a-record-with-more-bytes-than-the-smallest-bound-of-a-piece";
-/// The call for such a line mostly fails.
+/// Marks a line whose call fails four times out of five.
 pub(crate) const FLAKY: &str = "flaky";
 
-/// Each line has the number of looks that its call takes, a kind, and a name of its own.
+/// Builds the test. Each input line has the duration of its call (in units of `LOOK`), a kind, and a unique name.
 pub(super) fn test(random: &mut Pcg64Mcg) -> Test {
     let job =
         || RunnerJob::new(Box::<Calls>::default(), Shape::Text(Text::default().into()), Reduces::Identity, None, false);
@@ -73,7 +74,7 @@ impl Call {
             .for_each(|cluster| cluster.network.observe(|| Observation::Call(self.clone(), event)));
     }
 
-    /// Makes the call. It fails if it is stopped.
+    /// Makes the call. Returns `None` if it is stopped or fails.
     fn make(&self, is_helper: bool, stop: &AtomicBool) -> Option<String> {
         let looks: u32 = self.line.split(' ').next()?.parse().ok()?;
         self.report(CallEvent::Begins { is_helper });
@@ -134,7 +135,7 @@ struct Mapper<'m> {
     offers: &'m Offers,
     attempt: Attempt<'m>,
     journal: Option<Arc<dyn Journal>>,
-    /// The lines that are not offered yet.
+    /// Input lines that have not been offered to helpers yet.
     input: String,
     tickets: VecDeque<u64>,
     /// The call of each ticket.

@@ -1,4 +1,4 @@
-//! Test app whose result depends on the order in which the reducer gets the values of a key: that of the input.
+//! Test app whose result depends on the reducer getting the values of a key in input order.
 
 use std::collections::BTreeMap;
 

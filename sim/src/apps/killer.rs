@@ -1,4 +1,4 @@
-//! Test app whose map kills its worker at the beginning of each input, as a task does that needs too much memory.
+//! Test app whose map kills its worker at the start of each input, like a task that runs out of memory.
 
 use std::cell::Cell;
 
@@ -11,7 +11,7 @@ thread_local! {
     static HAS_STRUCK: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Whether the work that has just run kills its process.
+/// Whether the work that has just run should kill its process. Resets the flag.
 pub(crate) fn has_struck() -> bool {
     HAS_STRUCK.take()
 }
@@ -35,7 +35,7 @@ impl App for Killer {
     fn reduce<V: Values<u64>>(&self, _: &[u8], _: &mut V, _: &mut Output<'_>) {}
 }
 
-/// The error of its job. No other job may have it.
+/// Error text of this app's job. No other job may fail with it.
 pub(crate) const FAILURE: &str = "keeps killing its workers";
 
 pub(super) fn test() -> Test {

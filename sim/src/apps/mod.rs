@@ -1,5 +1,6 @@
-//! The simulator's own jobs, as [`Test`](crate::Test)s: built-in apps and apps of its own, over large, tiny, skewed, empty, missing and
-//! changing inputs. `reference` has the right results of those without a file here.
+//! The simulator's own jobs, as [`Test`](crate::Test)s: built-in apps and test apps, over large, tiny, skewed, empty,
+//! missing and changing inputs. Each test app has a module, and `reference` computes the expected results of the
+//! built-in apps.
 
 pub(crate) mod calls;
 pub(crate) mod count_without;
@@ -25,7 +26,7 @@ use crate::random::below;
 
 /// The input that changes while jobs run.
 pub(crate) const CHANGING: &str = "changing";
-/// Name of the input of jobs that test a missing input. No file has it.
+/// Name of an input without files, for jobs that test a missing input.
 pub(crate) const ABSENT: &str = "absent";
 /// The message of a step that fails.
 pub(crate) const OUTAGE: &str = "a service is down";
@@ -35,7 +36,7 @@ const WORDS: [&str; 24] = [
     "wheel", "of", "oak", "stones", "sing", "flour", "falls", "miller", "sleeps", "not",
 ];
 
-/// Lines of so many kinds of words, with exactly this many bytes.
+/// Generates exactly `bytes` bytes of lines, from a vocabulary of `kinds` words.
 pub(crate) fn text(random: &mut Pcg64Mcg, bytes: usize, kinds: u64) -> String {
     let mut text = String::with_capacity(bytes + 64);
     while text.len() < bytes {
@@ -50,7 +51,7 @@ pub(crate) fn text(random: &mut Pcg64Mcg, bytes: usize, kinds: u64) -> String {
     text
 }
 
-/// The name of an input in [`Files`], wherever it is stored.
+/// Strips the folder or bucket from a stored input's name, which gives its name in [`Files`].
 fn plain_name(stored: &str) -> &str {
     &stored[stored.find("in/").unwrap_or(0)..]
 }

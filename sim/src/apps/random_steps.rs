@@ -1,5 +1,5 @@
-//! Test app with a random graph of steps. Each result has one number for each word. Some steps fail, reject records, or are
-//! nondeterministic in a way that later steps undo, unless they read two different runs of it.
+//! Test app with a random graph of steps. Each step's result maps words to numbers. Some steps fail or reject records.
+//! Others add random noise that later steps remove, which works only if they all read the same run of the noisy step.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -19,7 +19,7 @@ use crate::runtime::SimRuntime;
 
 /// Maximum rounds of a step.
 const ROUNDS: u64 = 4;
-/// The counter that ends rounds. It sorts after the others.
+/// The counter that ends the rounds when it stays zero. Its name sorts after the names in `COUNTERS`.
 const SHRUNK: &str = "shrunk";
 /// More counters than a cluster keeps below feature level 4.
 static COUNTERS: LazyLock<Vec<String>> = LazyLock::new(|| (0..130).map(|n| format!("counter-{n}")).collect());
@@ -28,10 +28,10 @@ type Dataset = chain::Dataset<u64>;
 type Out<'o> = Pairs<'o, u64>;
 type Numbers = BTreeMap<String, u64>;
 
-/// What a step does with the result of the one before. A `usize` is the number of another step that it reads.
+/// An operation on the result of the previous step. A `usize` is the index of a second step that it reads.
 #[derive(Clone, Debug)]
 enum Step {
-    /// Adds up the words that begin alike.
+    /// Sums the numbers of words that share their first three bytes.
     Merge,
     InnerJoin(usize),
     LeftJoin(usize),
@@ -40,20 +40,21 @@ enum Step {
     Reread,
     /// Divides large numbers until a counter stays zero.
     UntilZero,
-    /// The same, until a round changes nothing.
+    /// Divides large numbers until a round changes nothing.
     UntilStable,
-    /// Adds a random number and keeps it under another key, with or without a shuffle. Two more steps read the result, and subtract it.
+    /// Adds a random salt to each number, and also emits the salt under another key, with or without a shuffle. Two
+    /// more steps read the result, and subtract the salt.
     Salt {
         shuffles: bool,
     },
-    /// Copies, but fails so many times first.
+    /// Fails this many times, then copies its input.
     Fail(Arc<AtomicU64>),
     /// Rejects some pairs as bad records.
     Reject,
 }
 
 impl Step {
-    /// A step after this many others.
+    /// Draws a random step to follow `before` earlier steps.
     fn draw(random: &mut Pcg64Mcg, before: usize) -> Self {
         let (other, variant) = (below(random, before.max(2) as u64 - 1) as usize, below(random, 8));
         match below(random, 13) {
@@ -112,7 +113,8 @@ impl Step {
         }
     }
 
-    /// The right result. The first of `results` has the counts of the input.
+    /// Computes the step's expected result from those of the earlier steps. `results[0]` has the word counts of the
+    /// input.
     fn reference(&self, results: &[Numbers]) -> Numbers {
         let pairs = results[results.len() - 1].clone().into_iter();
         match *self {

@@ -11,7 +11,7 @@ fn built_in(name: &str) -> Test {
     Test::new(apps::all().into_iter().find(|app| app.name() == name).expect("the app is built in"))
 }
 
-/// An output of these lines, each part of which is sorted.
+/// Expects an output with these lines, sorted within each part.
 pub(super) fn in_order(lines: impl Iterator<Item = String>) -> Expected {
     Expected { order: Order::EachPart, ..lines.collect() }
 }
@@ -51,7 +51,8 @@ mod tests {
 
     #[test]
     fn the_built_in_apps_have_no_mistake_and_equal_their_references() {
-        // Only locally: a unit test that starts a cluster makes the compiler optimise all of it a second time.
+        // Check only locally: a unit test that starts a cluster makes the compiler optimise all cluster code a second
+        // time.
         let reading = |test: Test| test.input("a", "the cat\nand the dog\n").input("b", "the cat\n");
         let check = |test: Test| reading(test).check_locally().unwrap().lines.unwrap();
         assert_eq!(check(word_count()), ["and\t1", "cat\t2", "dog\t1", "the\t3"]);

@@ -1,5 +1,6 @@
-//! Test app that runs as scripts do, but without a process. It brings a file, and its mapper copies the input, logs, counts,
-//! and leaves a side file for each input. It prints the variables that it gets, and needs the secret that its job names.
+//! Test app that runs like a script, but without a process. It ships a code file. Its mapper copies the input, logs,
+//! updates a counter, and writes a side file for each input. It prints its environment variables, and requires the
+//! secret that its job names.
 
 use std::path::Path;
 
@@ -15,7 +16,7 @@ use crate::harness::{Expected, Test};
 use crate::marks::sometimes;
 
 pub(crate) const NAME: &str = "script";
-/// A counter of minus one for each line.
+/// A counter that is decremented for each line.
 const BALANCE: &str = "balance";
 
 /// A job with this flag names the secret [`KEY`].

@@ -47,7 +47,8 @@ fn build(_: Flags, chain: &mut Chain) {
         });
         chain.fold("scores", passed, add, keep)
     });
-    // The second round changes nothing. The length of the first neighbour shows the order of values.
+    // The second round changes nothing. Using the length of the first neighbour makes the result depend on the order of
+    // values.
     chain.repeat(scores, Rounds::until(|before: u64, after: u64| before == after, 5), |chain, scores| {
         chain.join("marked", scores, linked.map(neighbours), |word, score, next, out: &mut Pairs<'_, u64>| {
             let mark = next.iter().next().map_or(0, |first| first.len() + next.len()) as u64;

@@ -44,7 +44,7 @@ pub(crate) fn workload(seed: u64, plan: &Plan) -> Workload {
             0 => reference::grep(word),
             1 => reference::sort(),
             2 => reference::distinct(),
-            // Its output has the names of its inputs.
+            // The index's output contains the names of its inputs, so it matches its reference only without a root.
             3 if root.is_empty() => reference::index(),
             4..=6 => run_ids::test(),
             7 => count_without::test(word),
@@ -69,7 +69,7 @@ pub(crate) fn workload(seed: u64, plan: &Plan) -> Workload {
     let mut tests = Vec::from_iter((0..JOBS).map(|_| job()));
     if below(random, 10) == 0 {
         tests[..JOBS / 4].fill(reading(killer::test(), "deadly", &[&small]));
-        // A task that is suspected of that must meet helpers.
+        // Add jobs with helpers, to test that no helper runs beside a task that is suspected of killing workers.
         tests[JOBS / 2..].fill(slow);
     }
     let followers = [reference::sort(), reference::word_count(), reference::distinct(), reference::grep("w1")];

@@ -28,11 +28,11 @@ pub(crate) struct Machine {
     wall_ahead_ms: AtomicI64,
     /// Whether the operator restarts its process.
     pub(super) is_wanted: AtomicBool,
-    /// Whether its next process is of the earlier release.
+    /// Whether its next process runs the earlier release.
     pub(super) is_old: AtomicBool,
     /// Whether its folder is being replaced.
     pub(super) is_replaced: AtomicBool,
-    /// Whether its last process ended with the machine, as on a spot node that is reclaimed.
+    /// Whether its last process died in a power loss, as when a spot node is reclaimed.
     pub(super) has_lost_power: AtomicBool,
     /// Incarnation of the running worker if its scratch has lost nothing, else 0.
     pub(super) intact: Arc<AtomicU64>,
@@ -54,7 +54,7 @@ pub(super) enum Kind {
         is_full: Arc<AtomicBool>,
         /// The files of its input cache that were fetched completely.
         cached: Arc<Mutex<BTreeSet<String>>>,
-        /// The worker of its latest process, and the scratch as that process sees it.
+        /// The machine's latest worker, and that process's view of the scratch.
         process: Mutex<Option<(Worker<World>, Arc<Watched>)>>,
     },
 }
@@ -103,7 +103,7 @@ impl Machine {
         }
     }
 
-    /// The kind of fault that the death of its process is.
+    /// The cause to record when this machine's process dies.
     pub(super) fn death(&self) -> Cause {
         if matches!(self.kind, Kind::Master { .. }) { Cause::Master } else { Cause::Worker }
     }

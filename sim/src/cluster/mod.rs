@@ -51,7 +51,7 @@ pub(crate) const CLUSTER: u64 = 0x6715_7311;
 pub(crate) const LARGE: &str = "large";
 /// Initial password of the first user.
 pub(crate) const FIRST_PASSWORD: &str = "the first password";
-/// Parts of the error messages of a master whose folder lacks data that it had acknowledged, or its id.
+/// Substrings of the errors of a master whose folder has lost acknowledged data or its identity.
 const FORGOT: [&str; 2] = ["with it again: move the folder away", "'identity' is damaged"];
 /// Timeout of an operator's request to a master.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -76,7 +76,7 @@ pub(crate) struct Cluster {
     /// When the cluster was initialized.
     ready: Mutex<Duration>,
     pub(crate) machines: Vec<Machine>,
-    /// The apps of the earlier release, and those of the new one; each without and with programs.
+    /// The apps of the earlier release and of the new one, each first without and then with the apps that are programs.
     apps: [[Arc<Apps>; 2]; 2],
     /// The feature level of the earlier release.
     pub(crate) old_level: u32,
@@ -199,7 +199,7 @@ impl Cluster {
         *lock(&self.ready)
     }
 
-    /// What a worker offers. The fourth is reserved for the jobs that ask for it.
+    /// The capabilities of a worker. Without pools, the fourth worker is reserved for jobs that require a capability.
     pub(crate) fn capabilities(&self, node: NodeId) -> Vec<String> {
         match (&self.kubernetes, node.0 - FIRST_WORKER) {
             (Some(pools), _) => pools.pool_of(node).capabilities,
@@ -242,7 +242,8 @@ impl Cluster {
         }
     }
 
-    /// Stops a process of the earlier release, so that the operator starts the new one. The pods of a pool get it together.
+    /// Stops a process of the earlier release, so that the operator restarts it with the new one. All pods are upgraded
+    /// together.
     pub(crate) fn upgrade(self: &Arc<Self>, node: NodeId) {
         if !self.machine(node).is_old.swap(false, Relaxed) {
             return;
@@ -265,7 +266,8 @@ impl Cluster {
     fn boot(self: &Arc<Self>, node: NodeId) {
         let machine = self.machine(node);
         machine.is_wanted.store(true, Relaxed);
-        // A process that was killed at a point has left its handle, which an upgrade would stop instead of the new process.
+        // A process that was killed at a point leaves its handle behind. Drop it, or an upgrade would stop that handle
+        // instead of the new process.
         let stale = self.network.withdraw(node);
         in_node(node, || drop(stale));
         revive(node);
@@ -304,7 +306,7 @@ impl Cluster {
         options
     }
 
-    /// Returns how the process has ended.
+    /// Runs a master. Returns a description of how its process ended.
     async fn run_master(&self, machine: &Machine, world: World) -> String {
         let Kind::Master { disk, member, refused, .. } = &machine.kind else { return String::new() };
         let (kv, files) = disk.boot();
@@ -406,14 +408,14 @@ impl Cluster {
         }
         self.causes.allow_exit(node);
         disk.wipe();
-        // The feature level may rise while it is no member.
+        // Start the new release, because the feature level may rise while this master is not a member.
         machine.is_old.store(false, Relaxed);
         // The error was about the old folder.
         lock(refused).take();
         record(format!("{} gets an empty folder", machine.address));
         self.start(node);
         if !is_first {
-            // The call in progress adds this member too.
+            // An earlier call is still in progress, and will add the new member.
             return;
         }
         // Retry until a leader accepts the change. Members of folders that were replaced in the meantime are removed
@@ -498,7 +500,8 @@ impl Cluster {
         self.network.ask(leader, CALL_TIMEOUT, nothing).await;
     }
 
-    /// Whether a master may lose data: one master at a time, and only if there are at least three.
+    /// Whether a fault may make this master lose data. Only one master may at a time, and only if there are at least
+    /// three.
     pub(crate) fn may_forget(&self, node: NodeId) -> bool {
         let forgetful = lock(&self.forgetful);
         self.masters().count() > 2 && forgetful.keys().all(|other| *other == node)
@@ -509,7 +512,7 @@ impl Cluster {
         *lock(&self.forgetful).entry(node).or_default() += 1;
     }
 
-    /// Records the end of such a fault.
+    /// Records the end of a fault that may have made this master lose data.
     pub(crate) fn forgot_nothing(&self, node: NodeId) {
         let mut forgetful = lock(&self.forgetful);
         let left = forgetful.get(&node).map_or(0, |reasons| reasons - 1);

@@ -1,4 +1,5 @@
-//! Plays Kubernetes for up to three pools: places each pod that the leader creates on a free machine of its pool, with an empty disk.
+//! Simulates Kubernetes for up to three pools. Each pod that the leader creates starts on a free machine of its pool,
+//! with an empty disk.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -20,7 +21,7 @@ use crate::random::{Stream, below, stream};
 use crate::runtime::{NodeId, SimRuntime, in_node, is_alive, record};
 use crate::world::true_ms;
 
-/// The pool that each cluster with pods has.
+/// The default pool, which every cluster with pods has.
 pub(crate) const POOL: &str = "pool";
 /// A second pool, with the capability [`LARGE`].
 const SPECIAL: &str = "special";
@@ -28,10 +29,10 @@ const SPECIAL: &str = "special";
 const SPOT: &str = "spot";
 /// The reasons that this model of Kubernetes reports for pods that wait, end or are refused.
 pub(crate) const REASONS: [&str; 5] = ["Unschedulable", "Forbidden", "Error", "Terminated", OUT_OF_MEMORY];
-/// Machines beyond a pool's maximum: for the worker that the auditor adds, and for the successor of an outdated pod. Without
-/// room for that, an upgrade waits.
+/// Machines beyond a pool's maximum: one for the worker that the auditor adds, and one for the replacement of an
+/// outdated pod. Without a free machine for the replacement, an upgrade stalls.
 const SPARE_MACHINES: u32 = 2;
-/// Duration of a call, and the interval at which the leader hears of changes.
+/// Duration of an API call, and the interval at which the leader is notified of changes.
 const LATENCY: Duration = Duration::from_millis(100);
 
 /// Why [`SPOT`] gets no workers.
@@ -39,9 +40,9 @@ const LATENCY: Duration = Duration::from_millis(100);
 enum Shortage {
     /// Its pods are not scheduled.
     Nodes,
-    /// They are not created.
+    /// Requests to create its pods are refused.
     Quota,
-    /// They crash at once.
+    /// Its pods crash at once.
     Image,
 }
 
@@ -59,7 +60,7 @@ fn reason(word: &str) -> Reason {
 }
 
 impl Kubernetes {
-    /// Unless `is_varied`, there is only [`POOL`].
+    /// Draws the pools of a run. Unless `is_varied`, there is only [`POOL`].
     pub(super) fn new(seed: u64, plan: &Plan, is_varied: bool, points: Points) -> Self {
         let random = &mut stream(seed, Stream::Pools, 0);
         let mut roll = |n: u32| below(random, n.into()) as u32;
@@ -101,7 +102,7 @@ impl Kubernetes {
         }
     }
 
-    /// Deletes the file of the pool that gets no workers.
+    /// Removes the pool that gets no workers, as if its configuration file were deleted.
     pub(crate) fn remove_spot(&self) {
         lock(&self.pools).retain(|pool| pool.name != SPOT);
     }

@@ -1,4 +1,4 @@
-//! The faults of the simulator's own [points](crate::points) that hit machines.
+//! Injects faults into machines at the simulator's own [points](crate::points).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::runtime::{NodeId, OUTSIDE, SimRuntime, now, pause, record, resume, sp
 /// How long a leader is partitioned while it accepts a job: long enough for a new election, short enough that the
 /// client still waits.
 const CUT_OFF: Duration = Duration::from_millis(1_500);
-/// How long a leader hears nothing from its followers in a shuffle: long enough to lose its quorum.
+/// How long a leader receives nothing from its followers during a shuffle: long enough to lose its quorum.
 const UNHEARD: Duration = Duration::from_millis(950);
 /// How long a leader must be suspended to step down.
 const SUSPENDED: Duration = Duration::from_millis(2_400);
@@ -70,7 +70,8 @@ impl Cluster {
         }
     }
 
-    /// The followers still hear the leader, so they elect no other. A master without followers is suspended instead.
+    /// Drops all messages from the followers to the leader for a while. They still get its heartbeats, so they do not
+    /// elect another leader. A master without followers is suspended instead.
     async fn deafen_leader(self: Arc<Self>) {
         let Some(leader) = self.leader() else { return };
         record(format!("{} hears nothing from other masters", self.machine(leader).address));

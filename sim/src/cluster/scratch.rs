@@ -1,4 +1,4 @@
-//! The scratch of one process of a worker. It knows which files the process still has mapped.
+//! The scratch as one worker process sees it. Tracks which files the process still has mapped.
 
 use std::io::Write;
 use std::path::PathBuf;

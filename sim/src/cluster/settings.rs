@@ -16,12 +16,12 @@ use gristmill_engine::knob;
 use super::{CLUSTER, FIRST_PASSWORD};
 use crate::apps::script::KEY;
 
-/// Percentage of the slots for reducers while maps run: enough for one in small clusters.
+/// Percentage of the slots that reducers may use while maps still run: enough for one reducer in a small cluster.
 const EARLY_PERCENT: u64 = 60;
 /// Small limits of the log, so that each run takes snapshots and purges entries.
 const SNAPSHOT_BYTES: u64 = 4 << 10;
 const KEPT_ENTRIES: u64 = 10;
-/// How long histories stay. No jump of a clock reaches it, so only those from before the run expire.
+/// How long histories are kept. This exceeds any clock jump, so only histories from before the run expire.
 pub(super) const RETENTION: Duration = Duration::from_secs(5 * 24 * 60 * 60);
 
 /// The usual value of each setting, by names such as `master.leader.lease`.
@@ -60,7 +60,7 @@ pub(crate) fn leader() -> Config {
         sweep: ms(10_000),
         pool_pause: ms(100),
         level_interval: ms(500),
-        // Both outlast the faults of a run.
+        // Both timeouts are longer than the faults of a run last.
         unserved: ms(45_000),
         outage: ms(25_000),
         slow_start_percent: knob!(usual.slow_start_percent, 0, 100),
@@ -74,7 +74,7 @@ pub(crate) fn leader() -> Config {
     }
 }
 
-/// For a master whose release has this feature level.
+/// Options of a master whose release has this feature level.
 pub(super) fn master(level: u32, pods: Option<Arc<dyn Pods>>) -> master::Options {
     let (ms, usual) = (Duration::from_millis, gristmill_raft::Options::new(CLUSTER));
     let log = gristmill_raft::Options {
@@ -86,7 +86,8 @@ pub(super) fn master(level: u32, pods: Option<Arc<dyn Pods>>) -> master::Options
         rebuild_above_bytes: knob!(usual.rebuild_above_bytes, 1 << 10, 32 << 10),
         ..usual
     };
-    // Cheap hashes save time. Their cost rises with the release, so that logins hash passwords again.
+    // Cheap password hashes save time. Their cost rises with the release, so that logins rehash passwords after an
+    // upgrade.
     let cost = Cost { memory_kib: 4 + 4 * level, passes: 1 };
     let accounts = Accounts { cost, first: true, password: Some(FIRST_PASSWORD.to_string().into()), reset: None };
     master::Options { log, leader: leader(), accounts, pods }
@@ -100,7 +101,7 @@ pub(super) fn secrets() -> Vec<JobSecret> {
     vec![secret(KEY.0, "miller"), secret("OF_OPERATORS", "operator")]
 }
 
-/// What all workers of a run have in common.
+/// Options shared by all workers of a run.
 pub(super) fn worker() -> worker::Options {
     const TASK_MEMORY: u64 = 16 << 20;
     const INPUT_CACHE: u64 = 1 << 20;
@@ -118,7 +119,7 @@ pub(super) fn worker() -> worker::Options {
     }
 }
 
-/// What all pools of a run have in common.
+/// Settings shared by all pools of a run.
 pub(crate) fn pool() -> Pool {
     const IDLE: Duration = Duration::from_secs(2);
     const START_WITHIN: Duration = Duration::from_secs(5);

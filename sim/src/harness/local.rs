@@ -1,5 +1,5 @@
-//! Runs the job of a test on one machine, and looks for a second result: by the engine's [audit](Job::audit) of each
-//! function, and by whole runs with small chunks, parts and memory.
+//! Runs a test's job on one machine, and checks that it always gives the same result. It uses the engine's
+//! [audit](Job::audit) of each function, and whole runs with small chunks, parts and memory.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -28,9 +28,9 @@ const VARIED_RUNS: u64 = 8;
 /// Maximum lines of an input or a result in a message.
 const SHOWN_LINES: usize = 12;
 
-/// Two results of one input.
+/// Evidence that the job gives two different results for the same input.
 struct Finding {
-    /// The function that is wrong, or those that may be.
+    /// The faulty function, or the candidates if the audit is not certain.
     suspects: Vec<Mistake>,
     results: [String; 2],
 }
@@ -49,7 +49,8 @@ impl Test {
         }
     }
 
-    /// The job's only result, or a message about two.
+    /// Returns the job's result, or an error message if the job fails, gives different results, or disagrees with its
+    /// reference.
     pub(crate) fn check_locally(&self) -> Result<Expected, String> {
         if self.inputs.is_empty() {
             return Err("the test has no input; add one with .input(NAME, CONTENT)".into());
@@ -73,8 +74,8 @@ impl Test {
     }
 
     fn find(&self) -> Result<Option<Finding>, String> {
-        // The audit comes first, because a function that keeps state may differ only in its first call. If it fails, so does
-        // the run, with a better message.
+        // Audit first, because a function that keeps state may misbehave only in its first call. Errors of the audit
+        // are ignored: the run below then fails too, with a better message.
         let audit = || self.with_job(|job, inputs, options, context| job.audit(&inputs, options, context));
         let mut suspects = catch_unwind(AssertUnwindSafe(audit)).ok().and_then(Result::ok).unwrap_or_default();
         if let Some(certain) = suspects.pop_if(|last| last.is_certain) {
@@ -126,7 +127,7 @@ impl Test {
         work(&*job, inputs, &options, &context).map_err(|e| format!("the job fails on one machine: {e}"))
     }
 
-    /// The message about a finding, with as few lines of input as still show it.
+    /// Describes a finding, after shrinking the input to the fewest lines that still reproduce it.
     fn explain(&self, mut finding: Finding) -> String {
         let files = Vec::from_iter(self.inputs.values().flatten());
         let lines = files.iter().enumerate().flat_map(|(n, file)| match str::from_utf8(file) {

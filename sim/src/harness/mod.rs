@@ -20,16 +20,17 @@ use crate::plan::{Fault, Plan, Timed, tree};
 use crate::run::{Outcome, run_workload};
 use crate::workload::Workload;
 
-/// Seeds of a test that names none.
+/// Default seeds of a test.
 const SEEDS: Range<u64> = 0..50;
-/// Maximum runs that shrink a failure.
+/// Maximum number of runs spent on shrinking a failure.
 const SHRINKING_RUNS: usize = 200;
-/// Time after which faults no longer begin, in milliseconds. A run ends earlier if its job does.
+/// Length of the period in which faults may begin, in milliseconds. A run ends earlier if its job does.
 const TIME_MS: u32 = 300_000;
 /// Longest time from the beginning of a step to a random fault, in milliseconds.
 const FAULT_DELAY_MS: u32 = 400;
 
-/// The contents of input files by their names, which are `in/INPUT/NUMBER`. If an input is a path, `INPUT` is a word made from it.
+/// The contents of input files by their names, which are `in/INPUT/NUMBER`. If an input is a path, `INPUT` is a name
+/// derived from the path.
 pub type Files = BTreeMap<String, Arc<Vec<u8>>>;
 
 /// A job, its inputs, and the faults that it must survive.
@@ -52,7 +53,7 @@ pub struct Test {
     pub(crate) inputs: BTreeMap<String, Vec<Arc<Vec<u8>>>>,
     /// The paths that were given as inputs.
     paths: Vec<PathBuf>,
-    /// The format of its inputs on a cluster; empty: that of the app.
+    /// The format of its inputs on a cluster; empty for the app's default.
     pub(crate) format: &'static str,
     pub(crate) encoding: &'static str,
     pub(crate) skip_bad_records: u64,
@@ -63,22 +64,22 @@ pub struct Test {
 
 type Reference = dyn Fn(&Files) -> Expected + Send + Sync;
 
-/// The right result of a job. Collect one from the lines of the output, in any order.
+/// The expected result of a job. Build it with `collect` from the lines of the output, in any order.
 #[derive(Clone, Debug, Default)]
 pub struct Expected {
-    /// Sorted by their bytes; `None` if they are random.
+    /// The output's lines, sorted by their bytes; `None` if they cannot be predicted.
     pub(crate) lines: Option<Vec<String>>,
     pub(crate) order: Order,
     pub(crate) bad_records: u64,
-    /// Some of the counters of its maps.
+    /// Expected values of some of the map counters.
     pub(crate) counters: BTreeMap<&'static str, i64>,
     /// The sorted lines of some of its steps, by their names.
     pub(crate) steps: BTreeMap<String, Vec<String>>,
     /// The files that its tasks leave in the output.
     pub(crate) side_files: BTreeMap<String, Vec<u8>>,
-    /// The most values that a key has, if its app combines none.
+    /// The largest number of values of any key. Only set for apps that do not combine values.
     pub(crate) most_values: Option<u64>,
-    /// Part of an error with which the job may fail.
+    /// Substring of an error with which the job is allowed to fail.
     pub(crate) excuse: Option<&'static str>,
 }
 
@@ -99,7 +100,7 @@ impl<S: Into<String>> FromIterator<S> for Expected {
     }
 }
 
-/// Why a test has failed, in several lines.
+/// A multi-line description of why a test failed.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Failure(String);
@@ -134,8 +135,8 @@ impl Test {
         self
     }
 
-    /// Adds a file to an input: a path that a dataset reads, or the name by which a job with steps reads it. For other jobs any word
-    /// will do. For a path without such files, the test reads those on this machine.
+    /// Adds a file to an input. `name` is a path that a dataset reads, or the input's name in a job with steps. For
+    /// other jobs, any name will do. If a dataset's path is given no file, the test reads the real files at that path.
     pub fn input(mut self, name: &str, content: impl AsRef<[u8]>) -> Self {
         self.paths.push(name.into());
         self.inputs.entry(input_name(name.as_ref())).or_default().push(Arc::new(content.as_ref().into()));
@@ -147,7 +148,8 @@ impl Test {
         Self { skip_bad_records: most, ..self }
     }
 
-    /// Compares the outputs with the result of other code, instead of with the job's own run on one machine.
+    /// Compares the outputs with the result of a reference implementation, instead of with the job's own run on one
+    /// machine.
     pub fn reference(self, expected: impl Fn(&Files) -> Expected + Send + Sync + 'static) -> Self {
         Self { reference: Some(Arc::new(expected)), ..self }
     }
@@ -158,8 +160,8 @@ impl Test {
         Self { seeds, ..self }
     }
 
-    /// Injects a fault when the first task of a step is assigned. Steps count from 1, and a job without steps has one.
-    /// Such a test has three masters, and no random faults.
+    /// Injects a fault when the first task of a step is assigned. Steps are numbered from 1, and a job without steps
+    /// has only step 1. A test with such faults has three masters, and no random faults.
     pub fn in_step(mut self, step: usize, fault: Fault) -> Self {
         self.script.push((step, fault));
         self
@@ -179,11 +181,11 @@ impl Test {
         }
     }
 
-    /// Like [`Test::check`].
+    /// Like [`Test::check`], but returns the failure instead of panicking.
     ///
     /// # Errors
-    /// Names a wrong function, with the smallest input that shows it. Or names the first seed that fails, with the fewest
-    /// of its faults.
+    /// If a function is wrong, the error names it and the smallest input that shows the mistake. If a cluster run
+    /// fails, the error names the first failing seed and the fewest faults that reproduce the failure.
     pub fn try_check(&self) -> Result<Vec<String>, Failure> {
         let test = self.clone().with_files_of_paths().map_err(Failure)?;
         test.check_inputs().map_err(|Failure(text)| Failure(self.naming_paths(text)))
@@ -223,7 +225,8 @@ impl Test {
         })
     }
 
-    /// The cluster and the faults of a seed's plan, with one user who submits the job. Faults begin with its steps.
+    /// Takes the cluster and the faults from the seed's plan, with a single user who submits the job. Each fault is
+    /// tied to the start of one of the job's steps.
     fn plan(&self, seed: u64, steps: usize) -> Plan {
         let drawn = tree(seed, true, false).current();
         let timed = |step, after, fault| Timed { at: 0, fault: Fault::InStep { step, after, fault: Box::new(fault) } };
@@ -283,7 +286,7 @@ impl fmt::Debug for Test {
     }
 }
 
-/// What happened in a run that has failed, with so many of its faults.
+/// Describes a failed run, which was shrunk to `needed` of its `all` faults.
 fn story(seed: u64, (needed, all): (usize, usize), outcome: &Outcome) -> String {
     let mut text = format!("the job fails on the cluster of seed {seed}; repeat it with .seeds({seed}..{})", seed + 1);
     outcome.violations.iter().for_each(|violation| _ = write!(text, "\n  {}", violation.what));

@@ -1,4 +1,5 @@
-//! Lets a test run a dataset with the paths that it ships with. On a cluster, each path is an input with a name made from it.
+//! Lets a test run a dataset with its production paths. On a simulated cluster, each path becomes an input whose name
+//! is derived from the path.
 
 use std::collections::btree_map::Entry;
 use std::path::Path;
@@ -12,7 +13,7 @@ use super::Test;
 const MAX_BYTES: u64 = 64 << 20;
 
 impl Test {
-    /// Adds the files of this machine for each path of its dataset that has no [`Test::input`].
+    /// Reads the local files at each path of the dataset that was given no [`Test::input`].
     pub(super) fn with_files_of_paths(mut self) -> Result<Self, String> {
         for path in self.entry.paths() {
             if let Entry::Vacant(input) = self.inputs.entry(input_name(path)) {
@@ -23,7 +24,7 @@ impl Test {
         Ok(self)
     }
 
-    /// Puts the paths into a message, in place of their names.
+    /// Replaces the derived input names in a message with the original paths.
     pub(super) fn naming_paths(&self, message: String) -> String {
         let paths = self.paths.iter().chain(self.entry.paths());
         paths.fold(message, |message, path| message.replace(&input_name(path), &path.to_string_lossy()))

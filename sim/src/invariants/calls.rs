@@ -1,5 +1,6 @@
-//! Invariant 26: Calls of users' functions may cost money. Their results reach the checkpoint within seconds, and a saved call is not made
-//! again. No more run at once than a job's limit and its user's quota allow. Idle slots help slow tasks, but not beside a suspect.
+//! Invariant 26: Calls of users' functions may cost money. Their results reach the checkpoint within seconds, and a
+//! saved call is not repeated. Concurrent calls stay within the job's limit and the user's quota. Idle slots help slow
+//! tasks, except on a worker that runs a suspect: a task that may have killed workers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,7 +29,7 @@ const HELPED_WITHIN: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Watch {
-    /// The calls that run, each with its node and whether a helper makes it.
+    /// Calls in progress, each with its node and whether a helper makes it.
     running: Vec<(Call, NodeId, bool)>,
     /// The calls that helpers have begun.
     helped: Vec<Call>,
@@ -38,7 +39,8 @@ pub(super) struct Watch {
     saved: BTreeMap<(String, String), Duration>,
 }
 
-/// The attempt that needs a call, unless two terms have an attempt with its number.
+/// The attempt that needs a call's result. Calls carry only the attempt's counter, so this is `None` if attempts of two
+/// terms share that counter.
 fn attempt_of<'t>(call: &Call, timeline: &'t Timeline) -> Option<&'t Attempt> {
     let mut found =
         timeline.of_task((call.job, Stage::Map, call.map)).filter(|one| one.id.1 == u64::from(call.attempt));
@@ -90,7 +92,7 @@ impl Watch {
         self.saved.get(&(folder, result.into())).copied().unwrap_or(NEVER)
     }
 
-    /// Describes a result of at least this age that the attempt's checkpoint lacks.
+    /// Describes a result that is at least `age` old and is still missing from the attempt's checkpoint.
     fn unsaved(&self, attempt: &Attempt, age: Duration) -> Option<String> {
         let kept = self.kept.get(&attempt.id).filter(|_| !attempt.spec.checkpoint.is_empty())?;
         let (result, at) =
@@ -98,7 +100,7 @@ impl Watch {
         Some(format!("attempt {:?} has not saved '{result}', which it got at {at:?}", attempt.id))
     }
 
-    /// Says why a call should not begin.
+    /// Returns the rule that is broken when this call begins, if any.
     fn begins(
         &self,
         call: &Call,
@@ -123,7 +125,7 @@ impl Watch {
         let why = match () {
             () if self.saved_at(attempt, &result_of(&call.line)) < attempt.assigned => "its result was saved",
             () if helpers_here > cluster.slots as usize => "its worker has more helpers than slots",
-            // A new leader knows no suspects.
+            // A new leader does not know which tasks are suspects.
             () if is_helper && !causes.any(&OF_THE_LEADER) && runs_suspect(timeline, cluster) => {
                 "a suspect should be alone on its worker"
             }

@@ -60,7 +60,8 @@ impl Watch {
         }
     }
 
-    /// A job that begins again runs all maps again, wherever their segments are.
+    /// Forgets the maps of a job that restarts on another build, because they all run again, wherever their segments
+    /// are.
     fn forget_earlier_build(&mut self, assignment: &wire::Assignment) {
         let job = assignment.task.map_or(0, |task| task.job);
         if self.specs.insert(job, assignment.spec.clone()).is_some_and(|before| before != assignment.spec) {

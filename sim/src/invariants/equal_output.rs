@@ -59,7 +59,7 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
             }
             continue;
         }
-        // A late write of an earlier leader may leave the mark. Readers ignore it.
+        // A late write of an earlier leader may leave the `_PUBLISHING` marker behind. Readers ignore it.
         if output.contains_key(&format!("{}/{PUBLISHING}", job.submission.output))
             && !run.cluster.causes.any(&[Cause::Master, Cause::Silence, Cause::Store])
         {
@@ -77,7 +77,7 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
     found
 }
 
-/// Checks the parts that the reader of a stream has got.
+/// Checks the parts that the reader of a stream has received.
 fn was_read(job: &AcceptedJob, expected: &Expected) -> Result<(), String> {
     let Some(lines) = &expected.lines else { return Ok(()) };
     let name = format!("part{}", job.submission.extension());
@@ -101,7 +101,7 @@ fn describes(manifest: &Manifest, status: &JobStatus, extension: String) -> Resu
     Ok(())
 }
 
-/// The lines of a part, which must be as the manifest says.
+/// Decodes a part into lines, and checks its checksum and record count against the manifest.
 fn lines_of(part: &ManifestPart, bytes: &[u8]) -> Result<Vec<u8>, String> {
     let lines = formats::lines(&part.name, bytes)?;
     same!(part.crc32c, crc32c::crc32c(&formats::unpacked(&part.name, bytes)?));

@@ -26,7 +26,7 @@ pub(super) struct Watch {
     dropped: BTreeSet<u64>,
     /// Attempts whose files the leader told a worker to delete.
     discarded: BTreeSet<AttemptId>,
-    /// Streams, whose parts go once they are read.
+    /// Jobs that are streams. Their parts are deleted once they are read.
     streams: BTreeSet<u64>,
 }
 
@@ -44,7 +44,8 @@ impl Watch {
         // Stores that publish by renaming also rename a job's folder before they delete it.
         let (Change::Deleted(name) | Change::Renamed { to: name, .. }) = change else { return None };
         let job = commit::job_of(CLUSTER, &format!("{name}/"))?;
-        // Datasets go once no pass reads them. A pass that lacks one fails its job, or gives a wrong output.
+        // Datasets are deleted once no pass needs them. An early deletion is caught elsewhere: it fails the job or
+        // changes its output.
         if name.as_str().starts_with(commit::datasets(CLUSTER, job, 0).trim_end_matches('0')) {
             return None;
         }
@@ -81,7 +82,8 @@ impl Watch {
         }
     }
 
-    /// A violation if a finished map's segments are not on this worker, or not in the store if `incarnation` is 0.
+    /// Returns a violation if a finished map's segments are missing from this worker, or from the store if
+    /// `incarnation` is 0.
     fn lacks(
         &self,
         (cluster, timeline): (&Cluster, &Timeline),

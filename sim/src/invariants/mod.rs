@@ -132,7 +132,7 @@ impl Watches {
         self.found.extend(found);
     }
 
-    /// Whether the cluster is quiet, and everything that ended jobs held is given back.
+    /// Whether the cluster is quiet, and all resources of ended jobs are released.
     pub(crate) fn is_clean(&self, run: &FinishedRun<'_>) -> bool {
         self.quiet.activity().is_none() && given_back::left(run, &self.timeline).is_empty()
     }
@@ -172,7 +172,7 @@ pub(crate) fn violation(invariant: u8, what: impl Into<String>) -> Violation {
     Violation { invariant, what: what.into() }
 }
 
-/// Succeeds if `check` does for one of the results that are right for a job.
+/// Succeeds if `check` passes for any of a job's acceptable results, or if `all` is empty.
 fn is_one_of(all: &[Arc<Expected>], check: impl Fn(&Expected) -> Result<(), String>) -> Result<(), String> {
     all.iter().map(|expected| check(expected)).reduce(|first, other| other.or(first)).unwrap_or(Ok(()))
 }
@@ -220,7 +220,7 @@ struct Manifest {
 #[serde(default)]
 struct ManifestPart {
     name: String,
-    /// Before compression, like the checksum.
+    /// Size before compression. The checksum also covers the uncompressed bytes.
     bytes: u64,
     crc32c: u32,
     records: u64,

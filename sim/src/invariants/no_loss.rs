@@ -13,9 +13,9 @@ use crate::workload::{AcceptedJob, Growth, Ledger, OVERTAKEN};
 pub(super) const UNPUBLISHED: &str = "the output cannot be published";
 /// Error text of a job whose input was replaced.
 pub(super) const CHANGED: &str = "has changed since the job was planned";
-/// Error text of a job whose build is gone.
+/// Error text of a job whose build no worker offers.
 pub(crate) const UNSERVED: &str = "no worker has offered build old";
-/// Error texts of a stream whose reader stayed away, and of one whose map gave another result when it ran again.
+/// Error texts of a stream that nobody read, and of a stream whose map gave a different result when it ran again.
 const UNREAD: &str = "nobody has read the stream";
 const BROKEN: &str = "was different when it ran again";
 /// Error text of a job that needs a higher feature level.

@@ -1,4 +1,4 @@
-//! Reads `EXCEPTIONS.md`, the list of what the simulator leaves to ordinary tests.
+//! Reads `EXCEPTIONS.md`, which lists the features and constants that the simulator leaves to ordinary tests.
 
 /// The rows of its table.
 fn rows() -> impl Iterator<Item = &'static str> {
@@ -57,7 +57,7 @@ mod tests {
     #[test]
     fn each_duration_and_bound_is_a_knob_or_an_exception() {
         let (constants, mut module) = (constants_without_a_knob(), "");
-        // A constant without a module has that of the one before it.
+        // A constant listed without a module belongs to the module of the previous constant.
         let listed = BTreeSet::from_iter(names().filter(|name| !ITEMS.contains(*name)).map(|name| {
             let constant;
             (module, constant) = name.split_once("::").unwrap_or((module, name));

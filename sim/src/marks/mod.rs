@@ -1,8 +1,8 @@
 //! Marks: events that at least one run of a campaign must reach, such as rare code paths and faults that hit something.
-//! A campaign that misses a mark has not tested enough. `uses` has the marks for all that users can ask for.
+//! A campaign that misses a mark has not tested enough. `uses` has the marks for API calls, fields and settings.
 //!
-//! The idea is that of the "sometimes" assertions of Antithesis and of the `TEST` macro of FoundationDB's simulator (Zhou et
-//! al., SIGMOD 2021, §4).
+//! The idea comes from the "sometimes" assertions of Antithesis and the `TEST` macro of FoundationDB's simulator (Zhou
+//! et al., SIGMOD 2021, §4).
 
 mod exceptions;
 pub(crate) mod uses;
@@ -158,7 +158,7 @@ mod tests {
 
     use super::*;
 
-    /// The files of Rust below a folder, without their tests.
+    /// The Rust source files below a folder, without their test modules.
     pub(super) fn sources(folder: impl AsRef<Path>) -> Vec<(PathBuf, String)> {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
         if path.is_dir() {

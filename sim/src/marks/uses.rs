@@ -18,7 +18,7 @@ pub(crate) static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
 /// The calls of `gristmill.v1`, by names such as `Jobs/Submit`.
 pub(crate) static CALLS: LazyLock<BTreeMap<String, MethodDescriptor>> = LazyLock::new(|| calls(&DESCRIPTORS));
 
-/// All items, also the exceptions.
+/// The names of all calls, fields, commands and settings, including those in `EXCEPTIONS.md`.
 pub(super) static ITEMS: LazyLock<BTreeSet<String>> = LazyLock::new(|| items(&DESCRIPTORS));
 
 fn calls(pool: &DescriptorPool) -> BTreeMap<String, MethodDescriptor> {
@@ -63,7 +63,7 @@ fn mark(item: &str) {
     ITEMS.get(item).into_iter().for_each(|item| sometimes(item));
 }
 
-/// Marks the chosen fields that do not have their default, at any depth.
+/// Marks the fields that `chosen` selects and that have a non-default value, at any depth.
 fn mark_fields(message: &DynamicMessage, chosen: fn(&FieldDescriptor) -> bool) {
     for (field, value) in message.fields() {
         if chosen(&field) {

@@ -54,7 +54,7 @@ fn app(name: &str) -> Result<App, String> {
 /// Parses a size in bytes: `10TB`, `1.5GiB`, `500 MB`, `7`.
 ///
 /// # Errors
-/// A one-line message if the text is no size.
+/// A one-line message if the text is not a valid size.
 pub fn size(text: &str) -> Result<u64, String> {
     let number: String = text.trim().chars().take_while(|c| c.is_ascii_digit() || *c == '.').collect();
     let unit = text.trim()[number.len()..].trim();

@@ -203,7 +203,7 @@ pub fn reproduce(request: &Request<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// The share of the time of all slots that goes into overhead, in a run of this many seconds.
+/// The fraction of all slot time that is spent on overhead, in a run of this many seconds.
 fn overhead_share(machines: &Machines, work: &Work, seconds: f64) -> f64 {
     let (of_map, of_reduce) = work.overhead(machines);
     let all = f64::from(work.maps) * of_map + f64::from(work.reduces) * of_reduce;

@@ -88,8 +88,8 @@ pub struct Work {
     pub backups: bool,
 }
 
-/// Processor seconds that do not depend on bytes, as `PAPER.md` derives them from benchmarks: for a task, and for a
-/// segment on both of its workers. Those for a reducer's request to a worker are assumed.
+/// Fixed processor seconds per task. The constants below give them per segment (on both workers together) and per
+/// request of a reducer. `PAPER.md` derives the first two from benchmarks; the third is assumed.
 pub const TASK_SECONDS: f64 = 0.005;
 const SEGMENT_SECONDS: f64 = 0.000_025;
 const REQUEST_SECONDS: f64 = 0.001;
@@ -159,9 +159,9 @@ struct Task {
     blocked: f64,
 }
 
-/// Location of segments that a machine has not learned yet. Other locations are machine numbers.
+/// Marks segments whose location the machine does not know yet. Other values are machine numbers.
 const UNKNOWN: u16 = u16::MAX;
-/// Location of segments that were lost with their worker.
+/// Marks segments that were lost with their worker.
 const DEAD: u16 = u16::MAX - 1;
 
 struct Machine {

@@ -1,5 +1,5 @@
-//! Lets synchronous code wait for virtual time, as a task waits for its helpers on a thread of its own. The code runs as a
-//! coroutine, so it stays on the simulation's thread.
+//! Lets synchronous code wait in virtual time, such as a task that blocks its thread while it waits for helpers. The
+//! code runs as a coroutine, so it stays on the simulation's thread.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -23,11 +23,11 @@ pub(crate) struct Killed;
 type Woken = Result<(), Killed>;
 
 thread_local! {
-    /// Coroutines are not `Send`, so their tasks hold only their numbers.
+    /// Suspended coroutines by id. Coroutines are not `Send`, so tasks hold only the ids.
     static SUSPENDED: RefCell<BTreeMap<u64, Coroutine<Woken, Duration, ()>>> = RefCell::default();
     static LAST: Cell<u64> = const { Cell::new(0) };
     static STACKS: RefCell<Vec<DefaultStack>> = RefCell::default();
-    /// The yielder of the coroutine that runs, if one does.
+    /// The yielder of the running coroutine, if any.
     static RUNNING: Cell<Option<NonNull<Yielder<Woken, Duration>>>> = const { Cell::new(None) };
 }
 
@@ -44,14 +44,14 @@ pub(crate) async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'st
 /// Blocks the work that [`run`] has started, while other tasks go on.
 pub(crate) fn sleep(time: Duration) -> Woken {
     let yielder = RUNNING.take().expect("only the work of `run` may sleep");
-    // SAFETY: `RUNNING` is set only from within a coroutine, and cleared before that suspends or returns. So this code runs
-    // within the call that has borrowed the yielder.
+    // SAFETY: `RUNNING` is set only from within a coroutine, and cleared before the coroutine suspends or returns. So
+    // this code runs within the call that has borrowed the yielder, and the pointer is valid.
     let woken = unsafe { yielder.as_ref() }.suspend(time);
     RUNNING.set(Some(yielder));
     woken
 }
 
-/// The number of a coroutine.
+/// The id of a coroutine.
 struct Work(u64);
 
 impl Work {
@@ -68,7 +68,7 @@ impl Work {
         Self(LAST.get())
     }
 
-    /// Returns how long the work sleeps, or `None` once it has ended.
+    /// Resumes the coroutine. Returns how long it wants to sleep, or `None` once it has ended.
     fn resume(&self, woken: Woken) -> Option<Duration> {
         let mut coroutine = SUSPENDED.with_borrow_mut(|all| all.remove(&self.0))?;
         let CoroutineResult::Yield(time) = coroutine.resume(woken) else {

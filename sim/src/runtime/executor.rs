@@ -105,7 +105,7 @@ impl Clock {
 
 struct Task {
     node: NodeId,
-    /// The code that has spawned it.
+    /// The source location that spawned the task.
     origin: &'static Location<'static>,
     /// `None` while the task is being polled.
     work: Option<Work>,
@@ -169,7 +169,7 @@ impl Executor {
         self.processes.get(&self.here).map_or(self.now, |process| process.clock.show(self.now))
     }
 
-    /// Wakes the task when the current node's clock shows this time. Returns `None` if it does already.
+    /// Wakes the task when the current node's clock shows this time. Returns `None` if that time has already come.
     pub(super) fn wake_at(&mut self, shows: Duration, waker: &Waker) -> Option<(Duration, u64)> {
         if self.local_now() >= shows {
             return None;
@@ -294,7 +294,7 @@ pub fn now() -> Duration {
     with(|e| e.now)
 }
 
-/// Adds an event for people to read to the trace.
+/// Adds a human-readable event to the trace.
 pub fn record(what: impl Into<String>) {
     let what = what.into();
     with(|e| e.trace.event(e.now, e.here, what));
@@ -327,7 +327,7 @@ pub(crate) fn revive(node: NodeId) {
     with(|e| e.revive(node));
 }
 
-/// The code that has spawned each of the node's tasks.
+/// The source locations that spawned the node's tasks.
 pub(crate) fn tasks_of(node: NodeId) -> Vec<&'static Location<'static>> {
     with(|e| e.tasks.values().filter(|task| task.node == node).map(|task| task.origin).collect())
 }
@@ -431,7 +431,7 @@ impl Simulation {
     /// Runs the simulation until `main` is done. `main` belongs to the world outside the cluster.
     ///
     /// # Panics
-    /// If all tasks wait and no timer is left before that.
+    /// If `main` is not done, all tasks wait, and no timer is left.
     pub fn block_on<T>(&self, main: impl Future<Output = T>) -> T {
         struct MainWaker(AtomicBool);
         impl Wake for MainWaker {

@@ -1,4 +1,4 @@
-//! Measures the real time that the leading master's code takes. No run depends on it.
+//! Measures the real time spent in the leading master's code. The measurement never affects a run.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -16,7 +16,7 @@ struct Stopwatch {
 
 thread_local!(static STOPWATCH: Cell<Option<Stopwatch>> = const { Cell::new(None) });
 
-/// Runs a simulation. Also returns the time of its leaders by this clock.
+/// Runs a simulation. Also returns the time spent in leading masters, measured by `clock`.
 pub(crate) fn measure<T>(clock: fn() -> Duration, simulate: impl FnOnce() -> T) -> (T, Duration) {
     STOPWATCH.set(Some(Stopwatch { clock, leader: None, since: None, total: Duration::ZERO }));
     (simulate(), STOPWATCH.take().map_or(Duration::ZERO, |watch| watch.total))
@@ -26,7 +26,7 @@ pub(crate) fn set_leader(node: NodeId) {
     STOPWATCH.set(STOPWATCH.get().map(|watch| Stopwatch { leader: Some(node), ..watch }));
 }
 
-/// Runs code of this node.
+/// Runs `code` on behalf of `node`, and adds its time to the total if that node leads.
 pub(crate) fn charge<T>(node: NodeId, code: impl FnOnce() -> T) -> T {
     let Some(before) = STOPWATCH.get() else { return code() };
     switch(before.leader == Some(node));

@@ -28,7 +28,7 @@ const FIRST: Duration = Duration::from_millis(700);
 const ROLE: &str = "miller";
 /// Rights of this role. It may read and write any data.
 const RIGHTS: [&str; 5] = ["jobs.submit", "jobs.read", "jobs.cancel", "data.read.any", "data.write.any"];
-/// Its rights in a run whose inputs are shared or attached.
+/// Rights of this role in runs whose inputs are in a shared folder or an attached bucket.
 const CONFINED: [&str; 5] = ["jobs.submit", "jobs.read", "jobs.cancel", "data.read", "data.write"];
 /// Rights of the role while it is restricted. Users must still see their jobs, or they would consider them lost.
 const LESS: [&str; 1] = ["jobs.read"];
@@ -84,7 +84,8 @@ impl Administrator {
         self.take_over().await;
         self.restore().await;
         if self.me.users.has_programs() && self.me.roll(2) == 0 {
-            // The files of this user come before those of the others, and cannot be listed.
+            // Add a user whose prefix cannot be listed. It sorts before the other users, so sweeps must continue after
+            // the error.
             self.add(UNREACHABLE).await;
         }
     }
@@ -97,7 +98,7 @@ impl Administrator {
     async fn take_over(&mut self) {
         let new = password_of(NAME);
         (self.me.password, self.me.other) = (FIRST_PASSWORD.into(), Some(new.clone()));
-        // The answer to a login says whether an earlier attempt has changed it.
+        // The login's `must_change` shows whether an earlier attempt has already changed the password.
         while self.me.pass().await.must_change {
             let (old_password, new_password) = (FIRST_PASSWORD.into(), new.clone());
             let request = api::ChangePasswordRequest { old_password, new_password };

@@ -22,14 +22,14 @@ impl User {
         self.users.ledger().audited.push(Audited { user, action, target: target.into(), is_refusal: false });
     }
 
-    /// For a call that somebody else has made, and that was rejected.
+    /// Expects an audit event for a rejected call made by another user.
     pub(super) fn expect_audited_refusal(&self, action: &'static str, user: &str) {
         self.users.ledger().audited.push(Audited { user: user.into(), action, target: user.into(), is_refusal: true });
     }
 }
 
 impl Users {
-    /// Says what is wrong with the audit log at the end of a run.
+    /// Checks the audit log at the end of a run.
     pub(super) fn check_audit(&self, events: &[api::AuditEvent]) -> Result<(), String> {
         if let Some(event) =
             events.iter().find(|event| event.time_ms == 0 || event.times == 0 || event.action.is_empty())
@@ -40,7 +40,7 @@ impl Users {
             let is_it =
                 |event: &&api::AuditEvent| event.action == wanted.action && event.target.contains(&wanted.target);
             let mut found = events.iter().filter(is_it).filter(|event| !wanted.is_refusal || !event.refused.is_empty());
-            // Refusals wait in a master's memory for a moment.
+            // A master buffers refusals in memory briefly, so a fault can lose them.
             let may_be_lost = wanted.is_refusal && self.cluster.causes.any(&OF_THE_LEADER);
             may_be_lost || found.any(|event| wanted.user.is_empty() || event.user == wanted.user)
         };

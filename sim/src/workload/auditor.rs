@@ -36,7 +36,7 @@ pub(super) async fn work(users: Users, until: Duration) {
     let me = User::new(&users, administrator::NAME.into(), stream(users.seed, Stream::Auditor, 0));
     let mut auditor = Auditor { me, audit: Vec::new(), level: 1 };
     for round in (0..).take_while(|_| now() < until) {
-        // An action that has failed may take effect late, so each has names of its own.
+        // A failed action may still take effect later, so each round uses its own names.
         let name = &format!("guest-{round}");
         let action = match auditor.me.roll(20) {
             0..3 => auditor.read_job().boxed(),
@@ -94,11 +94,11 @@ impl Auditor {
             &lines,
         )?;
         let needed = self.me.ask(|master, _| async move { master.app_files().await }).await?;
-        // A number alone is a short id.
+        // The job's number alone also works as its id.
         let later = self.me.granted(&Me, api::GetJobRequest { job: job.rsplit('-').take(1).collect() }).await?;
         if later == status && status.state() < JobState::Completed && self.me.is_undisturbed() {
             let runs = status.steps.is_empty() && status.maps.is_some_and(|maps| maps.running > 0);
-            // The attempt of a lost worker is missing until the log has its end.
+            // The history omits the attempt of a lost worker until the attempt's end is committed to the log.
             let may_lack = !runs || self.me.users.cluster.causes.any(&OF_NODES);
             self.me.expect(may_lack || has(Kind::Given), "a history lacks the attempts that run", &events)?;
             let mut files = status.spec.iter().flat_map(|spec| &spec.app).flat_map(|app| &app.files);
@@ -128,7 +128,7 @@ impl Auditor {
         let request = api::BackupRequest { name: name.into(), keep };
         let before = self.me.granted(&Me, api::BackupsRequest {}).await?.backups;
         let taken = match self.me.attempt(&Me, request.clone()).await? {
-            // An earlier attempt has taken the name, although the store did not answer it.
+            // An earlier try created a backup of this name, but the store's answer was lost.
             Err((Code::Conflict, _)) if self.me.users.cluster.causes.any(&[Cause::Store]) => return Ok(()),
             taken => taken.map_err(|refusal| self.me.unexpected("a backup", &request, refusal))?,
         };
@@ -142,7 +142,7 @@ impl Auditor {
             let named = all.iter().filter(|one| one.name.contains("guest")).count();
             (named, all.len() - named)
         };
-        // A list may be as short as this.
+        // A knob may cap the list at 8 backups, so only shorter lists are known to be complete.
         if listed.len() < 8 && self.me.is_undisturbed() && !self.me.users.cluster.causes.any(&[Cause::Store]) {
             let (named, timed) = counts(&before);
             expect_same!(

@@ -23,7 +23,8 @@ struct Census {
 }
 
 impl Users {
-    /// Stores what is wrong in the leader's answers. Returns whether they are right. Call it once all jobs have ended.
+    /// Checks the leader's answers, and records any mismatch in the ledger. Returns whether they are right. Call it
+    /// once all jobs have ended.
     pub(crate) async fn take_census(&self) -> bool {
         let Some(leader) = self.cluster.leader() else { return false };
         let answer = self.cluster.network.ask(leader, PATIENCE, |master: MasterNode<World>| async move {
@@ -79,7 +80,8 @@ impl Census {
             let own =
                 Vec::from_iter(cluster.workers().filter(|machine| kubernetes.pool_of(machine.node).name == pool.name));
             same!(Some(pool.capabilities.clone()), own.first().map(|machine| cluster.capabilities(machine.node)));
-            // Idle workers leave, down to the minimum. The auditor may have raised that above the number of machines.
+            // Idle workers leave until the pool is at its minimum. The auditor may have raised the minimum above the
+            // number of machines.
             let placed = pool.min.min(own.len() as u32);
             same!((pool.pending > pool.min - placed, pool.draining), (false, 0));
             same!((pool.ready, pool.wanted, pool.slots), (placed, pool.min, cluster.slots));

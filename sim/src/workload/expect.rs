@@ -1,4 +1,4 @@
-//! Requests whose answer is known beforehand. Any request may fail for a fault, but a wrong answer breaks invariant 22.
+//! Requests with a known answer. A fault may make any request fail, but a wrong answer breaks invariant 22.
 
 use std::fmt::Debug;
 
@@ -11,13 +11,13 @@ use super::{User, administrator};
 use crate::causes::{Cause, OF_THE_LEADER};
 use crate::invariants::NEEDS_UPGRADE;
 
-/// Attempts of a request that was not carried out, such as by a master that does not lead.
+/// Maximum tries of a request that is not carried out, for example because the master does not lead.
 const TRIES: usize = 3;
 
 /// The result of calls that may fail.
 pub(super) type Checked<T = ()> = Result<T, Failed>;
 
-/// In whose name a user sends a request.
+/// The identity with which a user sends a request.
 #[derive(Debug, Clone)]
 pub(super) enum As {
     Me,
@@ -91,7 +91,7 @@ impl User {
         }
     }
 
-    /// Records a refusal, unless a fault or the administrator can have caused it.
+    /// Records a refusal as a violation, unless a fault or the administrator may have caused it.
     pub(super) fn unexpected(&self, call: &str, request: &dyn Debug, (code, why): (Code, String)) -> Failed {
         let causes = &self.users.cluster.causes;
         let is_revoked = !self.is_undisturbed() || (self.name != administrator::NAME && causes.any(&[Cause::Access]));

@@ -1,5 +1,6 @@
-//! The files that the store has before a run, besides the inputs: those of other people, and the folders of Python's programs.
-//! Invariant 27, continued: A dead program's files go, as do the history and the log of a job of long ago. All others stay.
+//! Files that are in the store before a run, besides the inputs: other users' files, and the session folders of Python
+//! programs. Invariant 27, continued: The files of a dead program expire, as do the history and the log of an old job.
+//! All other files stay.
 
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ use crate::world::true_ms;
 pub(super) const NOTES: &str = "shared/notes";
 /// A folder that is not the output of a job, so `--overwrite` must refuse it.
 pub(super) const FOREIGN_FOLDER: &str = "user0/old";
-/// Part of the names of files that no user may read.
+/// Substring in the names of files that no user may read.
 pub(super) const SECRET: &str = "secret";
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
@@ -28,19 +29,20 @@ const OLD: Written = || true_ms() - 7 * DAY_MS - 1000;
 const RECENT: Written = || true_ms() - 6 * DAY_MS;
 const UNKNOWN: Written = || 0;
 
-/// The log and the history of a job that is past the retention. No job of a run gets its number.
+/// The log and the history of a job that is older than the retention period. No job of a run gets its number.
 fn old_job() -> [String; 2] {
     const JOB: u64 = 1 << 40;
     [format!("{}pod-a", commit::logs(CLUSTER, JOB)), commit::history(CLUSTER, JOB)]
 }
 
 impl Users {
-    /// Whether an object is past the retention, and should have been deleted.
+    /// Whether an object is older than the retention period, and should have been deleted.
     pub(crate) fn is_overdue(&self, name: &str) -> bool {
         old_job().iter().any(|old| old == name) && !self.cluster.causes.any(&[Cause::Clock])
     }
 
-    /// Whether programs have left folders in this run. It then lasts until a sweep has removed them.
+    /// Whether this run starts with session folders of programs. Such a run lasts until a sweep has removed the expired
+    /// ones.
     pub(super) fn has_programs(&self) -> bool {
         !self.is_calm() && self.seed.is_multiple_of(5)
     }
@@ -76,14 +78,14 @@ impl Users {
     /// Whether an object outside of the cluster's own folder may exist once all jobs have ended.
     pub(crate) fn may_stay(&self, name: &str) -> bool {
         if name.contains("/dead/") {
-            // No sweep knows the prefix of a removed user.
+            // Sweeps skip the prefix of a removed user.
             return self.cluster.causes.any(&[Cause::Clock, Cause::Removal]);
         }
         name.split('/').any(|folder| ["in", "out", "kept", "saved", "tables"].contains(&folder))
             || self.files().iter().any(|file| file.0 == name)
     }
 
-    /// Describes a file that should not have been deleted.
+    /// Describes a file that was wrongly deleted, if there is one.
     pub(crate) fn lost_file(&self) -> Option<String> {
         let there = names(self.cluster.store.memory());
         let (dead, mut lost): (Vec<_>, Vec<_>) = self

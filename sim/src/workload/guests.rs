@@ -1,4 +1,5 @@
-//! The auditor's guests: short-lived users, with whom it tries the rules of passwords, sessions, tokens, roles and service accounts.
+//! The auditor's guests: short-lived users with which it tests the rules for passwords, sessions, tokens, roles and
+//! service accounts.
 
 use futures_util::FutureExt as _;
 use gristmill_cluster::control::rights::Caller;
@@ -17,7 +18,7 @@ const DAY_S: u64 = 24 * 60 * 60;
 const PUBLIC: [&str; 5] = ["Access/Jwks", "Access/Login", "Access/Refresh", "Access/Register", "Access/Validate"];
 const PERSONAL: [&str; 5] =
     ["Access/ChangePassword", "Access/Logout", "Access/WhoAmI", "Users/EndSession", "Users/Sessions"];
-/// No more wrong passwords in a row are checked.
+/// Masters must throttle logins within this many consecutive wrong passwords.
 const GUESSES: usize = 6;
 
 fn login(user: &str, password: &str) -> api::LoginRequest {
@@ -33,7 +34,7 @@ pub(super) fn change_of(name: &str) -> api::ChangeUserRequest {
     api::ChangeUserRequest { name: name.into(), ..Default::default() }
 }
 
-/// The role claims to be built in, which must have no effect.
+/// Builds a role that claims to be built in. Masters must ignore that claim.
 pub(super) fn role(name: &str, rights: &[&str]) -> api::Role {
     api::Role { name: name.into(), rights: rights.iter().map(ToString::to_string).collect(), built_in: true }
 }
@@ -54,7 +55,7 @@ impl User {
         Ok(())
     }
 
-    /// Adds a user, and logs in as that.
+    /// Adds a user, and logs in as that user.
     pub(super) async fn invite(&mut self, name: &str, role: &str) -> Checked<As> {
         self.granted(&Me, new_user(name, role)).await?;
         self.expect_audit("Users/Add", name);
@@ -202,7 +203,7 @@ impl User {
         self.expect(!valid.active || !self.is_undisturbed(), "a token is valid after its end", valid)
     }
 
-    /// A guest who manages users and roles can give and take only the rights that it has.
+    /// A guest who manages users and roles can grant and revoke only the rights that it has itself.
     async fn delegate(&mut self, name: &str) -> Checked {
         let own = role(name, &["users.manage", "roles.manage"]);
         self.granted(&Me, own.clone()).await?;
@@ -237,7 +238,7 @@ impl User {
         Ok(())
     }
 
-    /// A guest gets all settings, among them a service account, and then others.
+    /// Adds a guest with all optional settings, including a service account, and then changes them all.
     async fn use_account(&mut self, name: &str) -> Checked {
         let settings = |n: u32| {
             let quota = api::Quota { jobs: n, cores: n + 1, stored_bytes: 1 << n, submissions_a_minute: n + 2 };

@@ -1,4 +1,5 @@
-//! The input files of a run, the writer who changes some of them under running jobs, and the results that are right for them.
+//! The input files of a run, the writer that changes some of them while jobs run, and the expected results for each
+//! version.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -18,7 +19,7 @@ use crate::runtime::{SimRuntime, now, record};
 /// Longest pause of the writer, in milliseconds.
 const MAX_PAUSE_MS: u64 = 5_000;
 
-/// The files since a change.
+/// The input files after one change.
 struct Version {
     since: Duration,
     files: Files,
@@ -26,7 +27,7 @@ struct Version {
     has_replaced: bool,
 }
 
-/// The addresses of a job's test and of the one before it, and the number of a version.
+/// Cache key of a result: the addresses of the job's test and of the first test in its sequence, and the input version.
 type Key = (usize, usize, usize);
 
 /// All versions of the inputs.
@@ -57,7 +58,8 @@ impl Inputs {
         }
     }
 
-    /// Adds or replaces a file of [`CHANGING`] now and then, until the time `until`. A new content has the old length.
+    /// Adds or replaces a file of [`CHANGING`] now and then, until the time `until`. A replacement has the same length
+    /// as the old file.
     pub(super) async fn change(&self, store: &Memory, seed: u64, until: Duration) {
         let (random, folder) = (&mut stream(seed, Stream::Writer, 0), format!("in/{CHANGING}/"));
         while now() < until {
@@ -83,12 +85,12 @@ impl Inputs {
         }
     }
 
-    /// Whether a file of a job has been replaced since its submission.
+    /// Whether an input file of a job has been replaced since its submission.
     pub(crate) fn have_changed(&self, submission: &Submission) -> bool {
         self.versions_of(submission).skip(1).any(|version| lock(&self.versions)[version].has_replaced)
     }
 
-    /// The right result of a job for each version that it may have read.
+    /// The expected result of a job for each version that it may have read.
     pub(crate) fn expected(&self, submission: &Submission) -> Vec<Arc<Expected>> {
         let address = |test: &Test| std::ptr::from_ref(test).addr();
         let of_version = |version| {
@@ -98,7 +100,8 @@ impl Inputs {
                 cache.entry(key).or_insert_with(|| Arc::new(compute(submission, &lock(&self.versions)[version].files)));
             match submission.phases {
                 Phases::Both => whole.clone(),
-                // Segments are checked through the jobs that read them. They do not say what their maps have counted.
+                // Segments are checked through the jobs that read them. They do not carry the counters or bad records
+                // of their maps, so a reduce phase reports none.
                 Phases::Map => Arc::new(Expected { lines: None, ..Expected::clone(whole) }),
                 Phases::Reduce => {
                     Arc::new(Expected { bad_records: 0, counters: BTreeMap::new(), ..Expected::clone(whole) })

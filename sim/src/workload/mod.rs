@@ -69,7 +69,7 @@ pub(crate) struct AcceptedJob {
     pub(crate) error: String,
     /// The last answer about it.
     pub(crate) status: Box<api::JobStatus>,
-    /// What the user has read of a stream.
+    /// The complete parts that the user has read from a stream.
     pub(crate) parts: Vec<Vec<u8>>,
     pub(crate) unfinished_part: Vec<u8>,
 }
@@ -92,7 +92,7 @@ pub(crate) struct StatusRead {
     pub(crate) state: Option<JobState>,
 }
 
-/// The progress in the status of a job that runs.
+/// The progress shown in the status of a running job.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ProgressRead {
     /// The number of the job, or of its latest pass.
@@ -121,9 +121,9 @@ pub(crate) struct Ledger {
     pub(crate) quota: usize,
     /// Submissions of each user in a minute; 0: unlimited.
     pub(crate) rate: usize,
-    /// Whether all jobs have ended, everything was given back, and the census was right.
+    /// Whether all jobs have ended, all their resources were released, and the census found no mismatch.
     pub(crate) has_rested: bool,
-    /// What was wrong in the latest census.
+    /// The mismatch that the latest census found, if any.
     pub(crate) wrong_census: Option<String>,
     /// Whether the cluster began with an earlier release.
     pub(crate) is_old: bool,
@@ -186,7 +186,8 @@ impl Users {
         }
     }
 
-    /// Starts the users of a plan, who submit their jobs at random times within its time, and the other people.
+    /// Starts the administrator and the plan's auditor, writer and users. Users submit their jobs at random times
+    /// within the plan's duration.
     pub(crate) fn begin(&self, plan: &Plan) {
         let &Plan { users, jobs, time, .. } = plan;
         self.ledger().busy = usize::from(users);

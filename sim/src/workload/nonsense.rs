@@ -21,7 +21,8 @@ fn add_file(spec: &mut api::JobSpec, path: &str, digest_bytes: usize, bytes: u64
     app(spec).files.push(api::AppFile { path: path.into(), digest: vec![0; digest_bytes].into(), bytes });
 }
 
-/// Gives a job the steps `a` and `b` over its input `in`, as a client of Python does. `more` has the fields of `b` that differ.
+/// Gives a job the steps `a` and `b` over its input `in`, as the Python client does. `more` is a JSON object that
+/// overrides fields of `b`.
 fn describe_steps(spec: &mut api::JobSpec, more: &str) {
     let step =
         |name: &str, source: &str| json!({"name": name, "sources": [{"name": source, "maps": true}], "reduces": true});

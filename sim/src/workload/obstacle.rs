@@ -1,5 +1,5 @@
-//! A user puts a file into the output of a job with several passes, so that the last one fails. Then it removes the file, and
-//! retries the job.
+//! A user puts a file into the output folder of a job with several passes, so that the last pass fails. The user then
+//! removes the file, and retries the job.
 
 use std::sync::Arc;
 
@@ -15,7 +15,8 @@ fn obstacle(submission: &Submission) -> String {
 }
 
 impl User {
-    /// Chooses among the jobs that have the output `name` for themselves.
+    /// Decides at random whether to obstruct a job. Only jobs with several passes and exclusive use of the output
+    /// `name` qualify.
     pub(super) fn may_obstruct(&mut self, submission: &Submission, name: &str) -> bool {
         let is_alone =
             submission.output.ends_with(&format!("out/{name}")) && !submission.overwrite && submission.then.is_none();

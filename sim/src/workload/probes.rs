@@ -13,7 +13,7 @@ use crate::causes::Cause;
 use crate::invariants::number_of;
 
 impl User {
-    /// `key` is that of the submission.
+    /// Makes one random probe. `key` is the job's submission key.
     pub(super) async fn probe(&mut self, job: &str, key: &str, submission: &Submission) -> Checked {
         let (job, key) = (job.to_string(), key.to_string());
         let state = self.users.ledger().jobs[&job].state;
@@ -51,7 +51,7 @@ impl User {
         )
     }
 
-    /// Also returns whether the user could see all jobs, as it can while it is demoted.
+    /// Sends a request. Also returns whether the user had the right to see all jobs, as demoted users do.
     async fn read<R: Request>(&mut self, request: R) -> Checked<(R::Answer, bool)> {
         self.ask(move |master, who| {
             let (sees_all, answer) = (who.rights.has(Right::JobsReadAny), request.clone().serve(master, who));
@@ -60,7 +60,7 @@ impl User {
         .await
     }
 
-    /// Asks about the job of another user.
+    /// Checks that another user's job is hidden from this user.
     async fn pry(&mut self) -> Checked {
         let other = self.users.ledger().jobs.iter().rfind(|(_, job)| job.user != self.name).map(|(id, _)| id.clone());
         let Some(job) = other else { return Ok(()) };
@@ -99,7 +99,7 @@ impl User {
         self.expect(all.len() >= 2 && is_rest, &format!("job {job} has other events from {from_ms} on"), (&all, &later))
     }
 
-    /// Each map of a script logs a line.
+    /// Checks the logs of a script job, in which each map logs a line.
     async fn read_logs(&mut self, job: String) -> Checked {
         let maps = self.users.ledger().jobs[&job].status.maps.unwrap_or_default().total;
         let request = api::LogsRequest { job: job.clone(), ..Default::default() };

@@ -1,5 +1,5 @@
-//! Passes the requests of `gristmill.v1` to a master, as the guard and the services of a real server do. Each accepted request counts
-//! towards the completeness of a campaign.
+//! Passes the requests of `gristmill.v1` to a master, as the guard and the services of a real server do. Each accepted
+//! request sets the marks for its call and its fields.
 
 use std::fmt::Debug;
 use std::time::Duration;
@@ -100,12 +100,12 @@ requests! { |master, who, request|
     "Users/Audit" AuditRequest -> Vec<AuditEvent> = audit(&master, request.from).await;
 }
 
-/// Waits for the end of a job for a moment. Returns whether that wait has ended, and the status.
+/// Waits briefly for the end of a job. Returns whether the wait finished before its timeout, and the status.
 async fn watch(master: &Master, who: &Principal, job: &str) -> Result<(bool, JobStatus), ApiError> {
     Ok((SimRuntime::timeout(WATCH, master.ended(job)).await.is_ok(), master.job(who, job).await?))
 }
 
-/// The lines of each read.
+/// Reads a job's log to its end. Returns one batch of lines for each read.
 async fn logs(master: &Master, who: &Principal, request: LogsRequest) -> Result<Vec<Vec<LogLine>>, ApiError> {
     let (mut reader, mut all) = (master.logs(&master.job(who, &request.job).await?.id, &request.task)?, Vec::new());
     loop {

@@ -65,7 +65,8 @@ pub(super) enum Failed {
     Never(Code, String),
 }
 
-/// The code that answers a request on a master. Its answer has no type, so that [`User::send`] is compiled only once.
+/// The code that answers a request on a master. Its answer is type-erased, so that [`User::send`] is compiled only
+/// once.
 type AnyCall = Arc<dyn Fn(Master, Principal) -> Answered<Box<dyn Any + Send>> + Send + Sync>;
 
 impl Users {
@@ -92,7 +93,7 @@ impl User {
         self.ask(move |master, who| request.clone().serve(master, who)).await
     }
 
-    /// Like [`User::call`], for any code on a master.
+    /// Like [`User::call`], but runs arbitrary code on the master.
     pub(super) async fn ask<A: Send + 'static, F: Future<Output = Result<A, ApiError>> + Send + 'static>(
         &mut self,
         what: impl Fn(Master, Principal) -> F + Send + Sync + 'static,
@@ -103,7 +104,7 @@ impl User {
         Ok(*self.send(call).boxed().await?.downcast().expect("the call has this answer"))
     }
 
-    /// If the token is rejected, logs in and sends the request again.
+    /// Sends a request with the user's token. If the token is rejected, logs in and sends the request again.
     async fn send(&mut self, what: AnyCall) -> Result<Box<dyn Any + Send>, Failed> {
         loop {
             let pass = self.pass().await;
@@ -155,7 +156,7 @@ impl User {
         }
     }
 
-    /// Records a refusal that none of these faults explains.
+    /// Records a refusal as a violation, unless one of these faults has happened.
     fn needs_cause(&self, causes: &[Cause], refusal: impl std::fmt::Debug) {
         if !self.users.cluster.causes.any(causes) {
             let what = format!("no fault explains that {} gets {refusal:?} at {:?}", self.name, now());
@@ -192,7 +193,8 @@ impl User {
                 return pass;
             }
             let is_shut_out = self.users.ledger().shut_out.contains(&self.name);
-            // Rarely, because masters delay logins after failures, even when the user may log in again.
+            // A user that is locked out tries rarely, because failed logins make masters delay later logins, even valid
+            // ones.
             if is_shut_out && self.roll(4) > 0 {
                 self.pause(MAX_LOGIN_PAUSE_MS).await;
             } else if !self.log_in().await {

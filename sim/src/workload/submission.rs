@@ -20,7 +20,7 @@ use crate::store::UNREACHABLE;
 
 /// Bytes of input per map task, if a job sets them.
 const MAP_TASK: u64 = 64 << 10;
-/// The file of each app that brings its code.
+/// The code file of each app that ships its code with the job.
 pub(super) const CODE: &[u8] = b"cat\n";
 
 /// The name of [`CODE`] in the store.
@@ -28,14 +28,14 @@ pub(super) fn code_name() -> String {
     commit::app_file(&Sha256::digest(CODE))
 }
 
-/// What the cluster of a run can do.
+/// Features that the cluster of a run supports.
 #[derive(Clone, Copy)]
 pub(super) struct Offers {
     /// Some worker has the capability [`LARGE`].
     pub(super) has_large: bool,
-    /// It has the highest feature level from the beginning.
+    /// The cluster has the highest feature level from the start.
     pub(super) is_new: bool,
-    /// It remembers that a job has named its build.
+    /// The cluster's feature level is high enough to remember that a job is pinned to a build.
     pub(super) keeps_builds: bool,
 }
 
@@ -45,13 +45,14 @@ pub(crate) struct Workload {
     tests: Vec<Arc<Test>>,
     /// The first job of the first user, if it has steps.
     with_steps: Option<Arc<Test>>,
-    /// Jobs for the output of another.
+    /// Follow-up jobs, which read the output of another job.
     followers: Vec<Arc<Test>>,
-    /// Whether users only submit their job and wait for it, and nobody takes their rights.
+    /// Whether users only submit their job and wait for it, and their access is never revoked.
     pub(crate) is_calm: bool,
-    /// The folder or bucket that has the inputs. Unless it is empty, users have rights only to their own files and to attached buckets.
+    /// The folder or bucket that holds the inputs. If it is not empty, users can access only their own files, shared
+    /// files and attached buckets.
     pub(super) root: &'static str,
-    /// The number of workers, if it exceeds what a plan can say.
+    /// Overrides the plan's number of workers, which is limited to 255.
     pub(crate) workers: Option<u32>,
 }
 
@@ -74,7 +75,8 @@ impl Workload {
         self.tests.iter().find(|test| test.inputs.values().all(|files| !files.is_empty())).unwrap_or(&self.tests[0])
     }
 
-    /// A job of a user, with an output of this name unless it competes for another.
+    /// Draws a random submission for `user`. Its output is named after `name`, unless it competes for a shared output
+    /// name.
     pub(super) fn draw(
         &self,
         random: &mut Pcg64Mcg,
@@ -199,15 +201,15 @@ pub(crate) struct Submission {
     concurrency: u32,
     pub(crate) step_needs: Vec<api::StepNeeds>,
     max_attempts: u32,
-    /// Above 0 for a stream.
+    /// Greater than 0 if the job is a stream.
     pub(crate) read_ahead: u32,
     checkpoint: Option<String>,
-    /// The build that it insists on; empty: any.
+    /// The build that it is pinned to; empty: any.
     pub(crate) build: &'static str,
     /// Whether its spec has labels, flags and a pushed name, each at its limit. They do not affect the result.
     is_described: bool,
     has_secret: bool,
-    /// What comes before and after the folder of each input.
+    /// Prefix and suffix of each input folder's name.
     root: &'static str,
     spelling: &'static str,
     /// Whether its user puts a file into its output while it runs.
@@ -262,7 +264,7 @@ impl Submission {
         Self { root, ..self }
     }
 
-    /// The same sequence on any build, as a retry runs it.
+    /// The same sequence of jobs without a pinned build, as a retry runs it.
     pub(super) fn unpinned(self) -> Self {
         Self { build: "", then: self.then.map(|then| then.unpinned().into()), ..self }
     }
@@ -359,7 +361,7 @@ impl Submission {
         self.has_steps || self.format.is_some()
     }
 
-    /// The end of the names of its parts.
+    /// The file extension of its parts.
     pub(crate) fn extension(&self) -> String {
         self.format.into_iter().chain(self.is_compressed.then_some("gz")).map(|name| format!(".{name}")).collect()
     }

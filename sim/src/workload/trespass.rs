@@ -1,5 +1,6 @@
-//! Invariant 27: Nobody reads, writes or deletes what their rights deny. A guest puts forbidden names into each text field of a job.
-//! The fields come from the descriptors, so a new one is taken for a name until [`FREE_TEXT`] says otherwise.
+//! Invariant 27: No user reads, writes or deletes data beyond their rights. A guest puts forbidden names into each text
+//! field of a job. The fields come from the descriptors, so a new field is treated as a name unless [`FREE_TEXT`] lists
+//! it.
 
 use gristmill_cluster::node::master::Code;
 use gristmill_proto::v1::{self as api, JobState};
@@ -13,13 +14,14 @@ use super::guests::role;
 use crate::apps::script::KEY;
 use crate::marks::uses::{CALLS, name_of};
 
-/// Fields that may have any text, because no node takes it for a name in the store.
+/// Fields that may contain any text, because no node uses them as names in the store.
 const FREE_TEXT: [&str; 4] = ["SubmitRequest.key", "App.pushed", "App.flags", "App.steps"];
-/// Fields that are known to be names. A forbidden one must be denied, and not be rejected by chance.
+/// Fields that are known to hold names. A forbidden name in them must be rejected as denied, not for some unrelated
+/// reason.
 const READ: &str = "JobSpec.inputs";
 const WRITTEN: [&str; 3] = ["JobSpec.output", "JobSpec.keep_steps", "JobSpec.checkpoint"];
 const SECRETS: &str = "JobSpec.secrets";
-/// Names that the guest may neither read nor write. `~` stands for its name.
+/// Names that the guest may neither read nor write. `~` is replaced by the guest's name.
 const HIDDEN: [&str; 9] = [
     "admin/secret",
     "admin",
@@ -31,7 +33,7 @@ const HIDDEN: [&str; 9] = [
     "s3://vault/opener/secret",
     "s3://vault/open*/secret",
 ];
-/// Names that it may only read, or that contain such a prefix.
+/// Names that the guest may only read, or that have a read-only prefix below them.
 const READ_ONLY: [&str; 7] = [
     "shared/new",
     "s3://vault/open/new",
@@ -41,12 +43,13 @@ const READ_ONLY: [&str; 7] = [
     "s3://lake/locked/",
     "s3://lake",
 ];
-/// Names that lead out of its folder.
+/// Names that use `..` to escape from a permitted folder.
 const ESCAPING: [&str; 2] = ["~/../admin/secret", "s3://vault/open/../opener/secret"];
-/// Requests of one guest.
+/// Number of requests that each guest sends.
 const TRIES: usize = 12;
 
-/// The path to each text field. A message is entered through each field only once, and lists of messages are not.
+/// The path to each text field. Follows each message field at most once per path, to end recursion, and skips repeated
+/// message fields.
 fn paths(message: &MessageDescriptor, above: &[FieldDescriptor]) -> Vec<Vec<FieldDescriptor>> {
     let below = |field: FieldDescriptor| {
         let path = [above, std::slice::from_ref(&field)].concat();
@@ -59,7 +62,7 @@ fn paths(message: &MessageDescriptor, above: &[FieldDescriptor]) -> Vec<Vec<Fiel
     message.fields().flat_map(below).collect()
 }
 
-/// Sets a text, or adds it to a list.
+/// Sets the text field at `path`, or appends to it if it is repeated.
 fn set(message: &mut DynamicMessage, path: &[FieldDescriptor], text: String) {
     match message.get_field_mut(&path[0]) {
         Value::Message(inner) => set(inner, &path[1..], text),
@@ -106,7 +109,7 @@ impl User {
         self.retry_for_another(name).await
     }
 
-    /// The right to retry all jobs includes no right to their files.
+    /// Checks that the right to retry any job does not grant access to that job's files.
     async fn retry_for_another(&mut self, name: &str) -> Checked {
         let has_failed = |state| matches!(state, JobState::Failed | JobState::Cancelled);
         let job = self.users.ledger().jobs.iter().find(|(_, job)| has_failed(job.state)).map(|(id, _)| id.clone());

@@ -45,7 +45,8 @@ impl User {
         }
     }
 
-    /// Each notice of a pool has a reason: that of Kubernetes, or a worker that the leader waits for in vain.
+    /// Checks that each notice of a pool gives a reason: one reported by Kubernetes, or a worker that is slow to start
+    /// or silent.
     async fn read_notices(&mut self) -> Checked {
         let pools = self.granted(&Me, api::ListPoolsRequest {}).await?;
         let is_explained =
@@ -53,7 +54,8 @@ impl User {
         self.expect(pools.iter().flat_map(|pool| &pool.notices).all(is_explained), "a notice has no reason", pools)
     }
 
-    /// The pool's minimum falls, but only as far as needed to keep the worker from being replaced.
+    /// Removes a worker, and checks that the pool's minimum falls only as far as needed to keep the worker from being
+    /// replaced.
     async fn remove_worker(&mut self, worker: &api::Worker, pool: &str) -> Checked {
         let pools = self.granted(&Me, api::ListPoolsRequest {}).await?;
         let min = pools.iter().find(|other| other.name == pool).map_or(0, |pool| pool.min);
@@ -66,7 +68,8 @@ impl User {
         self.expect(is_right || !self.is_undisturbed(), "a pool has the wrong minimum", (min, others, removed))
     }
 
-    /// The incarnations of a pool's idle workers, without this one. A busy worker may be about to drain.
+    /// The incarnations of the pool's other idle workers. Busy workers are left out, because they may be about to
+    /// drain.
     async fn others_in_pool(&mut self, worker: &api::Worker, pool: &str) -> Checked<Vec<u64>> {
         let (workers, cluster) = (self.granted(&Me, api::WorkersRequest {}).await?.workers, &self.users.cluster);
         let is_in_pool = |other: &api::Worker| {
@@ -79,7 +82,8 @@ impl User {
         Ok(workers.iter().filter(stays).map(|other| other.incarnation).collect())
     }
 
-    /// A worker that was told to leave drains once it is idle. The request fails only if the worker had left before.
+    /// Checks that a worker that was asked to leave drains once it is idle. The request may fail only if the worker had
+    /// already left.
     async fn expect_leaving(&mut self, before: &api::Worker, told: Result<(), (Code, String)>) -> Checked {
         SimRuntime::sleep(RETIRED_WITHIN).await;
         let stays = |now: &api::Worker| {
@@ -91,7 +95,7 @@ impl User {
         self.expect(has_left || !self.is_undisturbed(), "a worker does not leave", (before, told))
     }
 
-    /// Overrides some settings of a pool's file, and may then add a worker.
+    /// Overrides some of a pool's configured settings, and sometimes adds a worker.
     async fn change_pool(&mut self, file: Pool) -> Checked {
         let [min, max, idle_ms] =
             [self.roll(2), 1 + self.roll(2), 100].map(|value| Some(value).filter(|_| self.roll(2) == 0));

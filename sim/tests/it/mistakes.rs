@@ -24,7 +24,7 @@ fn test(job: impl Into<Entry>) -> Test {
     Test::new(job).input("in", text()).seeds(0..2)
 }
 
-/// Checks that the test fails with these words, and shows at most so many lines of input.
+/// Checks that the test fails with a message that contains `words` and shows at most `most_lines` lines of input.
 #[track_caller]
 fn fails(test: Test, words: &[&str], most_lines: usize) {
     let message = test.try_check().unwrap_err().to_string();
@@ -122,7 +122,8 @@ fn the_first_value_after_a_shuffle_depends_on_order() {
 #[test]
 fn right_jobs_pass() {
     assert_eq!(app(|| RIGHT).check(), test(pairs().sum_by_key()).check());
-    // The values of an input are in its order, and sums of floats may differ in their last digits.
+    // Values arrive in input order, so taking the first is deterministic. Sums of floats may differ in their last
+    // digits.
     assert_eq!(test(pairs().group_by_key().map_values(|values| values[0])).check(), ["a\t0", "b\t1", "c\t4"]);
     let thirds = pairs().count_by_value().map(|((key, n), times)| (key, (n * times as i64) as f64 / 3.0));
     assert_eq!(test(thirds.sum_by_key()).check().len(), 3);

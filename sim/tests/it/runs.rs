@@ -43,7 +43,8 @@ fn seeds_break_no_invariant_and_give_the_same_trace_in_another_process() {
     assert!(next.into_inner() >= SEEDS);
 }
 
-/// The quick form of a campaign's check. All of these runs have the auditor, and they end when nothing is left.
+/// A quick form of a campaign's completeness check. All runs have the auditor, and the test stops once every feature
+/// has been used.
 #[test]
 fn runs_use_every_call_field_command_and_setting() {
     let mut unused = BTreeSet::from_iter(gristmill_sim::marks::features());

@@ -46,8 +46,8 @@ fn files(folder: &Path, found: &mut BTreeMap<u64, PathBuf>) {
     }
 }
 
-/// Undoes the writes to each file below `folder` after its last sync. Of these writes, the first few survive: `keep`
-/// gets their number and returns how many. Returns the number of lost writes.
+/// Undoes the writes to each file below `folder` since its last sync. `keep` is called with a file's number of unsynced
+/// writes, and returns how many of the earliest ones survive. Returns the number of lost writes.
 pub(crate) fn lose_power(folder: &Path, journal: &Path, mut keep: impl FnMut(usize) -> usize) -> usize {
     let mut unsynced: BTreeMap<u64, Vec<Note>> = BTreeMap::new();
     for note in read(journal) {

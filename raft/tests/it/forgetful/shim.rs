@@ -103,7 +103,7 @@ fn note_write(fd: c_int, length: size_t, offset: Option<off64_t>) {
 pub unsafe extern "C" fn pwrite64(fd: c_int, bytes: *const c_void, length: size_t, offset: off64_t) -> ssize_t {
     let _turn = turn();
     note_write(fd, length, Some(offset));
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller upholds this function's safety contract.
     unsafe { libc::syscall(libc::SYS_pwrite64, fd, bytes, length, offset) as ssize_t }
 }
 
@@ -112,7 +112,7 @@ pub unsafe extern "C" fn pwrite64(fd: c_int, bytes: *const c_void, length: size_
 /// As pwrite(2).
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn pwrite(fd: c_int, bytes: *const c_void, length: size_t, offset: off64_t) -> ssize_t {
-    // SAFETY: the caller's promise; offsets have 64 bits here.
+    // SAFETY: the caller upholds this function's safety contract; offsets have 64 bits here.
     unsafe { pwrite64(fd, bytes, length, offset) }
 }
 
@@ -123,11 +123,11 @@ pub unsafe extern "C" fn pwrite(fd: c_int, bytes: *const c_void, length: size_t,
 pub unsafe extern "C" fn write(fd: c_int, bytes: *const c_void, length: size_t) -> ssize_t {
     let _turn = turn();
     note_write(fd, length, None);
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller upholds this function's safety contract.
     unsafe { libc::syscall(libc::SYS_write, fd, bytes, length) as ssize_t }
 }
 
-/// Records the bytes that are cut off as replaced ones.
+/// Records the truncated bytes as if a write had replaced them.
 ///
 /// # Safety
 ///
@@ -136,7 +136,7 @@ pub unsafe extern "C" fn write(fd: c_int, bytes: *const c_void, length: size_t) 
 pub unsafe extern "C" fn ftruncate64(fd: c_int, length: off64_t) -> c_int {
     let _turn = turn();
     note_write(fd, size_t::MAX, Some(length));
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller upholds this function's safety contract.
     unsafe { libc::syscall(libc::SYS_ftruncate, fd, length) as c_int }
 }
 
@@ -145,13 +145,13 @@ pub unsafe extern "C" fn ftruncate64(fd: c_int, length: off64_t) -> c_int {
 /// As ftruncate(2).
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ftruncate(fd: c_int, length: off64_t) -> c_int {
-    // SAFETY: the caller's promise; offsets have 64 bits here.
+    // SAFETY: the caller upholds this function's safety contract; offsets have 64 bits here.
     unsafe { ftruncate64(fd, length) }
 }
 
 fn synced(fd: c_int, call: libc::c_long) -> c_int {
     let _turn = turn();
-    // SAFETY: the call takes a number, and the kernel rejects invalid ones.
+    // SAFETY: the call takes only a file descriptor, and the kernel rejects invalid ones.
     let result = unsafe { libc::syscall(call, fd) as c_int };
     if result == 0
         && let Some((notes, inode, size)) = counted(fd)

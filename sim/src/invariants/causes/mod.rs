@@ -36,13 +36,13 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Vec<Violation
     notes.chain(failed).chain(repeated).take(1).map(|what| violation(23, format!("no fault explains {what}"))).collect()
 }
 
-/// Whether no fault explains a note: each worker has a name of its own, and messages are not damaged.
+/// Whether a note is wrong under any fault. Worker names are unique, and the simulated network never corrupts messages.
 fn is_impossible(note: &Note) -> bool {
     let words = ["is already registered", "cannot decode the master's answer", "unexpected reply"];
     matches!(note, Note::Trouble { what } if words.iter().any(|words| what.contains(words)))
 }
 
-/// The faults of which a note needs one. Empty if it needs none.
+/// The faults that can explain a note. Empty if the note needs no explanation.
 fn of_note(note: &Note) -> &'static [Cause] {
     match note {
         Note::Leads { term: 2.. } | Note::Follows { .. } => &OF_THE_LEADER,
@@ -70,7 +70,7 @@ fn of_failure(attempt: &Attempt, run: &FinishedRun<'_>) -> &'static [Cause] {
         failure::Cause::Worker => &OF_MACHINES,
         failure::Cause::Returned => &OF_NODES,
         failure::Cause::InputChanged => &[],
-        // The code of a user's test may fail now and then.
+        // The code under a user's test, and steps that simulate an outage, may fail without any fault.
         _ if run.users.is_calm() || failure.message.contains(OUTAGE) => &[],
         _ => &[Cause::Scratch],
     }

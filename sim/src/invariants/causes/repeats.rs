@@ -1,5 +1,5 @@
-//! Invariant 23, continued: A task runs again only if its earlier attempts have failed or are lost, or as the one backup of an
-//! attempt that is slow.
+//! Invariant 23, continued: A task runs again only if its earlier attempts have failed or were lost, or as the single
+//! backup of a slow attempt.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use crate::cluster::settings;
 use crate::invariants::scheduling::SAME_INSTANT;
 use crate::timeline::{Attempt, Timeline};
 
-/// Describes the first attempt before the time `until` that need not have run.
+/// Describes the first redundant attempt that was assigned before `until`.
 pub(super) fn check(timeline: &Timeline, until: Duration) -> Option<String> {
     // The leader's clock may drift.
     let before_backup = settings::leader().backups.min_running * 85 / 100;

@@ -1,5 +1,5 @@
-//! Invariant 15, continued: A job with steps deletes a dataset soon after its last reader, so that a long job needs no more space than
-//! a short one.
+//! Invariant 15, continued: A job with steps deletes a dataset soon after the last step that reads it, so that a long
+//! job needs no more space than a short one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ use crate::observation::Observation;
 #[derive(Default)]
 pub(in crate::invariants) struct Watch(BTreeMap<u64, BTreeMap<u64, Begun>>);
 
-/// A pass that had a task, and the job's datasets with records at that time.
+/// A pass that has begun, and the job's non-empty datasets when the pass got its first task.
 struct Begun {
     pass: Pass,
     stored: BTreeSet<String>,
@@ -41,7 +41,7 @@ impl Watch {
         if run.cluster.causes.any(&[Cause::Master, Cause::Silence, Cause::Store]) || run.users.ledger().is_old {
             return None;
         }
-        // Only a completed job has shown all readers of its datasets.
+        // Check only completed jobs, because other jobs may not have run every step that reads a dataset.
         let ledger = run.users.ledger();
         ledger.jobs.iter().filter(|(_, job)| job.state == JobState::Completed).find_map(|(id, _)| {
             let passes = Vec::from_iter(self.0.get(&number_of(id)?)?.values());

@@ -1,5 +1,5 @@
-//! Invariant 15: Everything that ended jobs held is given back in bounded time: objects, files, mappings, tasks, and the entries
-//! of tables with the memory behind them.
+//! Invariant 15: All resources of ended jobs are released in bounded time: objects, files, mappings, tasks, and the
+//! entries of tables with their memory.
 
 pub(super) mod datasets;
 pub(super) mod quiet;
@@ -11,12 +11,12 @@ use crate::cluster::Machine;
 use crate::runtime::{is_alive, tasks_of};
 use crate::timeline::Timeline;
 
-/// Tasks that a master always has. They maintain the feature level, the accounts and the pools.
+/// Number of background tasks that a master always has. They maintain the feature level, the accounts and the pools.
 const LASTING_TASKS: usize = 3;
 
 pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline, quiet: &quiet::Watch) -> Vec<Violation> {
     let ledger = run.users.ledger();
-    // Jobs that have not ended still hold things. Invariant 1 reports such jobs.
+    // Jobs that have not ended still hold resources. Invariant 1 reports such jobs.
     if ledger.busy > 0 || ledger.has_rested {
         return Vec::new();
     }
@@ -66,7 +66,7 @@ fn may_stay(machine: &Machine, file: &str) -> bool {
 }
 
 /// Files and objects of ended jobs that should have been deleted, in the store and on the workers' scratch. Outputs,
-/// histories, logs, backups, apps, the workers' caches, and what a failed job keeps for a retry may stay.
+/// histories, logs, backups, apps, the workers' caches, and the data that a failed job keeps for a retry may stay.
 fn files(run: &FinishedRun<'_>) -> Vec<String> {
     let root = format!("{}/", gristmill_cluster::control::commit::ROOT);
     let (names, others): (Vec<_>, Vec<_>) = names(run.store()).into_iter().partition(|name| name.starts_with(&root));

@@ -1,4 +1,4 @@
-//! Invariant 25, continued: The stored history of a job has each event that the messages show, and no other.
+//! Invariant 25, continued: The stored history of a job has exactly the events that the messages show.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::causes::{Cause, OF_NODES, OF_THE_LEADER};
 use crate::invariants::{FinishedRun, number_of, number_of_history, objects};
 use crate::timeline::{Attempt, NEVER, Timeline};
 
-/// Time in which a leader without faults has settled a report.
+/// Time within which a leader settles a report if there are no faults.
 const SETTLED: Duration = Duration::from_millis(300);
 
 pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), String> {
@@ -36,7 +36,7 @@ struct History<'h> {
     job: u64,
     status: JobStatus,
     events: &'h [JobEvent],
-    /// The job's attempts and their events, by the names of the attempts.
+    /// The job's attempts and their events, by attempt name.
     attempts: BTreeMap<String, &'h Attempt>,
     of_attempts: BTreeMap<&'h str, Vec<&'h JobEvent>>,
 }
@@ -125,7 +125,7 @@ impl History<'_> {
     fn is_true(&self, event: &JobEvent) -> Result<(), String> {
         let causes = &self.run.cluster.causes;
         let Some(attempt) = self.attempts.get(&event.attempt) else {
-            // No worker has seen it, if the answer with its assignment was abandoned.
+            // The worker never saw this attempt, because it had abandoned the poll whose answer assigned it.
             same!(matches!(event.kind(), Kind::Given | Kind::Gone | Kind::Stopped), true);
             return Ok(());
         };
@@ -142,7 +142,8 @@ impl History<'_> {
             same!(causes.any(&[Cause::Clock]) || event.time_ms >= given_ms, true);
         }
         let given = self.about(attempt, Kind::Given).next().is_some();
-        // The late end of an abandoned or stopped attempt has no start time, but the event that gave it up has.
+        // If an abandoned or stopped attempt reports its end late, that event has no start time. The `Gone` or
+        // `Stopped` event has it instead.
         let abandoned = self.about(attempt, Kind::Gone).chain(self.about(attempt, Kind::Stopped));
         let has_start = abandoned.chain([event]).any(|event| event.given_ms > 0);
         match (event.kind(), attempt.done(), attempt.failure()) {
@@ -162,7 +163,8 @@ impl History<'_> {
         Ok(())
     }
 
-    /// Checks that the history has an attempt that has failed, or that a rival has overtaken.
+    /// Checks that the history records how an attempt ended: that it failed, that its segments were moved, or that it
+    /// was stopped because another attempt of its task finished first.
     fn has_end_of(&self, attempt: &Attempt) -> Result<(), String> {
         let has = |kind| self.about(attempt, kind).next().is_some();
         if attempt.failure().is_some() && attempt.accepted < NEVER && !has(Kind::Failed) {

@@ -1,5 +1,5 @@
-//! Invariant 25, continued: Each log belongs to a job, and each line names its attempt. A failed attempt has its error there, and
-//! no other has one. No line has the value of a secret.
+//! Invariant 25, continued: Each log belongs to a job, and each line names its attempt. An attempt's log has an error
+//! if and only if the attempt failed. No line contains the value of a secret.
 
 use std::collections::BTreeSet;
 
@@ -48,7 +48,8 @@ fn agree(attempt: &Attempt, lines: &[&LogLine], may_lack: bool) -> Result<(), St
     let error = lines.iter().find(|line| line.kind() == log_line::Kind::Failure).map(|line| &line.line);
     match attempt.failure().filter(|failure| failure.cause() != failure::Cause::Returned) {
         Some(failure) => same!(error.map_or(may_lack, |line| line.contains(&failure.message)), true),
-        // A stopped attempt may have failed unseen, but never because it was stopped.
+        // A stopped attempt may log a failure that it never reported, but the stop itself must not be logged as a
+        // failure.
         None => same!(error.filter(|line| attempt.end.is_some() || line.contains("stopped")), None),
     }
     Ok(())

@@ -1,5 +1,5 @@
-//! Invariant 25: What the cluster reports has happened. The `status` of a job agrees with its output and its submission. Its
-//! `progress`, `history` and `logs`, and the `notes` for operators, agree with the messages between the nodes.
+//! Invariant 25: The cluster's reports are accurate. The `status` of a job agrees with its output and its submission.
+//! Its `progress`, `history` and `logs`, and the `notes` for operators, agree with the messages between the nodes.
 
 mod history;
 mod logs;
@@ -18,7 +18,7 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Vec<Violation
     status::check(run).into_iter().chain(wrong.map(|what| violation(25, what))).collect()
 }
 
-/// Fails with a description unless a reported value is the right one.
+/// Returns an error with a description unless the reported value equals the expected one.
 macro_rules! same {
     ($reported:expr, $right:expr) => {{
         let (reported, right) = (&$reported, &$right);

@@ -1,4 +1,5 @@
-//! Invariant 25, continued: Notes for operators are true. Under a leader without faults, each job and worker has all of them once.
+//! Invariant 25, continued: Notes for operators are accurate. If no fault has hit the leader, each note about a job or
+//! a worker appears exactly once.
 
 use std::time::Duration;
 
@@ -68,7 +69,8 @@ fn of_workers(timeline: &Timeline, ready: Duration, has_all: bool) -> Result<(),
     if has_all {
         let joined = count(timeline, |note| matches!(note, Note::WorkerJoined { .. }));
         let drained = count(timeline, |note| matches!(note, Note::WorkerLeft { how: Leaving::Drained, .. }));
-        // A registration that the log has applied just before the first leader's start has no note, and is answered after it.
+        // Skip registrations that were applied just before the first leader started. They are answered after its start,
+        // but get no `WorkerJoined` note.
         let leads = timeline.notes.iter().find(|(.., note)| matches!(note, Note::Leads { .. }));
         let ready = leads.map_or(ready, |(at, ..)| ready.max(*at + Duration::from_millis(10)));
         let later =

@@ -11,7 +11,7 @@ use crate::invariants::FinishedRun;
 use crate::timeline::{Attempt, NEVER, Timeline};
 use crate::workload::ProgressRead;
 
-/// Time in which a leader has handled a poll.
+/// Time within which a leader handles a poll.
 const HANDLED: Duration = Duration::from_millis(50);
 
 pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), String> {
@@ -39,7 +39,8 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), St
     Ok(())
 }
 
-/// The progress of an attempt before this time. 0 if it may no longer count.
+/// The progress of an attempt before `time`, in parts per million. 0 if it ever fails or becomes void, because the
+/// leader may then have dropped its progress.
 fn reached(attempt: &Attempt, time: Duration) -> u32 {
     match attempt {
         _ if attempt.void < NEVER || attempt.failure().is_some() => 0,

@@ -13,10 +13,10 @@ use crate::invariants::{FinishedRun, Violation, is_one_of, violation};
 use crate::store::UNREACHABLE;
 use crate::workload::{AcceptedJob, CANCELLED, Phases};
 
-/// The progress of tasks that are all done.
+/// Progress when all tasks are done, in parts per million.
 const WHOLE_PPM: u64 = 1_000_000;
 
-/// A spec as it was sent, with what masters may fill in from the one that they `show`.
+/// Completes the spec that was `sent` with the fields that masters may fill in, taken from the reported spec `show`.
 fn completed(mut sent: JobSpec, show: &JobSpec) -> JobSpec {
     if let (Some(app), Some(shown)) = (&mut sent.app, &show.app) {
         app.steps.clone_from(&shown.steps);
@@ -29,7 +29,7 @@ fn completed(mut sent: JobSpec, show: &JobSpec) -> JobSpec {
     JobSpec { inputs, then, ..sent }
 }
 
-/// Checks any answer about a job.
+/// Checks that a status, in any state, agrees with the job's submission and with itself.
 pub(crate) fn is_plausible(id: &str, job: &AcceptedJob, status: &JobStatus) -> Result<(), String> {
     let (spec, sent, state) = (status.spec.clone().unwrap_or_default(), job.submission.spec(), status.state());
     same!((&*status.id, &status.principal, &*status.parent), (id, &job.user, ""));
@@ -90,7 +90,8 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
     wrong.collect()
 }
 
-/// Each step has taken some time, and together they have not taken longer than their job. A retry inherits earlier steps.
+/// Checks that each step has a duration, and that the durations add up to no more than the job's. Retries are exempt
+/// from the sum, because they inherit earlier steps.
 fn has_true_times(status: &JobStatus) -> Result<(), String> {
     let steps_ms: u64 = status.steps.iter().map(|step| step.duration_ms).sum();
     same!(status.steps.iter().find(|step| step.duration_ms == 0), None);

@@ -19,16 +19,16 @@ use crate::marks::sometimes;
 use crate::observation::Observation;
 use crate::timeline::{Attempt, NEVER, Timeline};
 
-/// The answers that one decision of the leader leads to are seen within this time.
+/// All answers that result from one decision of the leader are observed within this time.
 pub(super) const SAME_INSTANT: Duration = Duration::from_millis(20);
 /// Tasks of small jobs that a worker may get beyond its slots.
 const EXTRA_TASKS: usize = 2;
-/// Failed attempts of a task that fail a job without a limit of its own.
+/// Default number of failed attempts of a task after which its job fails.
 const ATTEMPTS: usize = 4;
 /// Some rules compare an attempt with all others. In a large run they skip attempts, to stay near this many comparisons.
 const COMPARISONS: usize = 4_000_000;
 
-/// Of `count` attempts, every so many is compared with all others.
+/// Sampling interval for `count` attempts: one attempt in this many is compared with all others.
 fn stride(count: usize) -> usize {
     1 + count * count / COMPARISONS
 }
@@ -73,7 +73,7 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Option<Violat
     wrong.or_else(|| leaves_too_early(run.cluster, timeline)).map(|what| violation(24, what))
 }
 
-/// The task of a stream's part starts only within `read_ahead` of the parts that were read.
+/// Whether the task that writes a stream's part started more than `read_ahead` parts ahead of the reader.
 fn is_beyond_its_reader(run: &FinishedRun<'_>, new: &Attempt) -> bool {
     let last_stage = if new.assignment.reduces == 0 { Stage::Map } else { Stage::Reduce };
     if new.spec.read_ahead == 0 || new.task.1 != last_stage {
@@ -84,7 +84,8 @@ fn is_beyond_its_reader(run: &FinishedRun<'_>, new: &Attempt) -> bool {
     new.task.2 >= read + new.spec.read_ahead
 }
 
-/// Reducers begin before their maps are done only after the slow start, and on a share of the slots.
+/// Checks a reducer that starts before its maps are done: the slow start must be over, and early reducers must stay
+/// within their share of the slots.
 fn is_too_early(cluster: &Cluster, timeline: &Timeline, new: &Attempt) -> Option<String> {
     let maps_done = |reducer: &Attempt| {
         let done = timeline.of_job(reducer.task.0).filter(|map| map.task.1 == Stage::Map && map.done().is_some());
@@ -105,16 +106,17 @@ fn is_too_early(cluster: &Cluster, timeline: &Timeline, new: &Attempt) -> Option
     }
 }
 
-/// A pool that nobody disturbs drains a worker only after its idle time.
+/// Checks that, without faults, a pool drains a worker only after its idle timeout.
 fn leaves_too_early(cluster: &Cluster, timeline: &Timeline) -> Option<String> {
     let disturbed = cluster.causes.first(&[Cause::Master, Cause::Silence, Cause::Worker, Cause::Drain]);
-    // With a small bound, the state forgets that a worker has drained. That worker is fenced, and registers again in a pod that is ending.
+    // With a small bound, the state may forget that a worker has drained. That worker is then fenced, and registers
+    // again from a terminating pod, so stop checking at the first fencing.
     let fenced = timeline.notes.iter().filter(|(_, _, note)| matches!(note, Note::Fenced { .. }));
     let disturbed = fenced.map(|(at, ..)| *at).fold(disturbed, Duration::min);
     timeline.workers.iter().find_map(|(id, worker)| {
         let drained = worker.drained.filter(|at| *at < disturbed)?;
         let own = Vec::from_iter(timeline.attempts.values().filter(|attempt| attempt.worker == *id));
-        // It may get tasks while it is being chosen, so any pause of that length will do.
+        // The worker may get tasks while the leader decides to drain it, so accept any idle period that is long enough.
         let mut pauses = own.iter().map(|attempt| attempt.ran_until()).chain([worker.first_poll()]);
         let lasts = |from: Duration| {
             let to = from.saturating_add(settings::pool().idle * 3 / 4);
@@ -149,7 +151,8 @@ fn has_failed_too_often(timeline: &Timeline, new: &Attempt) -> bool {
         >= most
 }
 
-/// Whether `most` attempts that share the limit ran already; 0 is no limit.
+/// Returns an error text if `most` attempts that share the limit were already running when `new` was assigned. 0 means
+/// no limit.
 fn exceeds(timeline: &Timeline, new: &Attempt, most: u32, shares: impl Fn(&Attempt) -> bool) -> Option<String> {
     let runs = |(_, other): &(_, &Attempt)| shares(other) && other.ran_until() > new.assigned + SAME_INSTANT;
     let is_full = most > 0 && timeline.attempts.range(..new.id).filter(runs).count() >= most as usize;

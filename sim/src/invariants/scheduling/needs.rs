@@ -1,4 +1,5 @@
-//! The needs of steps reach their tasks, and the shares of running maps fit into their job's `concurrency`.
+//! Checks that tasks get the requirements of their step, and that the shares of running maps fit into their job's
+//! `concurrency`.
 
 use gristmill_cluster::control::ids::job_name;
 use gristmill_engine::steps::Pass;
@@ -10,7 +11,7 @@ use crate::invariants::FinishedRun;
 use crate::marks::sometimes;
 use crate::timeline::{Attempt, Timeline};
 
-/// Whether an attempt has other capabilities or another concurrency than its user has asked for its step.
+/// Whether an attempt's capabilities or concurrency differ from those that the user requested for its step.
 pub(super) fn are_ignored(run: &FinishedRun<'_>, new: &Attempt) -> bool {
     let asked = || {
         let flag = new.spec.app.as_ref()?.arguments.first()?;

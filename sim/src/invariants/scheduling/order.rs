@@ -1,5 +1,6 @@
-//! Invariant 24, continued: No map waits beside a free slot, or behind a job or a user that should come later. Reducers begin
-//! once the maps are done, and a straggler gets a backup. These rules hold until the first fault or failed attempt.
+//! Invariant 24, continued: No map waits while a slot is free, or behind a job or a user that should come later.
+//! Reducers begin once the maps are done, and a straggler gets a backup. These rules hold until the first fault or
+//! failed attempt.
 
 use std::time::Duration;
 
@@ -10,14 +11,14 @@ use crate::cluster::{Cluster, settings};
 use crate::marks::sometimes;
 use crate::timeline::{Attempt, NEVER, Timeline};
 
-/// Longest time for which a task waits beside a free slot: two ticks of the leader, with a margin.
+/// Longest time that a task may wait while a slot is free: two ticks of the leader, with a margin.
 const PATIENCE: Duration = Duration::from_millis(250);
 /// A stage may always have this many backups at once.
 const BACKUPS: usize = 4;
-/// The leader expects the same of all tasks with less progress than this.
+/// The leader rounds lower progress up to this value when it estimates a task's duration.
 const NO_PROGRESS_PPM: u32 = 50_000;
 
-/// Says what is wrong with the first attempt of a task. Looks only at the time before `calm`.
+/// Returns the rule that the first attempt of a task breaks, if any. Considers only the time before `calm`.
 pub(super) fn check(cluster: &Cluster, timeline: &Timeline, new: &Attempt, calm: Duration) -> Option<String> {
     let is_limited = new.spec.max_running_tasks > 0 || new.spec.concurrency > 0 || new.spec.read_ahead > 0;
     if !is_first(timeline, new) || is_limited || new.assigned >= calm {
@@ -34,7 +35,7 @@ pub(super) fn check(cluster: &Cluster, timeline: &Timeline, new: &Attempt, calm:
         Stage::Reduce => maps().filter(|map| map.accepted < NEVER).map(|map| map.accepted).max(),
         _ => None,
     }?;
-    // The answer with its first attempt may have been abandoned.
+    // Check only the time just before the assignment: an earlier attempt may have been lost with an abandoned poll.
     if new.assigned > waits_since + PATIENCE + SAME_INSTANT && idle(new.assigned - PATIENCE - SAME_INSTANT, 0) {
         return Some("it had waited beside a free slot".into());
     }
@@ -59,14 +60,16 @@ pub(super) fn check(cluster: &Cluster, timeline: &Timeline, new: &Attempt, calm:
         .find_map(|other| has_overtaken(timeline, other, new))
 }
 
-/// Whether this is the only attempt of its task so far, and no answer before it can have had another.
+/// Whether this is certainly the first attempt of its task. A gap in the observed attempt ids could hide an earlier
+/// attempt, assigned in the answer to an abandoned poll.
 fn is_first(timeline: &Timeline, new: &Attempt) -> bool {
     let first = timeline.of_job(new.task.0).map(|attempt| attempt.id).min().unwrap_or(new.id);
     let sees_all = timeline.attempts.range(first..new.id).count() as u64 == new.id.1.saturating_sub(first.1);
     sees_all && timeline.of_task(new.task).all(|other| other.id >= new.id)
 }
 
-/// When a map that is still running should get a backup: it has run for longer than each of the others, and no map waits.
+/// The time at which a running map should get a backup: once it has run for longer than each finished map, and no map
+/// is waiting.
 fn backup_due(timeline: &Timeline, slow: &Attempt) -> Option<Duration> {
     let maps = Vec::from_iter(timeline.of_job(slow.task.0).filter(|other| other.task.1 == Stage::Map));
     let done = || maps.iter().filter(|other| other.task != slow.task && other.accepted < slow.ran_until());
@@ -81,7 +84,7 @@ fn backup_due(timeline: &Timeline, slow: &Attempt) -> Option<Duration> {
     (is_eligible && tasks == slow.assignment.maps as usize).then_some(due)
 }
 
-/// Says why `other` should not have been assigned while the task of `waiting` waited.
+/// Returns why `other` should not have been assigned ahead of the task of `waiting`, if there is a reason.
 fn has_overtaken(timeline: &Timeline, other: &Attempt, waiting: &Attempt) -> Option<String> {
     let rank = |attempt: &Attempt| (-attempt.spec.priority, attempt.task.0);
     if other.assignment.principal == waiting.assignment.principal {

@@ -1,4 +1,4 @@
-//! What a user does with its jobs: submits, follows, cancels and retries them. It records each answer in the ledger.
+//! A user submits, follows, cancels and retries jobs, and records each answer in the ledger.
 
 mod stream;
 
@@ -81,7 +81,7 @@ impl User {
         }
     }
 
-    /// `is_sure`: no answer to an earlier attempt was lost.
+    /// Records an accepted submission. `is_sure` means that no answer to an earlier attempt was lost.
     fn record_accepted(&self, key: &str, job: &str, submission: &Submission, is_sure: bool) {
         if submission.retry_of.is_empty() {
             self.expect_audit("Jobs/Submit", &submission.output);
@@ -227,7 +227,7 @@ impl User {
         }
         self.obstruct(&submission).await;
         if self.roll(4) == 0 {
-            // Look for it and submit it again, as if the answer had been lost.
+            // Look up the job by its key and submit it again, as if the answer had been lost.
             let found =
                 self.ask(move |master, who| async move { master.job_of_key(&who, &format!("key{n}")).await }).await;
             if let Some(other) = found.ok().filter(|found| found.as_ref() != Some(&job) && self.users.keys_last()) {
@@ -263,7 +263,8 @@ impl User {
             }
             submission = submission.unpinned();
             (submission.retry_of, submission.is_obstructed) = (job.clone(), false);
-            // The retry of a follow-up job reads what the job before has written.
+            // The retry of a follow-up job reads the output of the previous job, so only other retries must see newer
+            // inputs.
             if submission.before.is_none() && submission.phases != Phases::Reduce {
                 submission.asked = now();
             }

@@ -6,7 +6,7 @@ use crate::workload::User;
 use crate::workload::expect::{As::Me, Checked};
 
 impl User {
-    /// Reads until a part is not ready, or the user loses interest. Does nothing for other jobs.
+    /// Reads parts until one is not ready, or stops early at random. Does nothing if the job is not a stream.
     pub(super) async fn read_stream(&mut self, job: &str) -> Checked {
         loop {
             let (part, offset) = match self.users.ledger().jobs.get(job).filter(|job| job.submission.read_ahead > 0) {

@@ -1,4 +1,5 @@
-//! A user adds to tables night after night. A job without a cluster adds to them too, and dies at any moment. `tables` checks them.
+//! A user adds to a table in nightly jobs. Rival jobs outside the cluster add to it too, and may die at any moment.
+//! `tables` checks the table.
 
 pub(crate) mod tables;
 
@@ -24,9 +25,9 @@ use crate::runtime::{OUTSIDE, SimRuntime, spawn_on};
 
 /// The folder of the tables. The name of each begins with its [`Growth`].
 pub(crate) const TABLES: &str = "tables/";
-/// The input of the jobs that read all of it each night.
+/// The input of the nightly jobs that always read their whole input.
 const DAILY: &str = "end\nthe\n";
-/// The error of a job whose inputs the other writer has added.
+/// Error text of a job whose inputs another writer has already added to the table.
 pub(crate) const OVERTAKEN: &str = "another job has added";
 
 /// How a table grows.
@@ -40,7 +41,7 @@ pub(crate) enum Growth {
 impl Growth {
     const ALL: [Self; 3] = [Self::Append, Self::OnlyNew, Self::ReplacePartitions];
 
-    /// That of the table with this name.
+    /// The growth mode of the table with this name.
     pub(crate) fn of(table: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|growth| table.contains(&format!("{TABLES}{growth:?}")))
     }
@@ -51,7 +52,8 @@ impl Growth {
 }
 
 impl User {
-    /// Adds to the table of this run, if it has one. Some files arrive first.
+    /// Writes some new input files, then runs a job that adds to this run's table. Does nothing if the run has no
+    /// table.
     pub(super) async fn night(&mut self, n: u8) {
         let Some(submission) = self.users.nightly_job() else { return };
         let (store, root) = (self.users.cluster.store.memory().clone(), self.users.workload.root);
@@ -82,7 +84,7 @@ impl User {
 }
 
 impl Users {
-    /// The job of each night, in two thirds of the runs.
+    /// The nightly job of this run. At most two thirds of the runs have one.
     fn nightly_job(&self) -> Option<Submission> {
         let choice =
             (self.offers.is_new && !self.is_calm() && !self.seed.is_multiple_of(3)).then_some(self.seed / 3)?;
@@ -103,7 +105,8 @@ impl Users {
         Some(submission)
     }
 
-    /// Does the same as a job of the cluster, as `run` does. It begins after a pause, and dies after its lifetime.
+    /// Adds to the table from outside the cluster, as `gristmill run` would for the job `like`. Starts after `pause`,
+    /// and dies after `lifetime`.
     async fn rival(self, job: String, like: Submission, [pause, lifetime]: [Duration; 2]) {
         SimRuntime::sleep(pause).await;
         self.cluster.causes.add(Cause::Rival);

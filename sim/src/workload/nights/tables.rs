@@ -1,5 +1,6 @@
-//! Invariant 28: A reader of a table gets exactly the rows of its commits, at any moment, and no commit is lost or repeated. A job
-//! commits if and only if it completes. Each part that the table does not list has an intent, by which a later commit deletes it.
+//! Invariant 28: At any moment, a reader of a table gets exactly the rows of its commits, and no commit is lost or
+//! repeated. A job commits if and only if it completes. Each part that the table does not list is named in an intent,
+//! so that a later commit can delete it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
