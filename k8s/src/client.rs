@@ -16,8 +16,8 @@ pub const USER_AGENT: &str = concat!("gristmill/", env!("CARGO_PKG_VERSION"));
 const CONNECT: Duration = Duration::from_secs(5);
 /// Timeout for writing a request.
 const WRITE: Duration = Duration::from_secs(10);
-/// Longest silence of a connection while a response is awaited. It must exceed the longest watch (kube's last 290 s, and 5 s
-/// more). All other calls have deadlines of their own.
+/// Read timeout while waiting for a response. It must exceed the longest watch: kube's watches last 290 s, plus a
+/// margin of 5 s. All other calls have their own deadlines.
 const READ_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Why no client could be made.

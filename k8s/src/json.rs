@@ -1,7 +1,7 @@
-//! Turns JSON into the large types of Kubernetes, always by way of a [`Value`].
+//! Deserializes the large Kubernetes types from JSON, always through a [`Value`].
 //!
-//! serde compiles a type's parser anew for each kind of input, and that of a pod covers about 150 structs. With one kind of
-//! input it is compiled once.
+//! serde compiles a type's parser separately for each input type, and a pod's parser covers about 150 structs. With a
+//! single input type, the parser is compiled only once.
 
 use std::borrow::Cow;
 
@@ -11,7 +11,7 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
-/// Converts JSON to a type of Kubernetes.
+/// Converts JSON to a Kubernetes type.
 ///
 /// # Errors
 /// Fails if a field does not fit the type. The message names its path, such as `spec.containers[0].name`.

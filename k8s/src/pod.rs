@@ -234,12 +234,14 @@ pub(crate) fn slots(spec: &PodSpec) -> Option<u32> {
     joined.or(apart)?.parse().ok()
 }
 
-/// Whether flags can be added for the worker. Otherwise they would replace the command of its image.
+/// Whether the worker container has `args`, so that flags can be appended. Without `args`, added flags would replace
+/// the image's default command.
 pub(crate) fn has_arguments(spec: &PodSpec) -> bool {
     spec.containers.iter().any(|container| container.name == CONTAINER && container.args.is_some())
 }
 
-/// Whether the template's worker may run the programs of jobs. One that another command starts may get any flag.
+/// Whether the template's worker may run the programs of jobs. Assumed true if the container does not start `worker`
+/// directly, because a wrapper command could pass any flag.
 pub(crate) fn runs_programs(spec: &PodSpec) -> bool {
     let Some(container) = spec.containers.iter().find(|container| container.name == CONTAINER) else { return true };
     let words = container.args.clone().unwrap_or_default().join("=");

@@ -57,7 +57,7 @@ impl fmt::Debug for Password<'_> {
 pub struct Found {
     /// Names of the Secrets that must be created; empty if the cluster is complete.
     pub missing: Vec<String>,
-    /// The authority's certificate and key in PEM, if the authority exists and has certificates to sign.
+    /// The authority's certificate and key in PEM, if the authority exists and a missing certificate must be signed.
     pub authority: Option<(String, String)>,
 }
 

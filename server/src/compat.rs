@@ -1,4 +1,5 @@
-//! Paths of earlier releases, for programs that use them. `tests/it/released_api.rs` of the root crate compiles them.
+//! Re-exports at the module paths of earlier releases, for programs that use those paths. `tests/it/released_api.rs` of
+//! the root crate checks that they compile.
 
 #[cfg(feature = "objects")]
 pub use crate::api::token_review as kubernetes;

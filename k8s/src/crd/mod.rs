@@ -154,7 +154,7 @@ pub enum Compress {
     Zstd,
 }
 
-/// The phase of a job that runs only one.
+/// The only phase that a map-only or reduce-only job runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum SinglePhase {

@@ -13,7 +13,7 @@ fn schema() -> Value {
     serde_json::to_value(crd()).unwrap()["spec"]["versions"][0]["schema"]["openAPIV3Schema"].clone()
 }
 
-/// Panics if a value and its schema differ in fields or types. Of an array only the first element is compared.
+/// Panics if a value and its schema differ in fields or types. Compares only the first element of an array.
 fn compare(value: &Value, schema: &Value, path: &str) {
     let is = match value {
         Value::Object(_) => "object",
@@ -49,7 +49,7 @@ fn the_definition_has_the_fields_of_the_types() {
         status: "True".into(),
         type_: "Accepted".into(),
     };
-    // Without `..default()`, this test does not compile until a new field is added to it.
+    // No `..default()` here, so that a new field breaks the build until it is added to this test.
     let spec = MapReduceJobSpec {
         app: AppSpec { name: Some("grep".into()), pushed: Some("mine@3".into()), arguments: vec!["x".into()] },
         inputs: vec!["in/".into()],

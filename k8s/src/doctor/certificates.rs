@@ -19,7 +19,8 @@ pub(super) fn secrets_of<'p>(pods: impl Iterator<Item = &'p PodSpec>) -> BTreeSe
     volumes.filter_map(|volume| volume.secret.as_ref()?.secret_name.clone()).collect()
 }
 
-/// When the certificate in a key of a Secret expires. A node needs all of its chain, but only one of the authorities.
+/// When the certificates under a key of a Secret expire. A node needs its whole chain, so the earliest expiry applies.
+/// It needs only one valid authority, so for `ca.crt` the latest applies.
 fn end(secret: &Secret, key: &str) -> Option<Timestamp> {
     let all = Pem::iter_from_buffer(&secret.data.as_ref()?.get(key)?.0).map_while(Result::ok);
     let ends =
@@ -34,7 +35,7 @@ pub(super) fn judge(name: &str, secret: Lookup<Secret>, now: Timestamp) -> Findi
         Ok(secret) => secret,
         Err(finding) => return finding,
     };
-    // `None` is the least.
+    // `None` sorts first, so a missing certificate is reported before any expiry.
     let (end, key) = (end(&secret, "tls.crt"), "tls.crt").min((end(&secret, "ca.crt"), "ca.crt"));
     let Some(end) = end else { return Finding::bad(CHECK, format!("{what} has no certificate in {key}"), RENEW) };
     let ends = |verb| format!("{key} of {what} {verb} {}", end.strftime("%F"));

@@ -1,9 +1,9 @@
 //! Diagnoses an installation: reports each problem, each check that could not be made, and the next step. Changes
 //! nothing.
 //!
-//! This file fetches every object once; `judge` turns them into findings, without I/O. Users of the doctor may have few
-//! rights, as masters do, so a forbidden read is a warning and not a failure. Left out: the state of the Gristmill cluster,
-//! which `gristmill status` shows, and checks that need pods of their own.
+//! This file fetches every object once; `judge` turns them into findings, without I/O. The doctor may run with few
+//! rights, such as a master's, so a forbidden read is a warning and not a failure. It does not check the state of the
+//! Gristmill cluster, which `gristmill status` shows, or anything that would require starting pods.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -51,7 +51,7 @@ pub struct Options {
     pub namespace: String,
     /// Name of the installation, which is also that of its StatefulSet.
     pub name: String,
-    /// The doctor runs in a pod of the cluster: it checks DNS as well.
+    /// Whether the doctor runs in a pod of the cluster. If so, it also checks DNS.
     pub in_pod: bool,
 }
 

@@ -1,7 +1,7 @@
 //! Provisioners whose volumes only one node can write. The names are the `provisioner` values of a StorageClass, from the documentation
 //! of each driver.
 
-/// Compared with the end of a provisioner's name, because some installations put their namespace in front.
+/// Matched as suffixes of a provisioner's name, because some installations prefix the name with their namespace.
 const ONE_NODES: [&str; 11] = [
     "ebs.csi.aws.com",
     "disk.csi.azure.com",

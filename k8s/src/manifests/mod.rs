@@ -1,9 +1,9 @@
 //! Manifests for an installation without Helm: the chart's default rendering, embedded in the program and edited by the
 //! user's choices. `k8s/deploy/check` creates the rendering (`deploy/manifests.yaml`).
 //!
-//! Documents are edited as parsed YAML, so comments are lost. A choice whose field is missing in the rendering is an error. Left out:
-//! credentials for an object store. Nodes use their service accounts (NAME-master and NAME-worker), or variables that the user adds to
-//! the containers.
+//! Documents are edited as parsed YAML, so comments are lost. A choice whose field is missing in the rendering is an
+//! error. There is no choice for an object store's credentials: nodes use their service accounts (NAME-master and
+//! NAME-worker), or variables that the user adds to the containers.
 
 use crate::crd;
 

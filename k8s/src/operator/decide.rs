@@ -27,7 +27,7 @@ pub(super) fn next(spec: &MapReduceJobSpec, status: &MapReduceJobStatus, term: i
         return Step::Leave;
     }
     if status.phase.is_some_and(Phase::has_ended) {
-        // A status without a completion time has no start for the TTL: the object is kept.
+        // The TTL starts at the completion time. Without one, the object is kept.
         let ended = status.completion_time.as_ref().map(|time| time.0);
         let until = ended.zip(spec.ttl_seconds_after_finished).map(|(ended, ttl)| after(ended, ttl));
         return match until {

@@ -1,9 +1,10 @@
 //! The operator of MapReduceJobs, which runs on the leading master: it submits a job for each object, reports its progress
 //! in the object's status, and cancels it when the object is deleted.
 //!
-//! It is level-triggered: each reconciliation compares spec, status and job, and takes the one missing step (`decide`). Another master
-//! can take over at any point, because the object's status is the operator's only persistent state. The term in the status fences earlier
-//! leaders. Left out: calls to the cluster, and the user that jobs are submitted as ([`Jobs`]).
+//! It is level-triggered: each reconciliation compares spec, status and job, and takes the one missing step (`decide`).
+//! Another master can take over at any point, because the object's status is the operator's only persistent state. The
+//! term in the status fences earlier leaders. The implementation of [`Jobs`] makes the calls to the cluster, and
+//! chooses the user that jobs are submitted as.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -67,7 +68,7 @@ pub trait Jobs: Send + Sync + 'static {
     /// Cancels a job and records `why` in its error. Succeeds without effect if the job is unknown, has ended, or is already publishing.
     fn cancel<'s>(&'s self, job: &'s str, why: &'s str) -> BoxFuture<'s, Result<(), Refused>>;
 
-    /// Logs an error in one line. The operator retries after it.
+    /// Logs an error as one line. The operator retries the failed operation by itself.
     fn noted(&self, line: &str) {
         let _ = line;
     }
@@ -102,7 +103,8 @@ pub struct Settings {
     pub otherwise: Duration,
     /// Name of this pod, reported as the source of events.
     pub instance: Option<String>,
-    /// The cluster's id. A status written by another cluster, such as an earlier installation, has terms that cannot be compared.
+    /// The cluster's id. Terms in a status that another cluster wrote, such as an earlier installation, cannot be
+    /// compared with this cluster's terms.
     pub cluster: String,
 }
 
@@ -182,7 +184,8 @@ async fn turn(object: Arc<MapReduceJob>, operator: Arc<Operator>) -> Result<Acti
         return Ok(Action::requeue(operator.settings.otherwise));
     }
     let uid = object.uid().ok_or(Error::Nameless)?;
-    // A job that has ended needs no cancelling. Without the finalizer its object can be deleted even where no operator runs any more.
+    // A job that has ended needs no cancelling. Remove the finalizer, so that its object can be deleted even if no
+    // operator is running.
     let ended = object.status.as_ref().is_some_and(|status| status.phase.is_some_and(Phase::has_ended));
     if ended && object.metadata.deletion_timestamp.is_none() {
         operator.remembered.lock().unwrap_or_else(PoisonError::into_inner).remove(&uid);
@@ -205,7 +208,7 @@ async fn turn(object: Arc<MapReduceJob>, operator: Arc<Operator>) -> Result<Acti
         finalizer::Error::AddFinalizer(e) | finalizer::Error::RemoveFinalizer(e) => Error::Finalizer(Box::new(e)),
         finalizer::Error::UnnamedObject | finalizer::Error::InvalidFinalizer => Error::Nameless,
     })?;
-    // `get_mut` does not add an entry again for an object that was just deleted.
+    // Use `get_mut`, so that the entry of an object that was just deleted is not created again.
     if let Some(known) = operator.remembered.lock().unwrap_or_else(PoisonError::into_inner).get_mut(&uid) {
         known.failures = 0;
     }
@@ -241,8 +244,8 @@ struct RetryState {
 }
 
 impl Operator {
-    /// This leader's term, for comparison with the term in a status. Returns the highest possible term if another cluster wrote the
-    /// status.
+    /// This leader's term, for comparison with the term in a status. If another cluster wrote the status, returns the
+    /// highest possible term, so that this leader takes over.
     fn term_beside(&self, status: &MapReduceJobStatus) -> i64 {
         let other = status.cluster.as_ref().is_some_and(|cluster| *cluster != self.settings.cluster);
         if other { i64::MAX } else { self.term }
@@ -326,9 +329,9 @@ impl Operator {
         self.write_status(object, status, &LinkedJob::Job(&job)).await
     }
 
-    /// Cancels the job of a suspended object. The work of its tasks is lost, as batch/v1 Jobs delete their pods. When the
-    /// object is resumed, its job is submitted again under the next key (`status.submissions`), with a new startTime and
-    /// deadline. A job that is already publishing its output cannot be suspended and completes.
+    /// Cancels the job of a suspended object. The work of its tasks is lost, just as a suspended batch/v1 Job deletes
+    /// its pods. When the object is resumed, its job is submitted again under the next key (`status.submissions`), with
+    /// a new startTime and deadline. A job that is already publishing its output cannot be suspended and completes.
     async fn hold(&self, object: &MapReduceJob, status: &MapReduceJobStatus) -> Result<Action, Error> {
         let Some(id) = self.job_of(object, status).await? else {
             return self.write_status(object, status, &LinkedJob::Suspended).await;

@@ -50,7 +50,7 @@ pub(super) fn key(uid: &str, before: i32) -> String {
     if before <= 0 { format!("mrj/{uid}") } else { format!("mrj/{uid}/{before}") }
 }
 
-/// Converts a number that the schema keeps from being negative. Unset is 0.
+/// Converts an optional number to `u32`; the schema rules out negative values. Unset becomes 0.
 fn small(number: Option<i32>) -> u32 {
     number.and_then(|number| number.try_into().ok()).unwrap_or_default()
 }

@@ -116,7 +116,7 @@ impl Owner {
         let what = format!("{}/{}", self.kind, self.name);
         let body = match ask(client, Request::new(path).get(&self.name, &GetParams::default()), WITHIN).await {
             Ok(body) => body,
-            // The whole cluster may be in the middle of its deletion, pods included.
+            // The whole installation, including its pods, may be in the process of being deleted.
             Err(failure) if failure.is_not_found() => {
                 let text = format!("{what}, the owner of the pods, does not exist");
                 return Err(Refusal::Later(reason("NoOwner", &text), None));

@@ -1,9 +1,10 @@
-//! Watches the pods of a cluster: lists them, follows the changes, and lists them again after each error and every few minutes,
-//! so that no missed change stays missed.
+//! Watches the pods of a cluster: lists them, follows the changes, and lists them again after each error and every few
+//! minutes, so that a missed change is eventually noticed.
 //!
-//! kube's `watcher` resumes a watch that ended normally, and lists again if the server has forgotten the resource version (410).
-//! This file starts a new `watcher` after any error: one that has recovered is silent until a pod changes, and only a complete
-//! list proves that the known state is right. Of each pod only the engine's view is kept.
+//! kube's `watcher` resumes a watch that ended normally, and lists again if the server has forgotten the resource
+//! version (410). This file starts a new `watcher` after any error, because a `watcher` that has recovered is silent
+//! until a pod changes, and only a complete list proves that the known state is right. The cache keeps only the
+//! engine's view of each pod.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -32,7 +33,7 @@ const LIST_WITHIN: Duration = Duration::from_secs(30);
 const WATCH_SECONDS: u32 = 60;
 /// Maximum delay between attempts to watch. Caps kube's backoff.
 const LONGEST_PAUSE: Duration = Duration::from_secs(15);
-/// Maximum number of pods that are kept: five of the largest pools.
+/// Maximum number of cached pods: five times the maximum size of a pool.
 const PODS: usize = 50_000;
 
 /// The pods as known from the watch.
@@ -62,7 +63,7 @@ impl PodCache {
         let state = self.state();
         match &state.broken {
             Some((since, why)) if !state.complete || since.elapsed() > MAX_STALE => {
-                // Leave out the duration of the failure: it would make the text a new reason each second.
+                // Leave the failure's duration out of the text, or the reason would change every second.
                 Err(reason("WatchBroken", &format!("cannot watch pods: {why}")))
             }
             _ if !state.complete => Err(reason("NotListed", "pods have not been listed yet")),

@@ -37,7 +37,7 @@ const FILE: usize = 1 << 20;
 const FILES: usize = 64;
 /// Maximum number of workers of a pool, as in the engine.
 const WORKERS: u32 = 10_000;
-/// Maximum number of pods of a pool that have not started to work.
+/// Upper limit for `pending`, the number of a pool's pods whose workers have not registered yet.
 const PENDING: u32 = 1_000;
 /// Maximum number of concurrent tasks of a worker, as for its flag `--slots`.
 const SLOTS: u32 = 1_024;

@@ -133,7 +133,7 @@ fn waiting(status: &PodStatus) -> Option<Reason> {
     })
 }
 
-/// Why the pod has no node (*PodCondition* `PodScheduled`): "Unschedulable", with the resources that the scheduler misses, or
+/// Why the pod has no node (*PodCondition* `PodScheduled`): "Unschedulable", with the resources that are lacking, or
 /// "SchedulingGated" (*Pod Scheduling Readiness*).
 fn unscheduled(status: &PodStatus) -> Option<Reason> {
     let condition = condition(status, "PodScheduled", "False")?;

@@ -1,4 +1,5 @@
-//! A client of the real API server that records its requests, and injects the faults that a server does not give on demand.
+//! A client of the real API server that records its requests, and injects faults that a real server cannot produce on
+//! demand.
 
 use std::sync::{Arc, Mutex};
 
@@ -31,7 +32,7 @@ pub(crate) enum Fault {
 /// The faults and the requests of one client. Clones share them.
 #[derive(Clone, Default)]
 pub(crate) struct Faults {
-    /// Each change also breaks the responses that are being read, such as watches.
+    /// The current fault. Each change also aborts the responses that are still being read, such as watches.
     fault: watch::Sender<Fault>,
     /// Each request as verb and path.
     calls: Arc<Mutex<Vec<(String, String)>>>,
@@ -93,7 +94,8 @@ impl Faults {
         self.fault.send_replace(fault);
     }
 
-    /// The number of requests whose verb starts, and whose path ends, like this. The verbs are `watch` and those of HTTP.
+    /// The number of requests whose verb starts with `verb` and whose path ends with `end`. The verbs are `watch` and
+    /// the HTTP methods in lower case.
     pub(crate) fn calls(&self, verb: &str, end: &str) -> usize {
         self.calls.lock().unwrap().iter().filter(|call| call.0.starts_with(verb) && call.1.ends_with(end)).count()
     }

@@ -1,8 +1,8 @@
 //! The behaviour of a real Kubernetes API server on which this crate relies, and the crate's own code against that server.
 //!
-//! `k8s/tests/cluster/test` runs these checks. They need only an API server that authorises by RBAC, and an administrator's
-//! KUBECONFIG: no scheduler takes their pods, and they write the pods' statuses themselves. Each has its own namespaces
-//! ([`world`]). Only the definition of MapReduceJob stays installed afterwards.
+//! `k8s/tests/cluster/test` runs these checks. They need only an API server that authorises by RBAC, and an
+//! administrator's KUBECONFIG: their pods are never scheduled, and the checks write the pods' statuses themselves. Each
+//! check has its own namespaces ([`world`]). Only the definition of MapReduceJob stays installed afterwards.
 
 mod canned;
 mod cluster;
@@ -34,7 +34,7 @@ async fn run(check: impl AsyncFnOnce(&World)) {
     }
 }
 
-/// Makes a test of each check.
+/// Generates a test for each check.
 macro_rules! checks {
     ($($module:ident::$check:ident,)*) => {
         mod kubernetes {

@@ -30,7 +30,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// Timeout for everything that checks wait for. It is long enough for all checks to run in parallel.
 pub(crate) const WITHIN: Duration = Duration::from_secs(60);
-/// Events that take this long are dropped.
+/// The publisher's timeout: an event that takes this long is dropped.
 const GIVEN_UP: Duration = Duration::from_secs(5);
 /// Timeout of the cleanup.
 const TIDY_WITHIN: Duration = Duration::from_secs(60);
@@ -148,7 +148,7 @@ impl World {
         let namespace = object(json!({"metadata": {"name": name, "labels": labels}}));
         api.create(&PostParams::default(), &namespace).await.expect("the namespace is created");
         self.namespaces.lock().expect("no other test panicked").push(name.clone());
-        // Where controllers run, one of them creates this account.
+        // Create the default account here, because the server may run without the controller that normally does.
         self.account_in(&name, "default").await;
         name
     }
@@ -275,7 +275,7 @@ impl World {
         .await;
     }
 
-    /// A StatefulSet with 0 replicas, which can own pods without a controller creating its own.
+    /// A StatefulSet with 0 replicas, so that it can own pods while its controller creates none.
     pub(crate) async fn stateful_set(&self, name: &str) -> StatefulSet {
         let template = json!({"metadata": {"labels": {"app": name}},
             "spec": {"containers": [{"name": "master", "image": "gristmill.invalid/none:1"}]}});

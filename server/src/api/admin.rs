@@ -128,7 +128,7 @@ impl<E: Env, S: StateMachine> Admin for Members<E, S> {
 }
 
 impl<E: Env, S: StateMachine> Members<E, S> {
-    /// A client with which to forward a request; `None` if this node answers it itself.
+    /// A client that forwards this request to the leader; `None` if this node answers the request itself.
     fn forward<T>(&self, request: &Request<T>) -> Option<Client> {
         let (leadership, headers) = (self.node.leadership(), request.metadata());
         let leader = leadership.leader.filter(|_| !leadership.here && !headers.contains_key(PASSED_ON))?;
@@ -205,7 +205,7 @@ pub struct Client {
     within: Duration,
     /// Access token of a user. Nodes authenticate with certificates instead.
     bearer: Option<AsciiMetadataValue>,
-    /// Whether its requests are forwarded ones, which are not forwarded again.
+    /// Whether requests are marked as forwarded, so that the receiver does not forward them again.
     passed_on: bool,
 }
 
@@ -320,7 +320,7 @@ impl Client {
                 continue;
             }
             let outcome = grpc_status::outcome(&status);
-            // The last known leader may have stopped since.
+            // The node that was named as the leader may have stopped since.
             let gone = matches!(outcome, net::Error::NotSent(_)) && address != self.at;
             if !gone {
                 return Err(failed(outcome));

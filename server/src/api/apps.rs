@@ -77,7 +77,7 @@ impl StoredVersion {
 }
 
 impl Apps {
-    /// A service over a store. `data` receives the uploaded files.
+    /// Creates the service for a store. `data` receives the uploaded files.
     pub(crate) fn new(store: Shared, data: Data, node: MasterNode<World>, world: World) -> Self {
         Self { store, data, node, world, renewing: Arc::default() }
     }

@@ -1,5 +1,5 @@
-//! Bounds on what the requests of users make a master hold, for each user and for all together. So one user neither takes what
-//! the replicated log needs, nor all that other users need.
+//! Limits on the resources that requests hold on a master, for each user and in total. They keep one user from starving
+//! the replicated log or other users.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -7,15 +7,15 @@ use std::sync::{Arc, Mutex};
 use gristmill_engine::sync::lock;
 use tokio::sync::Notify;
 
-/// The budgets of a master. Its chart allows it 1 GiB of memory.
+/// The budgets of a master. They are sized for the 1 GiB of memory that the Helm chart gives it.
 pub(crate) struct Budgets {
-    /// Uploads in progress. Each has a file and a thread.
+    /// Number of uploads in progress. Each holds a file and a thread.
     pub(crate) uploads: Arc<Budget>,
-    /// Bytes of these uploads. Their bound is the free space of the disk.
+    /// Bytes that uploads in progress have on disk. They are limited only by the disk's free space.
     pub(crate) disk: Arc<Budget>,
-    /// Downloads and logs that are being sent. Each holds up to about 1 MiB.
+    /// Number of downloads and logs that are being sent. Each holds up to about 1 MiB.
     pub(crate) streams: Arc<Budget>,
-    /// Bytes of memory for larger buffers. Without them, downloads and logs go on in small pieces.
+    /// Bytes of memory for large buffers. When this budget is exhausted, downloads and logs continue in small pieces.
     pub(crate) memory: Arc<Budget>,
 }
 
@@ -30,7 +30,7 @@ impl Default for Budgets {
     }
 }
 
-/// An amount that users share.
+/// A resource with a limit for each user and a limit for all users together.
 pub(crate) struct Budget {
     of_a_user: u64,
     of_all: u64,
@@ -38,7 +38,7 @@ pub(crate) struct Budget {
     freed: Notify,
 }
 
-/// A user's part of a budget. Dropping it gives it back.
+/// A user's share of a budget, which is released on drop.
 pub(crate) struct Share {
     budget: Arc<Budget>,
     user: Arc<str>,
@@ -50,7 +50,7 @@ impl Budget {
         Arc::new(Self { of_a_user, of_all, held: Mutex::default(), freed: Notify::new() })
     }
 
-    /// `None` if the amount is not free. One above a user's bound takes all of that user's.
+    /// Reserves `amount`, capped at the limit for one user. `None` if that much is not available.
     pub(crate) fn take(self: &Arc<Self>, user: &Arc<str>, amount: u64) -> Option<Share> {
         let (mut held, amount) = (lock(&self.held), amount.min(self.of_a_user));
         let (own, all) = (held.get(user).copied().unwrap_or(0), held.values().sum::<u64>());
@@ -65,10 +65,10 @@ impl Budget {
         Share { budget: self.clone(), user: user.clone(), amount: 0 }
     }
 
-    /// Waits until one is free.
+    /// Waits until one unit is available, and reserves it.
     pub(crate) async fn one(self: &Arc<Self>, user: &Arc<str>) -> Share {
         loop {
-            // Created first, so that no release in between is missed.
+            // Subscribe before trying, so that a release in between is not missed.
             let freed = self.freed.notified();
             if let Some(share) = self.take(user, 1) {
                 return share;
@@ -79,7 +79,7 @@ impl Budget {
 }
 
 impl Share {
-    /// Adds to a share of a budget without bounds. Returns all that its user now holds.
+    /// Grows the share without checking limits, so use it only on an unlimited budget. Returns the user's new total.
     pub(crate) fn grow(&mut self, amount: u64) -> u64 {
         self.amount += amount;
         let mut held = lock(&self.budget.held);

@@ -123,7 +123,7 @@ impl Guard {
         found
     }
 
-    /// The error for a request that is not a gRPC call, and that no route or page has taken.
+    /// The error for a request that is not a gRPC call and matches no route or page.
     fn no_page(&self, path: &str) -> Status {
         let next_step = match self.0.node {
             Some(_) => "see /v1/openapi.json for the routes of the API",
@@ -249,7 +249,7 @@ async fn answered(guard: Guard, call: String, mut request: Request, next: Next) 
             next.run(request).await
         }
         Err(why) => {
-            // An invalid token has not been recorded yet, because it identifies no user.
+            // Audit invalid tokens here: they fail before the rights check, which audits all other rejections.
             if matches!(&why, ApiError::Refused { code: Code::Unauthenticated, message, .. } if *message != Denial::Unknown.to_string())
             {
                 guard.audit_rejection(&Caller::Nobody, &call, &from, &why);

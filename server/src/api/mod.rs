@@ -1,7 +1,7 @@
 //! The calls that a node serves.
 //!
 //! Each call passes `guard`, which checks the caller, and reaches one of the gRPC [`services`]. `http` offers the same
-//! calls as JSON. Only `health` answers without a login.
+//! calls as JSON. Health checks (`health`) need no login.
 
 pub mod admin;
 pub(crate) mod apps;

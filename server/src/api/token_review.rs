@@ -284,7 +284,8 @@ struct User {
 fn account_of(answer: &[u8], audience: &str) -> Result<Option<Arc<str>>, String> {
     let review: Review = serde_json::from_slice(answer).map_err(|_| "its answer is not a TokenReview".to_string())?;
     let Status { authenticated, audiences, user } = review.status;
-    // An API server without support for audiences returns none: the token is then meant for the API server itself.
+    // An API server that does not support audiences returns an empty list. The token is then meant for the API server
+    // itself.
     if !authenticated || !audiences.iter().any(|one| one == audience) {
         return Ok(None);
     }

@@ -75,7 +75,7 @@ pub fn lock(data: &Path) -> Result<File, Error> {
     }
 }
 
-/// The state of the folder's master on its way to membership in a cluster.
+/// How far the folder's master has got in becoming a member of a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
     /// The master is creating its cluster.

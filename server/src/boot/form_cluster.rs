@@ -40,7 +40,7 @@ pub(crate) struct Peers {
     pub(crate) token: u64,
 }
 
-/// How a master gets its cluster.
+/// Whether this master creates the cluster or joins it.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Turn {
     /// Creates the cluster.

@@ -47,7 +47,7 @@ impl Master {
         if let Some(wanted) = &part.restore {
             restore::begin(data, wanted, here, &world).await?;
         }
-        // If this fails, the first registration of a worker creates it.
+        // Ignore a failure: the store's id is then created when the first worker registers.
         let _ = identity::create(store).await;
         let membership = membership::find(process, part, listener).await?;
 

@@ -17,7 +17,7 @@ use crate::world::World;
 
 /// Timeout for a new master to join its cluster.
 const JOIN_WITHIN: Duration = Duration::from_secs(60);
-/// Pause between attempts to log the id of a new cluster.
+/// Pause between attempts to commit the id of a new cluster to the log.
 const INIT_EVERY: Duration = Duration::from_millis(20);
 /// Pause between attempts to join a cluster, or to update this master's address in it.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -79,7 +79,8 @@ async fn join(cluster: u64, masters: &[String], channels: &Channels, me: &Peer) 
 
 async fn join_at(client: &admin::Client, cluster: u64, me: &Peer) -> Result<(), admin::Error> {
     client.add(cluster, me).await?;
-    // A member with the same address is this master, before it lost its folder: two nodes cannot share an address.
+    // Two nodes cannot share an address, so another member with this one is this master's old identity, from before it
+    // lost its folder.
     let status = client.status().await?;
     let before = status.voters.iter().chain(&status.learners).filter(|m| m.address == me.address && m.id != me.id);
     for member in before {

@@ -45,7 +45,7 @@ use process::Process;
 pub(super) const SCRATCH: &str = "scratch";
 /// Timeout for a stopping worker to put its segments into the store.
 const DRAIN_WITHIN: Duration = Duration::from_secs(300);
-/// Interval at which a stopping worker without results checks whether a leader is left that it can leave.
+/// Interval at which a draining worker with nothing to hand over checks whether the cluster still has a leader.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a starting worker looks for a master before it logs why it finds none.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(5);
@@ -65,7 +65,7 @@ pub enum Error {
     /// A call to another master failed.
     #[error(transparent)]
     Admin(#[from] admin::Error),
-    /// The master at `--join` does not answer, or rejects this one.
+    /// The master at `--join` does not answer, or rejects this master.
     #[error("cannot join the cluster: {0}")]
     Join(String),
     /// A folder cannot be used.
@@ -129,17 +129,18 @@ pub struct Common {
     pub metrics: Option<String>,
 }
 
-/// Settings for the network between the nodes. Those that are unset have their defaults.
+/// Settings for the network between the nodes. Unset fields use their defaults.
 #[derive(Debug, Clone, Copy, Default)]
 #[non_exhaustive]
 pub struct Network {
     /// The IP address behind the advertised name, if DNS may not know it yet.
     pub ip: Option<IpAddr>,
-    /// Shortest time without a heartbeat after which a master starts an election. The timeouts of connections follow it.
+    /// Shortest time without a heartbeat after which a master starts an election. Connection timeouts are derived from
+    /// it.
     pub election_timeout: Option<Duration>,
     /// Interval between the leader's heartbeats. By default a third of the election timeout.
     pub heartbeat: Option<Duration>,
-    /// The leader declares a worker lost that has not polled for this long.
+    /// How long a worker may go without polling before the leader declares it lost.
     pub worker_timeout: Option<Duration>,
 }
 
@@ -223,8 +224,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a node with these roles and their apps. It then answers requests. A master waits until it has found its
-    /// cluster.
+    /// Starts a node with these roles and their apps. Once this returns, the node answers requests. For a master, this
+    /// waits until it has found its cluster.
     ///
     /// # Errors
     /// Why the node did not start.
@@ -272,16 +273,16 @@ impl Node {
         })
     }
 
-    /// Sets how long the history and the logs of a job stay after its end. By default they stay for ever.
+    /// Sets how long a job's history and logs are kept after the job ends. By default they are kept forever.
     pub fn set_retention(&self, retention: Duration) {
         self.master.iter().for_each(|master| master.node.set_retention(retention));
     }
 
-    /// Leads and works, until `stop` completes or the worker has drained. Calls `ready` with the node's address once the
-    /// node belongs to the cluster.
+    /// Runs the master and the worker until `stop` completes or the worker has drained. Calls `ready` with the node's
+    /// address once the node belongs to the cluster.
     ///
     /// # Errors
-    /// Why the node has ended. It must not be stopped then.
+    /// Why the node has ended. Do not call `stop` after an error.
     pub async fn serve(&mut self, ready: impl FnOnce(&str), stop: impl Future<Output = ()>) -> Result<(), Error> {
         let mut stop = pin!(stop);
         let leading = self.lead();
@@ -313,7 +314,7 @@ impl Node {
         Err(Error::Ended(why))
     }
 
-    /// Starts the master's task, which returns why it has ended.
+    /// Spawns the master's main loop. The task returns the reason why the master ended.
     fn lead(&self) -> Option<JoinHandle<String>> {
         let node = self.master.as_ref()?.node.clone();
         Some(tokio::spawn(async move { node.run().await }))
@@ -336,7 +337,8 @@ impl Node {
             self.tasks.push(tokio::spawn(say_where(node.clone(), channels.clone(), here.clone())));
             self.tasks.push(tokio::spawn(master.apps.clone().collect_for_ever()));
         } else {
-            // The worker's own errors do not tell a wrong secret or certificate from a broken connection.
+            // The worker's own errors do not distinguish a wrong secret or certificate from a broken connection, so
+            // diagnose the connection separately.
             let (finder, notes) = (self.finder(EXPLAIN_AFTER), self.process.notes.clone());
             self.tasks.push(tokio::spawn(async move {
                 if let Err(why) = finder.find(|_| ()).await {
@@ -379,7 +381,7 @@ impl Node {
         })
     }
 
-    /// Completes once a draining worker has nothing to hand over, and no leader to report its end to.
+    /// Completes once a draining worker has nothing to hand over and finds no leader to deregister from.
     async fn idle_and_alone(&self, worker: &Worker<World>) {
         loop {
             tokio::time::sleep(LEADER_CHECK_INTERVAL).await;
@@ -456,15 +458,15 @@ pub(super) struct Times {
 }
 
 impl Times {
-    /// The values for releases.
+    /// The timeouts of release builds.
     pub(super) fn released() -> Self {
         let times = Self {
             log: gristmill_raft::Options::new(0),
             leader: Config::default(),
             master_timeout: worker::MASTER_TIMEOUT,
         };
-        // A heartbeat must be answered before the next is due, even from another zone by a container that is throttled for
-        // 100 ms.
+        // A heartbeat must be answered before the next one is due, even if the follower is in another zone and its
+        // container is throttled for 100 ms.
         times.with(Network { election_timeout: Some(Duration::from_millis(600)), ..Network::default() })
     }
 
@@ -476,7 +478,7 @@ impl Times {
         times.with(network)
     }
 
-    /// The same times, apart from those that `network` sets.
+    /// Overrides the times that `network` sets.
     pub(super) fn with(mut self, network: Network) -> Self {
         let Self { log, leader, .. } = &mut self;
         if let Some(time) = network.election_timeout {

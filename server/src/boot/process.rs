@@ -27,7 +27,7 @@ pub(super) struct Process {
     pub(super) common: Common,
     /// Address at which other nodes reach this one.
     pub(super) here: String,
-    /// The IP address behind it, if that is known.
+    /// The IP address that `here` resolves to, if known.
     pub(super) ip: Option<IpAddr>,
     pub(super) times: Times,
     pub(super) channels: Channels,
@@ -61,7 +61,8 @@ impl Process {
         let connector = Connector { wire: common.wire.clone(), ..Connector::new(times.log.election_min) };
         let metrics = Metrics::new()?;
         let counted = metrics.clone();
-        // The other masters need this one for their quorum. At a first start, the store's address is more likely wrong.
+        // A member starts even if the store is down, because the other masters need it for their quorum. On a first
+        // start, the store's address is more likely to be wrong, so fail.
         let is_member = has_master && matches!(folder::cluster(&common.data), Ok(Some(_)));
         let tolerate = |e| {
             if !is_member {

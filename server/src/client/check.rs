@@ -1,8 +1,8 @@
-//! What masters tell a finder: whether they have a leader now, and who the other masters are.
+//! What a finder learns from a master: whether it currently has a leader, and the addresses of the other masters.
 //!
-//! The first is a gRPC health check of the service `gristmill.leader`, which needs no login. Unlike the other checks
-//! it asks a quorum each time, because a follower keeps naming a dead leader until the next election. The second is
-//! in the headers of `Access.WhoAmI`, so that only users see the addresses.
+//! The leader check is a gRPC health check of the service `gristmill.leader`, which needs no login. Unlike the other
+//! checks it asks a quorum each time, because a follower keeps naming a dead leader until the next election. The
+//! addresses are in the response headers of `Access.WhoAmI`, so that only authenticated users see them.
 
 use std::time::Duration;
 
@@ -22,11 +22,11 @@ use crate::api::health::has_caught_up;
 use crate::net::channels::Channels;
 use crate::world::World;
 
-/// Name of the checked service. With `/ID` appended, only the cluster with that id has it.
+/// Service name of the leader check. With `/ID` appended, the check succeeds only in the cluster with that id.
 const LEADER: &str = "gristmill.leader";
-/// Answer of a worker. Proxies do not use this code.
+/// Status code with which a worker answers the leader check. Proxies do not use this code.
 pub(super) const NO_MASTER: Code = Code::FailedPrecondition;
-/// Answer of a master that has no cluster yet. Proxies do not use this code.
+/// Status code with which a master that has no cluster yet answers the leader check. Proxies do not use this code.
 pub(super) const NO_CLUSTER: Code = Code::Aborted;
 /// Time limit for a quorum to confirm the leader.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(2);
@@ -35,7 +35,7 @@ const CLUSTER: &str = "gristmill-cluster";
 /// Header with the addresses of the masters, separated by commas.
 const MASTERS: &str = "gristmill-masters";
 
-/// The service to check for a leader of this cluster, or of any cluster.
+/// The service name that checks for a leader of this cluster, or of any cluster if `cluster` is `None`.
 pub(super) fn service(cluster: Option<&str>) -> String {
     cluster.map_or_else(|| LEADER.into(), |cluster| format!("{LEADER}/{cluster}"))
 }

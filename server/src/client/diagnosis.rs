@@ -21,7 +21,7 @@ const ALERT: u8 = 21;
 pub(crate) struct Miss {
     /// What is wrong and what to do, in one line.
     pub(crate) why: String,
-    /// Whether a master that is starting looks like this.
+    /// Whether the problem may be temporary, because a master that is still starting shows the same symptom.
     pub(super) may_pass: bool,
 }
 
@@ -39,7 +39,7 @@ impl Miss {
 pub(crate) async fn diagnose(connector: &Connector, address: &str, advice: &str) -> Option<Miss> {
     let greeted = async {
         let (mut stream, mut first) = (connector.open(address).await?, [0; 4]);
-        // A server that has closed the connection may have sent its reason before.
+        // Ignore write errors: a server that has closed the connection may have sent its reason first.
         let _ = stream.write_all(GREETING).await;
         let _ = stream.flush().await;
         stream.read_exact(&mut first).await.map(|_| first)

@@ -1,7 +1,7 @@
 //! Finds a master that can serve requests, among several addresses, and waits for one that is starting.
 //!
-//! Commands connect through a [`Finder`], and so does a master that joins a cluster. `check` is the question that it
-//! asks each master. `diagnosis` explains why an address gave no answer.
+//! Commands connect through a [`Finder`], and so does a master that joins a cluster. `check` defines the health check
+//! that the finder sends to each master. `diagnosis` explains why an address gave no answer.
 
 pub(crate) mod check;
 pub(crate) mod diagnosis;
@@ -33,7 +33,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const HEAD_START: Duration = Duration::from_millis(100);
 /// Time limit for the answer of a master that has accepted the connection.
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
-/// A search that takes longer is reported.
+/// How long a search may take before the user is notified of the wait.
 const REPORT_AFTER: Duration = Duration::from_secs(2);
 
 /// The masters of a cluster, as one of them listed them.
@@ -51,13 +51,14 @@ pub struct Finder {
     pub connector: Connector,
     /// The addresses that the user named, in order of preference.
     pub named: Vec<String>,
-    /// Further masters. One is used only if it confirms the cluster's id: another cluster may have its address now.
+    /// Further masters. Each is used only if it confirms the cluster's id, because another cluster may have taken over
+    /// its address.
     pub others: Members,
     /// How long to wait for a master that listens and has a leader.
     pub wait: Duration,
     /// Whether a master with a leader is preferred. If false, any node that answers is used.
     pub wants_leader: bool,
-    /// What to do if nothing listens at an address.
+    /// Advice for the error message if nothing listens at an address.
     pub advice: &'static str,
 }
 
@@ -68,8 +69,8 @@ impl Finder {
         Self { connector, named, others, wait, wants_leader: true, advice: START_THE_MASTER }
     }
 
-    /// Returns a connection that looks for a master on first use, and again after it breaks. It waits only once for
-    /// each outage. `report` is as in [`Finder::find`].
+    /// Returns a connection that looks for a master on first use, and again after it breaks. All attempts during one
+    /// outage share a single wait. `report` is as in [`Finder::find`].
     ///
     /// # Errors
     ///
@@ -77,7 +78,7 @@ impl Finder {
     pub fn channel(self, report: fn(&str)) -> Result<Channel, address::Error> {
         self.named.iter().try_for_each(|address| self.connector.wire.check(address))?;
         let endpoint = self.connector.endpoint(self.named.first().map_or("", String::as_str))?;
-        // When the wait for the current outage ends.
+        // Deadline of the wait during the current outage.
         let outage = Arc::new(Mutex::new(None));
         let connect = move |_: Uri| {
             let (finder, outage) = (self.clone(), outage.clone());
@@ -99,8 +100,9 @@ impl Finder {
         Ok(endpoint.connect_with_connector_lazy(tower::service_fn(connect)))
     }
 
-    /// Returns the address of a master with a leader, or after the wait that of any master that answers: some requests
-    /// need no leader. `report` gets a line if the search takes long, and one if it finds no leader.
+    /// Returns the address of a master that has a leader. If none has one by the end of the wait, returns any master
+    /// that answers, because some requests need no leader. `report` is called with a message if the search takes long,
+    /// and if it finds no leader.
     ///
     /// # Errors
     ///
@@ -133,7 +135,8 @@ impl Finder {
         for (rank, address) in (0u32..).zip(self.named.iter().chain(others)) {
             let (finder, address) = (self.clone(), address.clone());
             attempts.spawn(async move {
-                // Even a sleep of no time lasts until the timer's next millisecond.
+                // Skip the sleep for the first address: even a zero sleep lasts until the timer's next millisecond
+                // tick.
                 if rank > 0 {
                     sleep(HEAD_START * rank).await;
                 }
@@ -197,7 +200,7 @@ impl Finder {
             check::NO_MASTER => Err(Miss::lasting(refusal)),
             check::NO_CLUSTER => Err(Miss::passing(refusal)),
             _ if must_confirm => Err(Miss::lasting(format!("{address} belongs to another cluster"))),
-            // An earlier release, or a proxy that does not pass health checks.
+            // Assume a leader: this is an earlier release, or a proxy that does not forward health checks.
             _ => Ok(true),
         }
     }

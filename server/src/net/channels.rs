@@ -1,7 +1,7 @@
 //! Connections to other nodes: two for every address, opened on first use.
 //!
 //! Calls and bulk data use separate connections, so that a heartbeat never waits behind a snapshot. Both are replaced
-//! when a node tells that it has moved (`routes`).
+//! when a node announces a new IP address (`routes`).
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -93,7 +93,8 @@ impl Channels {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Tells other nodes from now on that the master at `address` has this IP address.
+    /// Records that the master at `address` has this IP address. Later calls and answers carry the route to other
+    /// nodes.
     pub(crate) fn announce(&self, address: &str, ip: IpAddr, now_ms: u64) {
         self.kept().routes.add(address, ip, now_ms);
     }
@@ -127,7 +128,8 @@ impl Channels {
         answer
     }
 
-    /// Makes the services of a master learn routes from masters, and tell them to all nodes.
+    /// Wraps a master's services, so that they read routes from the calls of masters and add all known routes to
+    /// answers to nodes.
     pub(crate) fn routing(&self, services: tonic::service::Routes) -> tonic::service::Routes {
         let channels = self.clone();
         let exchange = move |request: Request, next: Next| {

@@ -110,7 +110,8 @@ impl Connector {
     }
 }
 
-/// Connects to the first IP address that accepts. That of a deleted pod never answers, so none is waited for.
+/// Connects to the first IP address that accepts. The attempts overlap, because the address of a deleted pod never
+/// answers.
 async fn connect(address: &str, ip: Option<IpAddr>) -> io::Result<TcpStream> {
     let resolved = async {
         let all = (0..).zip(lookup_host(address).await?);
@@ -124,7 +125,7 @@ async fn connect(address: &str, ip: Option<IpAddr>) -> io::Result<TcpStream> {
 }
 
 async fn after<T>(pause: Duration, work: impl Future<Output = T>) -> T {
-    // Even a sleep of no time lasts until the timer's next millisecond.
+    // Even a zero sleep lasts until the timer's next millisecond tick.
     if !pause.is_zero() {
         sleep(pause).await;
     }

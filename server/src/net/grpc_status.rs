@@ -53,8 +53,8 @@ pub async fn within<T>(within: Duration, call: impl Future<Output = Result<Respo
     }
 }
 
-/// Converts the status of a failed call to an error. Only if no connection could be opened is it certain that nothing was
-/// sent.
+/// Converts the status of a failed call to an error. A request is reported as unsent only if no connection could be
+/// opened.
 pub fn outcome(status: &Status) -> Error {
     if never_connected(status) {
         return Error::NotSent(status.message().into());
@@ -90,8 +90,8 @@ pub fn status(error: Error) -> Status {
 /// Reason in the error details if a job's output already exists.
 pub(crate) const OUTPUT_EXISTS: &str = "OUTPUT_EXISTS";
 
-/// Reason in the error details if a call changed nothing, and may succeed later. The code alone does not tell: the network
-/// stack uses it too.
+/// Reason in the error details if a call changed nothing, and may succeed later. The status code alone is ambiguous,
+/// because the network stack uses it too.
 pub(crate) const UNAVAILABLE: &str = "UNAVAILABLE";
 
 /// Whether a master has answered that it cannot serve a call now, and has changed nothing.

@@ -1,22 +1,22 @@
-//! IP addresses of nodes, which they tell each other because DNS lags behind.
+//! IP addresses of nodes, which the nodes exchange directly because DNS lags behind.
 //!
 //! A pod that is replaced keeps its name and gets another IP address. For 30 s, the TTL that kubeadm gives CoreDNS,
-//! other pods then resolve the name to the old address, or not at all. So a master that knows its IP address puts it into
-//! a header of its calls and answers, together with those that it has heard from other masters. A worker appends its
-//! own to the address that it registers. Such an IP address is only tried first: DNS is still asked, and certificates
-//! are checked for the name.
+//! other pods then resolve the name to the old address, or not at all. So a master that knows its IP address puts it
+//! into a header of its calls and answers, together with the addresses that it has learned from other masters. A worker
+//! appends its IP address to the address that it registers. Such an IP address is only a hint that is tried first: DNS
+//! is still queried, and certificates are checked against the host name.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 /// Header with routes, separated by commas, each as `HOST:PORT@IP SINCE_MS`.
 pub(crate) const HEADER: &str = "gristmill-routes";
-/// Maximum number of routes that are kept: the newest ones.
+/// Maximum number of routes. Beyond it, the oldest route is dropped.
 const MAX_ROUTES: usize = 16;
 /// Maximum length of an address in a route, in bytes.
 const MAX_ADDRESS_BYTES: usize = 260;
 
-/// An address with the IP address that its host has.
+/// Appends the IP address of a host to its address, as `HOST:PORT@IP`.
 pub(crate) fn join(address: &str, ip: IpAddr) -> String {
     format!("{address}@{ip}")
 }
@@ -27,7 +27,7 @@ pub(crate) fn split(address: &str) -> (&str, Option<IpAddr>) {
     joined.unwrap_or((address, None))
 }
 
-/// The IP address of each master, and when it started there, in milliseconds since 1970.
+/// The IP address of each master, and since when the master has had it, in milliseconds since 1970.
 #[derive(Debug, Default)]
 pub(super) struct Routes(BTreeMap<String, (u64, IpAddr)>);
 

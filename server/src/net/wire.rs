@@ -151,7 +151,7 @@ pub struct PeerIdentity {
     pub certificate: bool,
     /// The peer's roles, from its certificate or because it knows the cluster's secret.
     pub roles: Roles,
-    /// The peer's address, unless the system had already forgotten it.
+    /// The peer's address. `None` if the socket was already disconnected.
     pub peer: Option<SocketAddr>,
 }
 

@@ -54,8 +54,9 @@ impl HttpService for Reader {
             // complete even if only a range was requested: https://cloud.google.com/storage/docs/transcoding
             request.headers_mut().insert(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
         }
-        // MinIO closes a connection without notice after it has refused a write. The library retries the next request if
-        // that connection ends in order, but not if it is reset.
+        // MinIO closes a connection without notice after it has refused a write. The library retries the next request
+        // if that connection was closed cleanly, but not if it was reset. So report a reset as an error kind that it
+        // retries.
         let mut response = self.client.execute(request).await.map_err(|e| match e.kind() {
             HttpErrorKind::Interrupted => HttpError::new(HttpErrorKind::Request, std::io::Error::other(e)),
             _ => e,
@@ -75,8 +76,8 @@ impl HttpService for Reader {
     }
 }
 
-/// Removes keys from a page of a listing that the library cannot represent. Returns odd keys such as `a//b`. Drops the
-/// empty objects called `folder/` that web consoles create as folders.
+/// Removes the keys that the library cannot represent from a page of a listing. Returns the page and the removed keys,
+/// such as `a//b`, except for the empty objects called `folder/` that web consoles create as folders.
 fn without_odd_keys(page: &[u8]) -> Result<(Bytes, OddKeys), quick_xml::Error> {
     let mut reader = quick_xml::Reader::from_reader(page);
     let (mut kept, mut odd, mut copied) = (Vec::with_capacity(page.len()), OddKeys::default(), 0);

@@ -11,7 +11,8 @@ use super::Location;
 pub struct Attach {
     pub(super) location: Location,
     pub(super) attached: Attached,
-    /// What the names of the variables for its address and credentials begin with, before `AWS_` and the like.
+    /// Prefix of the environment variables with the bucket's address and credentials, such as `LAKE_` in
+    /// `LAKE_AWS_REGION`.
     pub(super) prefix: String,
 }
 

@@ -27,15 +27,16 @@ use super::failure::NO_CREDENTIALS;
 use super::open::is_yes;
 use super::silence;
 
-/// Credentials are looked up again this long before they expire. If they do not expire, after this time: a file may have
-/// new ones.
+/// Credentials are renewed this long before they expire. Credentials without an expiry are reloaded at this interval,
+/// because their file may have changed.
 const RENEWAL: Duration = Duration::from_secs(300);
 /// Shortest interval between lookups while the last credentials are valid.
 const PAUSE: Duration = Duration::from_secs(10);
 
 type Cause = Box<dyn std::error::Error + Send + Sync>;
 
-/// Fills in what the variables leave open from the selected profile of `~/.aws`, and sets the source of credentials.
+/// Fills in the settings that the variables do not set from the selected profile in `~/.aws`, and sets the source of
+/// credentials.
 pub(super) fn configured(
     mut builder: AmazonS3Builder,
     variables: &[(String, String)],
@@ -47,7 +48,8 @@ pub(super) fn configured(
     let profiles = profiles.ok_or("cannot read the profiles in ~/.aws")?;
     let has = |builder: &AmazonS3Builder, key| builder.get_config_value(&key).is_some_and(|value| !value.is_empty());
     let says_yes = |key| builder.get_config_value(&key).is_some_and(|value| is_yes(&value));
-    // The variables come first. `object_store` understands them, and it alone can fall back to IMDSv1.
+    // The variables take precedence. `object_store` reads them itself, and unlike `aws-config` it can fall back to
+    // IMDSv1.
     let is_settled = [Key::AccessKeyId, Key::SecretAccessKey].into_iter().any(|key| has(&builder, key))
         || [Key::WebIdentityTokenFile, Key::RoleArn].into_iter().all(|key| has(&builder, key))
         || [Key::SkipSignature, Key::ImdsV1Fallback].into_iter().any(says_yes);
@@ -55,7 +57,7 @@ pub(super) fn configured(
         Err(_) if is_settled => return Ok(builder),
         profiles => profiles.map_err(|e| with_causes(&e))?,
     };
-    // Without this check, the library would go on to the machine's credentials if there are no profiles at all.
+    // Without this check, `aws-config` would fall back to the machine's credentials if there are no profiles at all.
     if let Ok(name) = env.get("AWS_PROFILE")
         && !(is_settled || name.is_empty() || profiles.get_profile(&name).is_some())
     {
@@ -70,7 +72,7 @@ pub(super) fn configured(
         return Ok(builder);
     }
     let chain = Chain {
-        // The services of machines and containers have no TLS.
+        // The credential endpoints of machines and containers use plain HTTP.
         http: silence::client(&options.clone().with_allow_http(true))?,
         region: builder.get_config_value(&Key::Region).unwrap_or_else(|| "us-east-1".into()),
         metadata: builder.get_config_value(&Key::MetadataEndpoint),
@@ -79,12 +81,12 @@ pub(super) fn configured(
     Ok(builder.with_credentials(Arc::new(chain)))
 }
 
-/// The credentials of the profile, else of the container, else of the machine.
+/// Looks for credentials in the profile, then in the container, then on the machine.
 #[derive(Debug)]
 struct Chain {
     http: HttpClient,
     region: String,
-    /// The address of the machine's metadata, if `object_store`'s variable for it is set.
+    /// The address of the instance metadata service, if `object_store`'s variable for it is set.
     metadata: Option<String>,
     /// The last credentials, and when to look them up again.
     found: Mutex<Option<(Credentials, SystemTime)>>,
@@ -153,8 +155,8 @@ fn with_causes(e: &dyn std::error::Error) -> String {
 #[derive(Clone, Debug)]
 struct Http {
     client: HttpClient,
-    /// The library's own time limit for a request. Only if it ends a request to the machine's metadata does the library
-    /// conclude that this machine has no credentials.
+    /// The request timeout that `aws-config` asks for. It concludes that this machine has no credentials only if a
+    /// request to the instance metadata service ends by this timeout.
     within: Option<Duration>,
 }
 

@@ -1,5 +1,5 @@
-//! Tells whether a worker has the same store as its master. Their `--store` cannot be compared: one folder may have two
-//! paths, and two services may have a bucket of the same name.
+//! Checks whether a worker has the same store as its master. Comparing their `--store` values is not enough: one folder
+//! may have two paths, and two services may have a bucket of the same name.
 //!
 //! So the first master writes a random id into the store, and workers send the id that they find when they register.
 
@@ -10,7 +10,7 @@ use tonic::metadata::MetadataMap;
 
 /// Name of the object with the id.
 const OBJECT: &str = ".gristmill/store-id";
-/// Header with the id in hexadecimal. It is empty if the worker's store has none.
+/// Header with the id in hexadecimal. It is empty if the worker's store has no id.
 const HEADER: &str = "gristmill-store";
 /// Length of an id, in bytes.
 const ID_BYTES: u64 = 16;

@@ -21,10 +21,10 @@ use super::outage::persistently;
 use super::read_ahead::{Download, ReadAhead, Readers, io_error, stopped, unless_stopped};
 use super::{Location, variables};
 
-/// The first bytes of objects of at least this size, in bytes, are downloaded when the inputs are listed: the engine
-/// examines them before it splits an input.
+/// Objects of at least this many bytes have their first bytes downloaded when the inputs are listed, because the engine
+/// examines those bytes before it splits an input.
 const EXAMINED: u64 = 256 << 10;
-/// Maximum number of URLs that are looked up, or objects whose first bytes are read, at the same time.
+/// Maximum number of concurrent URL lookups, and of concurrent reads of first bytes.
 const ABREAST: usize = 64;
 
 /// An object in a bucket.
@@ -185,7 +185,7 @@ struct Content {
     all: Arc<ReadAhead<Listed>>,
     number: usize,
     head: Bytes,
-    /// Whether a job may need only a few of its bytes, so that none are downloaded beyond those that it peeks at.
+    /// Whether a job may need only a small part of the object. If so, a peek downloads only the requested bytes.
     is_picked: bool,
     version: String,
 }

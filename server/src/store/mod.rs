@@ -150,7 +150,7 @@ enum Backend {
 }
 
 impl Backend {
-    /// Opens the store. `tolerate` gets the error of a bucket that does not answer, and decides whether that is a failure.
+    /// Opens the store. If a bucket does not answer, `tolerate` receives the error and decides whether opening fails.
     async fn open(location: &Location, tolerate: impl FnOnce(Error) -> Result<(), Error>) -> Result<Self, Error> {
         #[cfg(not(feature = "objects"))]
         let _ = tolerate;
@@ -180,7 +180,7 @@ impl Backend {
         }
     }
 
-    /// Opens an attached bucket. The node starts although the bucket does not answer.
+    /// Opens an attached bucket. Succeeds even if the bucket does not answer, so that the node can start.
     #[cfg(feature = "objects")]
     async fn attach(attach: &Attach) -> Result<Self, Error> {
         let own = variables().filter_map(|(name, value)| Some((name.strip_prefix(&attach.prefix)?.to_string(), value)));

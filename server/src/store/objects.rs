@@ -254,7 +254,8 @@ impl Objects {
             Ok((meta, bytes)) if version(&meta) == *listed && bytes.len() as u64 == range.end - range.start => {
                 return Ok(bytes);
             }
-            // Stores also reject a range beyond the end of an object. If they reject the lookup too, nothing is known.
+            // Stores also reject a range beyond the end of an object, so a rejection may mean that the object has
+            // shrunk. Return the original error unless a lookup confirms a change.
             Err(e) if e.kind != Kind::Denied || !self.has_changed(name, listed).await => return Err(e),
             _ => {}
         }

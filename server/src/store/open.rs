@@ -55,7 +55,7 @@ pub(super) fn client(location: &Location, variables: &[(String, String)], limits
     })
 }
 
-/// Refuses an address that the library would reject with "builder error", or panic at.
+/// Rejects an address for which the library would panic or report only "builder error".
 fn check_scheme(endpoint: Option<String>, allowed: Option<String>, variable: &str) -> Result<(), String> {
     let Some(endpoint) = endpoint else { return Ok(()) };
     match reqwest::Url::parse(&endpoint).as_ref().map(reqwest::Url::scheme) {
@@ -101,7 +101,7 @@ fn value<'v>(variables: &'v [(String, String)], name: &str) -> Option<&'v str> {
     variables.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
 }
 
-/// The options of all requests to S3, and of those for its credentials.
+/// The client options for requests to S3 and for requests that fetch its credentials.
 fn s3_options(variables: &[(String, String)], limits: &Limits) -> ClientOptions {
     let defaults = times(limits).into_iter().map(|(key, time)| (key, in_ms(time)));
     let given = settings(variables, "AWS_").filter_map(|(key, value)| match key {
@@ -122,7 +122,7 @@ fn endpoint(builder: &AmazonS3Builder) -> Option<String> {
     [AmazonS3ConfigKey::S3Endpoint, AmazonS3ConfigKey::Endpoint].iter().find_map(|key| builder.get_config_value(key))
 }
 
-/// Adds the bucket to the address if requests are to name it in the host.
+/// Adds the bucket's name to the endpoint's host if virtual-hosted-style requests are enabled.
 fn hosting(builder: AmazonS3Builder, bucket: &str) -> AmazonS3Builder {
     let is_hosted = builder.get_config_value(&AmazonS3ConfigKey::VirtualHostedStyleRequest).is_some_and(|v| is_yes(&v));
     match endpoint(&builder).filter(|_| is_hosted) {

@@ -15,17 +15,18 @@ use super::read_ahead::{stopped, unless_stopped};
 const WITHIN: Duration = Duration::from_secs(3600);
 /// First and longest pause between attempts.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
-/// Shortest interval between two notices of this process.
+/// Minimum interval between two outage notices, for the whole process.
 const QUIET: Duration = Duration::from_secs(60);
 
 static TELL: OnceLock<fn(&str)> = OnceLock::new();
 
-/// Sets the function that tells the user when this process waits for a bucket. Later calls have no effect.
+/// Sets the function that notifies the user when this process waits for a bucket. Later calls have no effect.
 pub fn on_outage(tell: fn(&str)) {
     TELL.get_or_init(|| tell);
 }
 
-/// Retries a call that fails temporarily, for up to an hour. `stop` ends the waiting, but not a call.
+/// Retries a call that fails temporarily, for up to an hour. `stop` interrupts the pause between attempts, but not a
+/// running call.
 pub(super) async fn persistently<T, F>(stop: &AtomicBool, mut call: impl FnMut() -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>>,

@@ -24,18 +24,19 @@ use super::outage::persistently;
 use super::read_ahead::{io_error, stopped, unless_stopped};
 use super::{Location, Shared};
 
-/// Stands for the cluster's id in the names of temporary objects, because there is no cluster.
+/// Placeholder for the cluster's id in the names of temporary objects, because there is no cluster.
 const CLUSTER: &str = "run";
 /// Maximum number of parts that are uploaded at the same time.
 const ABREAST: usize = 16;
-/// Files other than parts are mapped from this size in bytes on. Smaller ones are read: mappings are limited in number.
+/// Files other than parts are memory-mapped if they have at least this many bytes. Smaller ones are read, because the
+/// number of mappings is limited.
 const MAPPED: u64 = 1 << 20;
 
 /// The output of one job in a bucket. Dropping it deletes the job's temporary objects, but no published output.
 pub struct Output<S: Store = Shared> {
     store: Arc<S>,
     url: String,
-    /// Name of the output in `store`, which begins at the folder above the output.
+    /// Name of the output in `store`, whose root is the output's parent folder.
     name: Name,
     overwrite: bool,
     /// The job's id: 128 random bits, so that no other job uses the same temporary objects.
@@ -45,8 +46,8 @@ pub struct Output<S: Store = Shared> {
 }
 
 impl Output {
-    /// Opens the bucket, and rejects an output that the job could not publish. `scratch` gets the job's temporary
-    /// folder.
+    /// Opens the bucket, and rejects an output that the job could not publish. The job's temporary folder is created in
+    /// `scratch`.
     ///
     /// # Errors
     /// The output exists, or the bucket cannot be written.
@@ -56,10 +57,10 @@ impl Output {
         Self::begin_in(store, (url, name), overwrite, scratch, runtime)
     }
 
-    /// Reads the table that a job is going to add to; `None` if there is none yet.
+    /// Reads the table that a job will append to; `None` if the table does not exist yet.
     ///
     /// # Errors
-    /// The URL names something else, or the bucket cannot be read.
+    /// The URL names something other than a table, or the bucket cannot be read.
     pub fn table(url: &str, runtime: &Handle) -> Result<Option<Table>, error::Error> {
         let (location, name) = placed(url).map_err(|e| error::Error::Usage(format!("output {url}: {e}")))?;
         let store = runtime.block_on(Shared::open(&location)).map_err(|e| unwritable(url, e))?;
@@ -134,8 +135,8 @@ impl<S: Store> Output<S> {
         self.folder.path().join("out")
     }
 
-    /// Publishes the output that the job has written, and waits up to an hour for a bucket that fails temporarily. `stop`
-    /// ends the upload and the waiting, but not the steps that make the output visible.
+    /// Publishes the output that the job has written, and waits up to an hour for a bucket that fails temporarily.
+    /// `stop` interrupts the upload and the waiting, but not the steps that make the output visible.
     ///
     /// # Errors
     /// The output was created meanwhile, or the bucket cannot be written.
@@ -154,8 +155,8 @@ impl<S: Store> Output<S> {
         })
     }
 
-    /// Like [`Output::publish`], but adds the output to its table, which knows it by the unique id `job`. The output must have begun
-    /// with `overwrite`.
+    /// Like [`Output::publish`], but appends the output to its table, whose manifest records it under the unique id
+    /// `job`. The output must have been opened with `overwrite`.
     ///
     /// # Errors
     /// The table refuses the output, or the bucket cannot be written.
@@ -230,7 +231,7 @@ async fn put<S: Store>(store: Arc<S>, name: Name, bytes: Arc<dyn Mapping>) -> Re
     created(persistently(&AtomicBool::new(false), || store.put(&name, bytes.clone())).await)
 }
 
-/// The result of putting an object that has no other writer. If it exists, an earlier attempt succeeded.
+/// Treats "already exists" as success. The object has no other writer, so an earlier attempt must have succeeded.
 fn created(done: Result<(), Error>) -> Result<(), Error> {
     done.or_else(|e| if e.kind == Kind::AlreadyExists { Ok(()) } else { Err(e) })
 }

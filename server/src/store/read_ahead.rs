@@ -76,11 +76,11 @@ pub(super) struct ReadAhead<D> {
 #[derive(Default)]
 struct Blocks {
     all: BTreeMap<Key, Block>,
-    /// The blocks of which all was read.
+    /// Blocks that have been read completely.
     finished: BTreeSet<Key>,
     /// Sum of the blocks' weights.
     weight: u64,
-    /// Number of reads so far: the time for [`Block::used`].
+    /// Number of block requests so far: a logical clock for [`Block::used`].
     clock: u64,
 }
 
@@ -88,7 +88,7 @@ struct Block {
     weight: u64,
     /// Value of [`Blocks::clock`] at the last read that requested the block.
     used: u64,
-    /// A bit for each slice whose middle was not read yet.
+    /// One bit for each slice. It is cleared when the slice's middle byte is read.
     unread: u64,
     /// Number of readers that wait for the block.
     waits: usize,
@@ -97,8 +97,8 @@ struct Block {
 }
 
 impl Blocks {
-    /// Evicts idle blocks last used before `now` until `weight` more fits: finished ones, then the oldest. Returns whether
-    /// it fits.
+    /// Evicts idle blocks last used before `now` until there is room for `weight`: finished blocks first, then the
+    /// least recently used. Returns whether there is room.
     fn make_room(&mut self, weight: u64, limit: u64, now: u64) -> bool {
         while self.weight + weight > limit {
             let is_idle = |block: &Block| block.content.is_some() && block.waits == 0 && block.used < now;
@@ -128,7 +128,7 @@ impl Blocks {
         self.all.get(&key).is_some_and(|block| block.content.is_none())
     }
 
-    /// Ends a reader's wait for a block. The last one to wait removes a failed block, so that a later read retries it.
+    /// Ends a reader's wait for a block. The last waiter removes a failed block, so that a later read retries it.
     fn take(&mut self, key: Key) -> Option<Result<Bytes, Error>> {
         let block = self.all.get_mut(&key)?;
         block.waits -= 1;
@@ -155,7 +155,8 @@ impl<D: Download> ReadAhead<D> {
         let (key, at) = ((object, offset / BLOCK), offset % BLOCK);
         let end = BLOCK.min(at + buf.len() as u64);
         let is_gone = |blocks: &Blocks| blocks.finished.contains(&key) && !blocks.all.contains_key(&key);
-        // The last chunk of a thread overlaps the first of another by a few bytes, which are not worth a block.
+        // One thread's last chunk overlaps another thread's first chunk by a few bytes. If their block was evicted,
+        // download only these bytes.
         if (end <= SLICE / 2 || at >= BLOCK - SLICE / 2) && is_gone(&lock(&self.blocks)) {
             return self.download_at(object, &mut buf[..(end - at) as usize], offset);
         }
@@ -172,7 +173,7 @@ impl<D: Download> ReadAhead<D> {
         if self.small { self.read_at(object, buf, offset) } else { self.download_at(object, buf, offset) }
     }
 
-    /// Like [`ReadAhead::read_at`], and downloads only these bytes.
+    /// Like [`ReadAhead::read_at`], but always downloads only these bytes.
     pub(super) fn download_at(&self, object: usize, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         let end = self.objects.length(object).unwrap_or(0).min(offset + buf.len() as u64);
         if offset >= end {
@@ -195,7 +196,8 @@ impl<D: Download> ReadAhead<D> {
         blocks.take(key).unwrap_or_else(|| Err(stopped())).map_err(io_error)
     }
 
-    /// Begins a reader's wait for a block. Starts to download it and the following ones, unless they are in memory.
+    /// Registers a reader as waiting for a block. Starts to download that block and the following ones, unless they are
+    /// in memory.
     fn request(self: &Arc<Self>, blocks: &mut Blocks, wanted: Key) {
         blocks.clock += 1;
         let (now, limit) = (blocks.clock, self.readers.limit());

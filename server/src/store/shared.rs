@@ -26,12 +26,12 @@ pub struct Shared {
     report: Option<CallObserver>,
 }
 
-/// Where a name is.
+/// A name, resolved to the backend that holds it.
 struct Place<'s> {
     backend: &'s Backend,
-    /// What the name begins with, if it is a URL.
+    /// URL of the bucket if the name is a URL; otherwise empty.
     url: &'s str,
-    /// The name in the backend.
+    /// The name relative to the backend.
     rest: &'s str,
 }
 
@@ -83,7 +83,8 @@ impl Shared {
         Self::open_or(location, Err).await
     }
 
-    /// Like [`Shared::open`]. `tolerate` gets the error of a bucket that does not answer, and decides whether that is a failure.
+    /// Like [`Shared::open`]. If a bucket does not answer, `tolerate` receives the error and decides whether opening
+    /// fails.
     pub(crate) async fn open_or(
         location: &Location,
         tolerate: impl FnOnce(Error) -> Result<(), Error>,
@@ -93,7 +94,7 @@ impl Shared {
         Ok(Self { backend: Backend::open(location, tolerate).await?, url, attached, clients, report })
     }
 
-    /// Returns the same store, which also has the objects of these buckets under their URLs.
+    /// Attaches these buckets to the store. Their objects are then addressed by URL.
     ///
     /// # Errors
     /// A bucket's configuration is invalid, it is given twice, or it overlaps with the store, whose rights it would bypass.
@@ -114,7 +115,8 @@ impl Shared {
         Ok(Self { attached: attached.into(), clients: clients.into(), ..self })
     }
 
-    /// Finds the innermost bucket of a name or a prefix. No other address is ever called.
+    /// Resolves a name or a prefix to the most specific bucket that contains it. Other URLs are rejected, so no request
+    /// goes to an address that was not configured.
     fn place<'s>(&'s self, name: &'s str) -> Result<Place<'s>, Error> {
         if Name::scheme(name).is_empty() {
             return Ok(Place { backend: &self.backend, url: "", rest: name });

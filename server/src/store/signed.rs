@@ -54,7 +54,7 @@ impl From<&PartId> for Part {
 
 /// The clients for the requests of this module.
 pub(super) struct Signer {
-    /// It asks for no checksums: MinIO computes none for copied parts, and then refuses to complete the copy.
+    /// This client requests no checksums: MinIO computes none for copied parts, and then refuses to complete the copy.
     pub(super) s3: AmazonS3,
     pub(super) http: HttpClient,
 }
@@ -139,7 +139,8 @@ impl<'s> Signed<'s> {
             })?);
             at = end;
         }
-        // Not `x-amz-copy-source-if-match`: SeaweedFS 4.18 answers 412 even if the entity tag matches.
+        // Compare the entity tags afterwards instead of sending `x-amz-copy-source-if-match`, to which SeaweedFS 4.18
+        // answers 412 even if the tag matches.
         let now = object_store::ObjectStoreExt::head(self.s3, from).await;
         if now.map_err(|e| failure::of(self.action, &self.what, &e))?.e_tag != meta.e_tag {
             return Err(Error::new(Kind::Retryable, format!("cannot copy {from}: it has been changed meanwhile")));

@@ -18,13 +18,14 @@ use object_store::{ClientConfigKey, ClientOptions, PutPayload};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-/// Requests with a larger body, in bytes, are uploads.
+/// A request whose body has more bytes than this is treated as an upload.
 const UPLOAD: usize = 64 << 10;
 
 #[derive(Debug)]
 struct Client {
     plain: HttpClient,
-    /// Built for the first upload, because it loads the system's certificates.
+    /// The client without a read timeout. It is built on the first upload, because building loads the system's
+    /// certificates.
     uploads: tokio::sync::OnceCell<HttpClient>,
     options: ClientOptions,
     silence: Option<Duration>,
@@ -40,7 +41,8 @@ pub(super) fn client(options: &ClientOptions) -> object_store::Result<HttpClient
     }))
 }
 
-/// A piece of a request's body. The connection drops the pieces when it has written the last one.
+/// A piece of a request's body. The connection drops the pieces after writing the last one, which signals that the body
+/// has been sent.
 struct Piece {
     bytes: Bytes,
     _unsent: Arc<oneshot::Sender<()>>,
@@ -71,7 +73,7 @@ impl HttpService for Client {
         let unanswered = async {
             let begun = Instant::now();
             let _ = sent.await;
-            // Socket buffers may still hold part of the body, so wait for as long again as the sending took.
+            // Socket buffers may still hold part of the body, so extend the timeout by the time that sending took.
             sleep(begun.elapsed() + silence).await;
         };
         let mut response = tokio::select! {

@@ -24,7 +24,7 @@ use super::{Backend, failure};
 const MAX_CONCURRENT: usize = 4;
 /// Maximum parts of an upload. The stores' own limits are 10,000 or more.
 const MAX_PARTS: u64 = 9_000;
-/// Bytes of copies between stores that a process holds at a time, in MiB.
+/// Maximum data that a process buffers for all its copies between stores, in MiB.
 const COPYING_MIB: u32 = 128;
 
 /// The content of a new object.

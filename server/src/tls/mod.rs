@@ -106,7 +106,7 @@ pub(super) struct Sides {
     pub(super) client: Arc<ClientConfig>,
     /// Configuration for incoming connections. `None` for a client.
     pub(super) server: Option<Arc<ServerConfig>>,
-    /// When the first certificate of the node's own chain expires, in seconds since 1970.
+    /// Earliest expiry among the certificates of the node's own chain, in seconds since 1970.
     pub(super) ends_at: Option<u64>,
 }
 
@@ -204,7 +204,7 @@ impl Sides {
     }
 }
 
-/// The cryptography of all connections.
+/// The cryptography provider for all connections.
 #[allow(deprecated, reason = "ring has no post-quantum key exchange; see SECURITY.md")]
 pub(crate) fn provider() -> CryptoProvider {
     ring::default_provider()

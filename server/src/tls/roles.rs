@@ -55,7 +55,7 @@ impl Roles {
         Self { master: of.master && !self.master, worker: of.worker && !self.worker }
     }
 
-    /// The URIs that stand for these roles in a certificate.
+    /// The URIs that represent these roles in a certificate.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
         [(self.master, MASTER), (self.worker, WORKER)].into_iter().filter_map(|(has, name)| has.then_some(name))
     }

@@ -39,7 +39,7 @@ pub struct Report {
     pub workers: BTreeMap<String, WorkerReport>,
     pub failures: Vec<Failed>,
     pub failures_left_out: usize,
-    /// In two's complement.
+    /// Counters are signed, and stored here in two's complement.
     #[serde(serialize_with = "with_signs")]
     pub counters: BTreeMap<String, u64>,
     pub error: Option<String>,
@@ -112,7 +112,7 @@ pub fn state(job: &api::JobStatus) -> String {
     job.state().as_str_name().trim_start_matches("JOB_STATE_").to_lowercase()
 }
 
-/// How far a step has come, such as "3 records, 102 bytes after 19 rounds". Empty before its first round has ended.
+/// A step's progress or result, such as "3 records, 102 bytes after 19 rounds". Empty before its first round has ended.
 pub fn step_result(step: &api::StepStatus) -> String {
     let result = format!("{}, {}", counted(step.records, "record"), Size(step.bytes));
     match (step.done, step.rounds) {
@@ -164,7 +164,8 @@ fn last<'a>(failed: &[&'a Attempt]) -> impl Iterator<Item = &'a Attempt> + use<'
     failed.into_iter().skip(left_out)
 }
 
-/// Keys that can slow down a part. A key with at most one value per map cannot, so the list is empty if the maps combine.
+/// Keys with enough values to slow down a part. Keys with at most one value per map are left out, so the list is empty
+/// if the maps combine.
 fn heaviest(job: &api::JobStatus) -> Vec<HeavyKey> {
     let maps = job.maps.as_ref().map_or(0, |maps| maps.total);
     let key = |heavy: &api::HeavyKey| String::from_utf8_lossy(&heavy.key).into_owned();

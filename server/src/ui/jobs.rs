@@ -1,4 +1,4 @@
-//! The list of jobs, newest first, and the names by which all pages call a job.
+//! The list of jobs, newest first, and the display names of jobs that all pages use.
 
 use gristmill_engine::sizes::grouped;
 use gristmill_proto::v1 as api;

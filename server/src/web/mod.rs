@@ -63,7 +63,7 @@ fn guarded(mut response: Response) -> Response {
     for (name, value) in [
         (CONTENT_SECURITY_POLICY, POLICY),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
-        // Forms need the referrer to say from which page they were sent.
+        // Form handlers need the referrer to know which page a form was sent from.
         (REFERRER_POLICY, "same-origin"),
     ] {
         headers.insert(name, HeaderValue::from_static(value));

@@ -37,9 +37,9 @@ const LINES: usize = 1_000;
 const MAX_PREVIEW_BYTES: u64 = 64 << 10;
 /// Maximum lines and bytes shown of a result.
 const PREVIEW: (usize, usize) = (10, 16 << 10);
-/// Maximum parts that are read for these lines.
+/// Maximum number of parts that are read for the preview of a result.
 const PREVIEW_PARTS: u32 = 8;
-/// How long a job's page waits for the logs with its profile.
+/// How long a job's page waits for the logs that contain its profile.
 const PROFILE_WITHIN: Duration = Duration::from_secs(5);
 /// Events may arrive this late, so each request starts this long before the newest known event.
 const OVERLAP_MS: u64 = 5_000;

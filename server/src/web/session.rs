@@ -74,7 +74,7 @@ impl Web {
         job_name(self.0.cluster, number)
     }
 
-    /// Creates a cookie with these tokens. Without tokens, the cookie deletes the browser's cookie.
+    /// Creates a cookie with these tokens. Without tokens, creates an expired cookie that removes the stored one.
     pub(super) fn cookie(&self, tokens: Option<&api::TokenResponse>, secure: bool) -> Option<HeaderValue> {
         let value =
             tokens.map(|t| format!("{}~{}~{}", t.expires_ms, t.access_token, t.refresh_token)).unwrap_or_default();

@@ -1,9 +1,9 @@
 //! Lends the cores of a worker's idle slots to large tasks. Without this, the slots that finish first would wait for
 //! the slowest task of a job.
 //!
-//! A task that borrows has its own thread and one helper. The helper starts only when a core is idle, and keeps it
-//! until the slices of the current step are taken. A task that begins meanwhile does not wait: the system then shares
-//! the cores among the threads.
+//! A task that borrows a core runs on its own thread plus one helper thread. The helper starts only when a core is
+//! idle, and keeps that core until all slices of the current step have been claimed. A task that starts meanwhile does
+//! not wait: the operating system then shares the cores among the threads.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
@@ -23,7 +23,7 @@ pub(crate) struct Cores {
 }
 
 struct Usage {
-    /// Number of tasks and helpers that compute.
+    /// Number of running tasks and helpers.
     busy: usize,
     /// Earliest time at which a core is lent.
     settled_at: Instant,
@@ -38,7 +38,7 @@ impl Cores {
         self.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs the work of a task, whose core is not lent meanwhile.
+    /// Runs a task's work, and marks one core as busy meanwhile.
     pub(crate) fn occupy<T>(&self, work: impl FnOnce() -> T) -> T {
         let settle = |usage: &mut Usage| usage.settled_at = Instant::now() + SETTLE;
         self.change(|usage| {
@@ -80,7 +80,7 @@ impl Cores {
 
 impl Exec for Cores {
     fn threads(&self) -> usize {
-        // Not more, because a task divides its memory among its threads, also among those that never start.
+        // At most two, because a task divides its memory among all its threads, including helpers that never start.
         self.all.clamp(1, 2)
     }
 
@@ -91,7 +91,7 @@ impl Exec for Cores {
             return work();
         }
         thread::scope(|scope| {
-            // If the system refuses the thread, this one runs all slices.
+            // If the helper cannot be spawned, the calling thread runs all slices.
             let helper = thread::Builder::new().name("gristmill-help".into());
             let _ = helper.spawn_scoped(scope, || self.help(&is_over, work));
             let _over = OnDrop(|| self.change(|_| is_over.store(true, Relaxed)));
@@ -126,7 +126,7 @@ mod tests {
                     assert_eq!((ran.fetch_add(1, Relaxed), thread::current().id()), (slice, own));
                 });
             });
-            // Neither slice ends before the other has begun.
+            // The barrier requires both slices to run at the same time, so the helper must take one.
             cores.run(2, &|_| {
                 both.wait();
             });

@@ -1,5 +1,5 @@
-//! A worker's scratch folder with a limit. Kubernetes does not refuse a write beyond the size of an `emptyDir`, but evicts the
-//! pod, and all its tasks with it.
+//! A worker's scratch folder with a size limit. Kubernetes does not reject a write beyond the size of an `emptyDir`: it
+//! evicts the pod, with all its tasks.
 
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt as _;
@@ -12,7 +12,7 @@ use gristmill_engine::scratch::{Error, Fill, Folder, Mapping, ReadAt, Scratch, T
 use gristmill_engine::sizes::Size;
 use gristmill_engine::sync::lock;
 
-/// A measurement is repeated after this time, because user code writes to the folder too.
+/// The folder is measured again after this time, because user code also writes to it, bypassing the budget.
 const FRESH: Duration = Duration::from_secs(5);
 
 pub(crate) struct Disk {
@@ -23,14 +23,14 @@ pub(crate) struct Disk {
 struct Budget {
     root: PathBuf,
     limit: u64,
-    /// The bytes of the last measurement and of all writes since, and its time.
+    /// Bytes in use (the last measurement plus all writes since), and the time of that measurement.
     used: Mutex<(u64, Instant)>,
-    /// The bytes of files without a name, which no measurement finds.
+    /// Bytes in unnamed temporary files, which a scan of the folder does not find.
     unnamed: AtomicU64,
 }
 
 impl Budget {
-    /// The bytes that are free after `wanted` more, which are then taken. `None` if they do not fit.
+    /// Reserves `wanted` bytes, and returns how many remain free. `None` if they do not fit.
     fn take(&self, wanted: u64) -> Option<u64> {
         let (used, measured) = &mut *lock(&self.used);
         if *used + wanted > self.limit || measured.elapsed() > FRESH {
@@ -40,7 +40,7 @@ impl Budget {
     }
 }
 
-/// The bytes of all files below a folder. Files come and go meanwhile, so errors count as 0.
+/// Disk usage of all files below a folder, in bytes. Errors are ignored, because files may be deleted during the scan.
 fn size_of(root: &Path) -> u64 {
     let (mut folders, mut bytes) = (vec![root.to_path_buf()], 0);
     while let Some(folder) = folders.pop() {
@@ -53,11 +53,11 @@ fn size_of(root: &Path) -> u64 {
     bytes
 }
 
-/// A file whose writes are taken from the budget.
+/// A file whose writes are charged to the budget.
 struct Counted<W> {
     file: W,
     budget: Arc<Budget>,
-    /// Its bytes so far, if it has no name.
+    /// Bytes written so far if the file is unnamed; `None` for a named file.
     unnamed: Option<u64>,
 }
 

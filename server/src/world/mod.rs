@@ -77,10 +77,11 @@ impl World {
     }
 }
 
-/// Lets a task reuse the buffers of the one before. Fresh pages would take a fifth of a short task's time.
+/// Makes the allocator keep freed memory, so that a task reuses the previous task's buffers. Faulting in fresh pages
+/// would take a fifth of a short task's time.
 ///
-/// Once glibc has freed a mapped block, it takes smaller ones from the heap, and trims the heap only beyond twice that size
-/// (mallopt(3), `M_MMAP_THRESHOLD`).
+/// Once glibc has freed an mmapped block, it serves smaller allocations from the heap, and trims the heap only when
+/// more than twice that size is free (mallopt(3), `M_MMAP_THRESHOLD`).
 fn keep_freed_memory() {
     drop(std::hint::black_box(Vec::<u8>::with_capacity(24 << 20)));
 }

@@ -69,7 +69,7 @@ impl Needs {
 /// Access reviews: each right with the API server's answer, and whose rights they are.
 #[derive(Debug)]
 pub(super) struct Rights {
-    /// The rights are the current user's; otherwise the masters' service account's.
+    /// True if the current user's rights were checked, false if those of the masters' service account were.
     pub(super) own: bool,
     pub(super) account: String,
     pub(super) all: Vec<(Right, Lookup<bool>)>,

@@ -11,7 +11,7 @@ fn of<T: DeserializeOwned>(value: &Value) -> T {
     serde_json::from_value(value.clone()).unwrap()
 }
 
-/// Checks the verdict and the text, and that exactly the warnings and failures have a next step.
+/// Checks the verdict and the text, and that a finding has a next step if and only if it is a warning or a failure.
 fn check(found: &Finding, verdict: Verdict, part: &str) {
     assert_eq!(found.verdict, verdict, "{found:?}");
     assert!(found.what.contains(part), "{found:?} lacks {part:?}");

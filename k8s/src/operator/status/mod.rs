@@ -181,8 +181,8 @@ fn failure(reason: Reason) -> &'static str {
     }
 }
 
-/// The progress as text, such as "map 45% reduce 0%". A job with a single phase shows only this phase, and one
-/// with steps how many are done.
+/// The progress as text, such as "map 45% reduce 0%". A job with a single phase shows only that phase. A job with steps
+/// shows how many steps are done.
 fn progress(job: &JobStatus) -> String {
     if !job.steps.is_empty() {
         return format!("steps {}/{}", job.steps.iter().filter(|step| step.done).count(), job.steps.len());

@@ -25,11 +25,11 @@ pub(crate) type Pieces = Pin<Box<dyn Stream<Item = Result<api::Chunk, Status>> +
 
 /// Interval between checks that a user who downloads a file still has access.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Chunks that wait for a slow client.
+/// Maximum number of chunks that are queued for a slow client.
 const WAITING: usize = 4;
-/// Bytes read at a time by a download that got no memory for whole reads.
+/// Size of one read, in bytes, if a download could not reserve memory for full-size reads.
 const SMALL_READ: u64 = 128 << 10;
-/// What a parsed manifest takes in memory, with its text, as a multiple of its size.
+/// Memory that a parsed manifest and its text take together, as a multiple of its stored size.
 const MANIFEST_GROWTH: u64 = 3;
 
 /// A download in progress. Access is checked again during the transfer.
@@ -38,7 +38,7 @@ struct Download {
     who: Principal,
     checked_at: Instant,
     to: mpsc::Sender<Result<api::Chunk, Status>>,
-    /// Held for whole reads: the one that is being sent, and the next.
+    /// Memory reserved for two full-size reads: the one that is being sent, and the next.
     memory: Option<Share>,
     _stream: Share,
 }
@@ -93,7 +93,7 @@ impl Download {
                 break;
             }
         }
-        // The chunks that wait still count.
+        // Queued chunks still use memory, so keep the budget shares until the client has taken them.
         let _ = self.to.reserve_many(WAITING).await;
     }
 }
@@ -103,7 +103,7 @@ fn busy(what: &str) -> Status {
 }
 
 impl Data {
-    /// Begins to send an offset and length of each object.
+    /// Starts a download that sends the same `range` (offset and length) of each object.
     pub(crate) fn download(&self, who: &Principal, names: Vec<Name>, range: (u64, u64)) -> Result<Pieces, Status> {
         let stream = self.budgets.streams.take(&who.name, 1).ok_or_else(|| busy("sends too many files at a time"))?;
         let ((to, receive), data, who) = (mpsc::channel(WAITING), self.clone(), who.clone());
@@ -112,7 +112,7 @@ impl Data {
         Ok(Box::pin(ReceiverStream::new(receive)))
     }
 
-    /// Takes memory for a large answer. A small one needs none.
+    /// Reserves memory for an answer of this size. Answers that fit into one chunk need no reservation.
     pub(crate) fn memory(&self, who: &Principal, bytes: u64) -> Result<Option<Share>, Status> {
         let take = || self.budgets.memory.take(&who.name, bytes).ok_or_else(|| busy("holds too many large answers"));
         (bytes > PIECE as u64).then(take).transpose()
@@ -139,7 +139,8 @@ impl Data {
             Err(e) if e.kind == Kind::NotFound => return Err(gone("has been removed")),
             manifest => manifest.map_err(status)?,
         };
-        // The result of a job that adds to a table is that table, as it is now.
+        // A job that appends to a table has the table's current content as its result, even if other jobs appended
+        // since.
         if manifest.job.as_ref() != Some(&job.id)
             && !job.spec.as_ref().is_some_and(gristmill_cluster::control::spec::appends)
         {

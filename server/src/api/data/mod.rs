@@ -40,7 +40,7 @@ pub(crate) use download::Pieces;
 pub const PIECE: usize = 1 << 20;
 /// Maximum objects examined for one page of a listing.
 const MAX_SCANNED: usize = 20_000;
-/// Maximum number of invalid keys that a page reports as left out.
+/// Maximum number of invalid keys that one page of a listing reports as skipped.
 const LEFT_OUT: usize = 100;
 /// Maximum concurrent deletions.
 const DELETIONS: usize = 16;

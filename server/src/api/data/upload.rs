@@ -1,4 +1,5 @@
-//! Receives a file on this master's disk, where it is checked, and from where a failed write to the store can be retried.
+//! Buffers an uploaded file on this master's disk, so that it can be verified and a failed write to the store can be
+//! retried.
 //!
 //! That disk also holds the replicated log, and a master exits if the log cannot write. So uploads leave a reserve free.
 
@@ -25,10 +26,10 @@ use crate::net::listener::bounds;
 
 /// Maximum attempts of one overwrite while other clients write the same file.
 const MAX_TRIES: u32 = 10;
-/// Bytes that stay free for the log, its snapshots and a backup. Of a small volume, an eighth stays free.
+/// Bytes kept free for the log, its snapshots and a backup. Capped at an eighth of the volume.
 const RESERVE: u64 = 512 << 20;
 
-/// A file that has arrived whole. Dropping it deletes it.
+/// A completely received file, which is deleted on drop.
 pub(crate) struct Received {
     pub(crate) path: tempfile::TempPath,
     pub(crate) bytes: u64,
@@ -38,7 +39,7 @@ pub(crate) struct Received {
 
 impl Received {
     fn append(&mut self, mut file: &File, piece: &[u8]) -> io::Result<()> {
-        // Otherwise several uploads could count on the same free bytes.
+        // Check and write under one lock, so that concurrent uploads do not claim the same free space.
         static WRITING: Mutex<()> = Mutex::new(());
         let _writing = lock(&WRITING);
         let (volume, len) = (rustix::fs::fstatvfs(file)?, piece.len() as u64);
@@ -53,7 +54,8 @@ impl Received {
     }
 }
 
-/// The bytes that a user must leave free on a volume. One who `holds` much leaves twice as many, for the uploads of others.
+/// Bytes that an upload must leave free on a volume. `holds` is the size of its user's uploads in progress. Above a
+/// quarter of the reserve, the user must leave twice as much free, so that others can still upload.
 fn reserve(volume: u64, holds: u64) -> u64 {
     let reserve = RESERVE.min(volume / 8);
     if holds > reserve / 4 { 2 * reserve } else { reserve }
@@ -117,7 +119,7 @@ impl Data {
         }
     }
 
-    /// Stores a file, whole or not at all.
+    /// Stores a file atomically.
     pub(super) async fn store(&self, name: &Name, bytes: Arc<dyn Mapping>, overwrite: bool) -> Result<(), Error> {
         for _ in 0..MAX_TRIES {
             let (put, again) = patiently(|| self.store.put(name, bytes.clone())).await;

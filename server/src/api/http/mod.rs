@@ -148,7 +148,7 @@ fn inward<T>(head: &Parts, message: T) -> tonic::Request<T> {
     request
 }
 
-/// The error for requests to other hosts than `localhost` and IP addresses on a server without login.
+/// The error with which a server without login rejects hosts other than `localhost` and IP addresses.
 pub(crate) fn not_named_here() -> Status {
     let what =
         "without login, this server only answers requests to localhost or an IP address; use one of these in the URL";

@@ -1,4 +1,4 @@
-//! Completes the archived jobs in a list of jobs.
+//! Fills in the full status of the archived jobs in a job list.
 //!
 //! The replicated state keeps only a short row of an archived job. Its whole status is at the start of its history in the
 //! store, and never changes, so it is read once and cached. A row stays short if its status cannot be read.
@@ -19,17 +19,18 @@ use super::Shared;
 
 /// Maximum time that one list waits for the store.
 const WITHIN: Duration = Duration::from_secs(3);
-/// Histories that one list reads at a time.
+/// Maximum number of histories that one list request reads concurrently.
 const READS: usize = 32;
-/// Bytes first read of a history. Most statuses fit.
+/// Size of the first read of a history, in bytes. Most statuses fit into it.
 const FIRST_BYTES: u64 = 4 << 10;
 /// Maximum bytes of a status. A job's spec has at most 64 KiB.
 const MAX_STATUS_BYTES: usize = 256 << 10;
-/// Rows stay short beyond this size of a list, in bytes. By default, gRPC clients reject messages over 4 MiB.
+/// Once a list reaches this size in bytes, its remaining rows stay short. By default, gRPC clients reject messages over
+/// 4 MiB.
 const MAX_LIST_BYTES: usize = 3 << 20;
 /// Size of the cache, in bytes. A full cache is emptied.
 const MAX_CACHE_BYTES: usize = 16 << 20;
-/// Bytes counted for an entry of the cache, in addition to its status.
+/// Assumed overhead of a cache entry in bytes, on top of its status.
 const ENTRY_BYTES: usize = 128;
 /// The first byte of an encoded `HistoryFile`: the tag of field 1, the status. Its length follows.
 const STATUS_TAG: u8 = 0x0a;
@@ -50,7 +51,8 @@ impl Archive {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Replaces short rows by whole statuses. Leaves half of the time until `deadline` for the answer.
+    /// Replaces short rows with full statuses. Uses at most half of the time until `deadline`, so that the answer is
+    /// not late.
     pub(super) async fn complete(&self, store: &Shared, jobs: &mut [api::JobStatus], deadline: Instant) {
         let now = Instant::now();
         let until = now + WITHIN.min(deadline.saturating_duration_since(now) / 2);
@@ -83,7 +85,7 @@ impl Archive {
                 let (at, status) = match read {
                     Some(Ok((at, Ok(status)))) => (at, status),
                     Some(Ok((at, Err(e)))) if e.kind == Kind::NotFound => (at, Bytes::new()),
-                    // The next list tries again.
+                    // Do not cache the failure, so that the next list request retries.
                     _ => continue,
                 };
                 self.cache().insert(&jobs[at].id, status.clone());

@@ -13,7 +13,7 @@ use super::{Answers, Lane, Master, ReceivedCall, of_api};
 
 /// Interval between checks for new lines, while a client follows the logs.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// What decoded log lines take in memory, as a multiple of their stored size.
+/// Memory that decoded log lines take, as a multiple of their stored size.
 const LOG_GROWTH: u64 = 3;
 
 impl Master {
@@ -28,7 +28,7 @@ impl Master {
             Ok(events) => {
                 let bytes = size_of_val(&events[..]) + events.iter().map(Message::encoded_len).sum::<usize>();
                 let memory = self.files.memory(who, bytes as u64)?;
-                // The stream owns the share.
+                // Move the reservation into the stream, so that it is held until the stream is dropped.
                 let events = events.into_iter().map(move |event| (&memory, Ok(event)).1);
                 return Ok(Response::new(Box::pin(tokio_stream::iter(events))));
             }

@@ -254,7 +254,7 @@ impl Jobs for Master {
     async fn list(&self, request: Request<api::ListJobsRequest>) -> Result<Response<api::ListJobsResponse>, Status> {
         let (received, who, request) = (&ReceivedCall::of(&request), who(&request)?, request.into_inner());
         let mut found = self.here_or(received, self.node.jobs(&who, &request)).await?;
-        // A leader that gets a forwarded call leaves this to the master that the client asked.
+        // For a forwarded call, the master that the client called fills in the archived jobs, not the leader.
         if !received.passed_on {
             self.archive.complete(&self.store, &mut found.get_mut().jobs, received.until).await;
         }
@@ -400,7 +400,8 @@ impl Cluster for Master {
     }
 }
 
-/// The gRPC service through which a worker sends its segments, and the pieces of its slow attempts.
+/// The gRPC service through which a worker serves its segments, and hands out pieces of its slow attempts to helpers on
+/// other workers.
 pub struct SegmentService(pub Worker<World>);
 
 impl SegmentService {

@@ -173,7 +173,7 @@ async fn answered(
     }
 }
 
-/// The body of an answer. Dropping it makes the connection wait for the next request.
+/// The body of an answer. Dropping it marks an HTTP/1 connection as waiting for the next request.
 struct AnswerBody {
     body: Body,
     _answers: Option<Answers>,

@@ -77,7 +77,8 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    /// The first head must be complete at `first`, and each later head `within` this time after its first byte.
+    /// The first head must be complete by `first`. Each later head must be complete no later than `within` after its
+    /// first byte.
     pub(super) fn new(turn: Arc<Turn>, first: Instant, within: Duration) -> Self {
         Self { turn, within, late: Some((0, Box::pin(sleep_until(first)))) }
     }

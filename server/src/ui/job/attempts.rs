@@ -26,7 +26,8 @@ const COLUMNS: [Column; 5] = [
     ("Spilled", |attempt| attempt.spilled_bytes, size),
 ];
 
-/// Lists attempts by the column with the heading `by`, largest first. Otherwise running and failed attempts come first.
+/// Lists attempts, sorted by the column with the heading `by`, largest first. Without such a column, running and failed
+/// attempts come first.
 pub(crate) fn tasks(job: &api::JobStatus, trace: &Trace, by: &str, visitor: &Visitor) -> Sections {
     let mut attempts: Vec<&Attempt> = trace.attempts().iter().collect();
     attempts.sort_by_key(|one| {

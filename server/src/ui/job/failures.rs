@@ -1,7 +1,7 @@
-//! The failures of a job. Each cause is shown once, with the attempts that it ended below it.
+//! The failures of a job. Each cause is shown once, followed by the attempts that failed because of it.
 //!
-//! Events have a failure's message only as text, so causes are recognised by the forms of the engine's messages. A message
-//! of another form is a cause of its own.
+//! Events carry a failure's message only as text, so causes are recognised by the formats of the engine's messages. A
+//! message in an unknown format is its own cause.
 
 use std::collections::{HashMap, HashSet};
 
@@ -17,7 +17,7 @@ use crate::ui::time;
 const MAX_CAUSES: usize = 10;
 /// Maximum attempts shown of one cause.
 const MAX_ATTEMPTS: usize = 8;
-/// Characters of an attempt's message that are looked for in the job's error, which may have cut the rest.
+/// Number of leading characters of an attempt's message to look for in the job's error, which may truncate the message.
 const QUOTED_CHARS: usize = 500;
 
 /// The message of a failed attempt, in its parts.
@@ -38,13 +38,13 @@ impl<'m> Message<'m> {
         };
         let of_record = || message.strip_prefix("bad record in ")?.split_once(": ");
         let (place, error) = of_code().or_else(of_record).unwrap_or(("", message));
-        // The last line that Python prints is the exception again.
+        // For Python, the last line of stderr only repeats the exception, so drop it.
         let repeated = error.split_once("; last line of stderr: ").filter(|(error, last)| error.contains(last));
         Self { place, error: repeated.map_or(error, |(error, _)| error) }
     }
 
-    /// A text that errors of one cause share. For Python it is the exception's type and its line in the code. Otherwise it
-    /// is the error without numbers and without the record.
+    /// The key by which errors are grouped into causes. For Python it is the exception's type and source line.
+    /// Otherwise it is the error without digits and without the record.
     pub(super) fn cause(&self) -> String {
         // Python's errors read "KeyError: 'a' (job.py, line 3, in map), at 'the record'".
         let line = self
@@ -94,7 +94,7 @@ pub(super) fn sections(view: &View<'_>) -> (Markup, Markup) {
     let mut causes = causes(view.trace.attempts());
     let trouble = view.job.error.as_ref().map(|error| {
         let fatal = quoted(error, &causes).map(|(index, last, summary)| (causes.remove(index), last, summary));
-        // The command that repeats the task gets a line of its own.
+        // Drop the `debug-task` hint here, because `failure` shows that command on its own line.
         let is_shown = |step: &&str| fatal.is_none() || !step.contains("debug-task");
         let next_step = error.next_step.split("; ").filter(is_shown).collect::<Vec<_>>().join("; ");
         let has_failed = view.job.state() != api::JobState::Cancelled;
@@ -133,10 +133,10 @@ fn others(view: &View<'_>, causes: &[Cause<'_>]) -> Markup {
     }
 }
 
-/// One cause: the error of the attempt `last`, the newest attempts, and the command that repeats `last`.
+/// Renders one cause: the error of the attempt `last`, the newest attempts, and the command that reruns `last`.
 fn failure(view: &View<'_>, cause: &[&Attempt], last: &Attempt) -> Markup {
     let error = Message::of(&last.detail).error;
-    // An attempt's error may differ in its data. Each text is shown once.
+    // Errors with one cause may differ in the data that they quote. Show each distinct text once.
     let mut shown = HashSet::from([error]);
     let left_out = cause.len().saturating_sub(MAX_ATTEMPTS) as u64;
     html! {

@@ -42,7 +42,7 @@ fn of_spec(spec: &api::JobSpec) -> Vec<String> {
         true => [vec![app.name], app.arguments].concat(),
         false => [vec![app.pushed], app.flags].concat(),
     };
-    // `submit` adds what mrjob's script says about itself.
+    // Leave out the description of an mrjob script's steps, because `submit` adds it by itself.
     words.retain(|word| !word.starts_with("--description=") || app.steps.is_empty());
     // Only values may follow `--`, so the job's flags go before it.
     let values = words.iter().position(|word| word == "--").map(|at| words.split_off(at)).unwrap_or_default();

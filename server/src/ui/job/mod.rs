@@ -30,7 +30,7 @@ use history::command;
 pub(crate) use profile::Profile;
 pub(crate) use result::Preview;
 
-/// The pages of a job: the end of the address, and the name.
+/// The tabs of a job's page: URL suffix and label.
 const TABS: [(&str, &str); 4] = [("", "Overview"), ("/tasks", "Tasks"), ("/log", "Logs"), ("/segments", "Segments")];
 
 /// The data for a job's page, and the user who looks at it.
@@ -87,7 +87,8 @@ pub(crate) fn title(job: &api::JobStatus) -> String {
     format!("{} #{}", jobs::name(job), short_id(&job.id))
 }
 
-/// The top of all pages of a job: its name, state and buttons, and the tabs, of which `tab` is open.
+/// The top of all pages of a job: its name, state and buttons, and the tabs. `tab` is the URL suffix of the selected
+/// tab.
 pub(super) fn heading(job: &api::JobStatus, visitor: Option<&Visitor>, tab: &str) -> Markup {
     // A job with steps has no tasks or segments of its own, so it lacks these two tabs.
     let tabs = TABS.into_iter().filter(|(end, _)| job.steps.is_empty() || ["", "/log"].contains(end));

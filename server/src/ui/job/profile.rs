@@ -1,4 +1,5 @@
-//! Where the interpreters of a Dataset have spent their time. Each task logs its own as a note (`_task/profile.py`).
+//! Shows where the interpreters of a Dataset spent their time. Each task writes its times to its log as a JSON note
+//! (`_task/profile.py`).
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,8 @@ use serde::Deserialize;
 
 use crate::ui::duration;
 
-/// Limits on the functions that are shown, and on the functions and lines that are counted. A job's code can forge these notes.
+/// Maximum number of functions shown, and of (function, line) pairs recorded. Both are bounded because a job's code can
+/// forge these notes.
 const ROWS: usize = 10;
 const MAX_PLACES: usize = 1_000;
 
@@ -31,7 +33,7 @@ impl Profile {
         }
     }
 
-    /// The slowest functions, each with its seconds and its slowest line.
+    /// All functions, slowest first, each with its total seconds and its slowest line.
     fn functions(&self) -> Vec<(&str, f64, &str)> {
         let mut places = Vec::from_iter(&self.0);
         places.sort_by(|a, b| b.1.total_cmp(a.1));

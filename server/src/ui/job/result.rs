@@ -1,4 +1,4 @@
-//! The result of a job, with which its page begins: the output, its size, its first lines, and the download.
+//! The first section of a finished job's page: the output, its size, its first lines, and a download link.
 
 use gristmill_engine::sizes::counted;
 use gristmill_proto::v1 as api;

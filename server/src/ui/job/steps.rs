@@ -1,7 +1,7 @@
 //! The steps of a job, as a graph and as a table.
 //!
-//! The graph is an arc diagram: inputs and steps stand in one row, in the order in which they run, so no edge crosses a
-//! box. Each edge has the bytes that go along it.
+//! The graph is an arc diagram: inputs and steps are drawn in one row, in the order in which they run, so no edge
+//! crosses a box. Each edge is labelled with the number of bytes that it carries.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +32,7 @@ struct Edge {
     bytes: Option<u64>,
 }
 
-/// Each input stands before the first step that reads it.
+/// Builds the nodes and edges. Each input is placed before the first step that reads it.
 fn graph(steps: &[api::StepStatus]) -> (Vec<Node<'_>>, Vec<Edge>) {
     let (mut nodes, mut edges) = (Vec::<Node<'_>>::new(), Vec::new());
     for step in steps {
