@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-/// The folder for one kind of entries, as the XDG Base Directory Specification places it. It may not exist yet.
+/// The cache folder for one kind of entry, according to the XDG Base Directory Specification. It may not exist yet.
 pub(crate) fn folder(kind: &str) -> Option<PathBuf> {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let folder = variable("XDG_CACHE_HOME").or_else(|| variable("HOME").map(|home| home.join(".cache")))?;

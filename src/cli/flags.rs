@@ -1,6 +1,6 @@
 //! The flags that every app has: where its input is, where the result goes, and how the job runs.
 //!
-//! Ids begin with `job.`, so that an app is free to name its fields as it likes.
+//! Ids begin with `job.`, so that they cannot clash with an app's field names.
 
 use std::ffi::OsString;
 use std::io;
@@ -26,7 +26,7 @@ const OUTPUT: &str = "Output";
 const RUNNING: &str = "Running";
 const REPORTING: &str = "Reporting";
 
-// No documentation comment: clap would take it for the help of every app.
+// Not a doc comment, because clap would use it as the help text of every app.
 #[derive(Debug, clap::Args)]
 pub(crate) struct JobFlags {
     /// Files, folders, quoted globs ('logs/**/*.gz'), the same in buckets (s3://bucket/logs/), or - for standard input
@@ -120,7 +120,7 @@ pub(crate) struct JobFlags {
 
 /// The value of `--only-new` without a name.
 pub(crate) const ALL_INPUTS: &str = "*";
-/// How the ids of [`AppendFlags`] begin. An app may have had a flag of the same name first.
+/// Prefix of the ids of [`AppendFlags`]. Existing apps may have flags of the same names, which take precedence.
 pub(crate) const OF_TABLE: &str = "job.table.";
 
 // The flags with which `run` and `submit` add to a table.
@@ -217,7 +217,7 @@ impl JobFlags {
         !self.input.is_empty() || self.inputs_from.is_some()
     }
 
-    /// Refuses flags that would have no effect. `keeps_steps`: the job writes other folders than its output.
+    /// Rejects flags that would have no effect. `keeps_steps` is set if the job writes folders besides its output.
     pub(crate) fn check(&self, keeps_steps: bool) -> Result<(), Failure> {
         let needs_folder = [
             ("--compress", self.compress.is_some()),
@@ -253,8 +253,8 @@ impl JobFlags {
         self.explain || self.json
     }
 
-    /// The number of threads: as many as requested, but of a large number only as many as the inputs can occupy. By
-    /// default, one for each CPU.
+    /// The number of threads; by default one per CPU. A large `--threads` is capped if the inputs cannot keep that many
+    /// threads busy.
     pub(crate) fn threads(&self, inputs: &[Input]) -> usize {
         let machine = cpus();
         let chunks = |input: &Input| if input.is_splittable() { input.len / self.chunk_size.0 + 1 } else { 1 };

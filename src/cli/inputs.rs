@@ -23,7 +23,7 @@ const LARGE: u64 = 64 << 20;
 /// The files of a job's inputs, by the names of `--input`.
 pub(crate) type Named = BTreeMap<String, Vec<Input>>;
 
-/// Lists all inputs: those that have names, or else those that the flags give.
+/// Lists all inputs: the `named` ones if there are any, otherwise those in the flags.
 pub(crate) fn list(flags: &JobFlags, named: &BTreeMap<String, Vec<String>>) -> Result<(Listing, Named), Failure> {
     if named.is_empty() {
         return Ok((list_specs(&specs(flags)?, Hidden::Hadoop, flags)?, Named::new()));
@@ -178,8 +178,8 @@ pub(crate) fn read_list(from: &Path, from_stdin: bool) -> Result<Vec<OsString>, 
     }
 }
 
-/// Splits a list into names. No name contains a NUL, so in a list with NULs they separate the names, which may contain
-/// line feeds. Lines may end in CR LF, and a UTF-8 mark at the start is skipped.
+/// Splits a list into names. If the list contains NULs, they are the separators, and names may contain line feeds.
+/// Otherwise each line is a name. Lines may end in CR LF, and a UTF-8 byte order mark is skipped.
 fn names(list: &[u8]) -> Vec<OsString> {
     let list = list.strip_prefix("\u{feff}".as_bytes()).unwrap_or(list);
     let names: Vec<&[u8]> = match list.contains(&0) {

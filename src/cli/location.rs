@@ -1,5 +1,5 @@
-//! Locations as users name them: paths, URLs of files on this machine, or URLs of buckets. URLs of other places are
-//! refused, so that they are never taken for a folder named `hdfs:`.
+//! Locations as users name them: paths, URLs of files on this machine, or URLs of buckets. Other URLs are rejected, so
+//! that they are never mistaken for a path, such as a folder named `hdfs:`.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -42,7 +42,7 @@ fn url(text: &[u8]) -> Option<(&str, &[u8])> {
     (plain && !scheme.is_empty()).then_some((scheme, &text[end + 3..]))
 }
 
-/// Decodes `%XX`. A `%` that two hexadecimal digits do not follow stands for itself.
+/// Decodes `%XX`. A `%` that is not followed by two hexadecimal digits is kept as it is.
 fn decoded(mut path: &[u8]) -> Vec<u8> {
     let digit = |byte: &u8| char::from(*byte).to_digit(16).map(|n| n as u8);
     let mut out = Vec::with_capacity(path.len());

@@ -1,8 +1,8 @@
 //! The command line: parses the arguments, runs a command and returns its exit code.
 //!
 //! `commands` implements the commands, `client` calls a cluster for them, and `output` prints for them. The files here
-//! parse arguments: `tree` assembles the clap commands, `flags` and `inputs` are those of every job. All data
-//! processing is in the engine.
+//! parse arguments: `tree` assembles the clap commands, and `flags` and `inputs` handle the arguments that all jobs
+//! share. All data processing is in the engine.
 
 #[cfg(feature = "objects")]
 mod buckets;
@@ -120,7 +120,7 @@ fn commanded(program: &str, all: &[Entry], arguments: Vec<OsString>) -> Result<(
     }
 }
 
-/// Rewrites the flags of apps that follow the customs of another tool into the form that clap parses.
+/// Rewrites the flags of apps that follow another tool's conventions into the form that clap parses.
 fn normalised(arguments: Vec<OsString>) -> Vec<OsString> {
     #[cfg(feature = "scripts")]
     if arguments.get(2).is_some_and(|app| app == mrjob::NAME) && (arguments[1] == "run" || arguments[1] == "submit") {

@@ -9,7 +9,8 @@ use signal_hook::flag;
 
 /// Set when the job is to stop.
 pub(crate) static STOP: AtomicBool = AtomicBool::new(false);
-/// Set by the first signal. Other causes set `STOP` too, and must not make that one count as the second.
+/// Set by the first signal. Separate from `STOP`, which has other causes too: a first signal after one of them must not
+/// be treated as the second.
 static SIGNALLED: AtomicBool = AtomicBool::new(false);
 /// The signal that set `STOP`.
 static SIGNAL: AtomicUsize = AtomicUsize::new(0);

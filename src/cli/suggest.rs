@@ -11,7 +11,7 @@ use gristmill_engine::registry::Entry;
 
 use super::output::Failure;
 
-/// Commands of other tools, each after its parent here, and what they are called here.
+/// Commands that users know from other tools: the parent command, the unknown name, and our equivalent.
 const OTHER_NAMES: [(&str, &str, &str); 4] =
     [("job", "list", "jobs"), ("job", "ls", "jobs"), ("data", "cat", "data get NAME -"), ("data", "list", "data ls")];
 /// Extensions of files with code, and the apps that run them.
@@ -54,7 +54,8 @@ pub(super) fn of_arguments(command: &Command, apps: &[Entry], arguments: &[OsStr
     }
 }
 
-/// Adds advice if a missing input is the last argument and follows another input: Hadoop takes the output there.
+/// Adds advice if a missing input is the last argument and follows another input. In Hadoop, that argument is the
+/// output.
 pub(super) fn of_run(arguments: &[OsString], failure: Failure) -> Failure {
     match (&failure, arguments) {
         (Failure::Engine(Error::Input(input::Error::Missing { path })), [.., before, last])

@@ -98,7 +98,7 @@ fn app(program: &str, entry: &Entry) -> Result<Command, Failure> {
     let ours = JobFlags::augment_args(Command::new("ours"));
     #[cfg(feature = "cluster")]
     let ours = ours.arg(super::commands::cluster::context_flag());
-    // An app's own flag of this name takes its place.
+    // An app's own `--then` flag replaces ours.
     let has_then = entry.command().get_arguments().any(|theirs| theirs.get_long() == Some("then"));
     let command = beside(entry, if has_then { ours } else { ours.arg(then::flag()) })?;
     Ok(command.after_help(format!("Example:\n  {program} run {} {}", entry.name(), entry.example())))
@@ -132,7 +132,7 @@ pub(crate) fn beside(entry: &Entry, mut ours: Command) -> Result<Command, Failur
     Ok(entry.command().args(ours.get_arguments().cloned()).args_override_self(true))
 }
 
-/// The first flag of `run APP` that is given several times although only the last one counts.
+/// The first flag of `run APP` that is given several times although only its last value is used.
 pub(crate) fn repeated(command: &Command, app: &str, arguments: &[OsString]) -> Option<String> {
     let app = command.find_subcommand("run")?.find_subcommand(app)?;
     let from = arguments.iter().position(|word| word == app.get_name())?;

@@ -24,12 +24,12 @@ const VARIABLE: &str = "GRISTMILL_TOKEN";
 const FILE: &str = "GRISTMILL_TOKEN_FILE";
 /// A token that expires sooner than this is renewed when the client connects.
 const MIN_VALIDITY: Duration = Duration::from_secs(60);
-/// Later, a token is renewed this long before it expires.
+/// In the background, a token is renewed this long before it expires.
 const EARLY: Duration = Duration::from_secs(5 * 60);
 /// Interval between checks whether the token must be renewed. Shorter than `MIN_VALIDITY`, so that no token expires
 /// between two checks.
 const LOOK: Duration = Duration::from_secs(30);
-/// Timeout for the retries of a refresh while no master leads.
+/// How long a refresh is retried while the cluster has no leader.
 const PATIENCE: Duration = Duration::from_secs(3);
 /// Pause between these attempts.
 const AGAIN: Duration = Duration::from_millis(200);

@@ -127,7 +127,7 @@ impl Store {
         self.path.with_file_name(name)
     }
 
-    /// Replaces such a file atomically, by a value as JSON.
+    /// Atomically replaces a file in the same folder with `value` as JSON.
     pub(crate) fn replace_beside(&self, name: &str, value: &impl serde::Serialize) -> std::io::Result<()> {
         let file = tempfile::NamedTempFile::new_in(self.make_folder().map_err(std::io::Error::other)?)?;
         serde_json::to_writer_pretty(&file, value)?;

@@ -147,7 +147,8 @@ fn why_it_ended(job: &api::JobStatus) -> String {
         return format!("the job ended in state '{state}'");
     };
     let has_code = job.spec.as_ref().and_then(|spec| spec.app.as_ref()).is_some_and(|app| !app.files.is_empty());
-    // The masters' advice is part of the replicated state, so it cannot be changed there.
+    // Adjust the masters' advice here. It is part of the replicated state, so its text cannot be changed on the
+    // masters.
     let next_step = match has_code {
         true => next_step.replacen("retry the job", "submit it again (a retry runs the old code)", 1),
         false => next_step.clone(),

@@ -17,7 +17,7 @@ use super::{Client, Error, ErrorKind, WITHIN, api, request};
 
 /// Text of the error for an app that no worker offers.
 const NOBODY: &str = "no worker offers";
-/// Shortest timeout for the retries after this error. A worker that offers the app may be starting.
+/// Minimum time for which this error is retried, because a worker that offers the app may be starting.
 const UNOFFERED: Duration = Duration::from_secs(5);
 /// Pause between two attempts to submit.
 const SUBMIT_PAUSE: Duration = Duration::from_millis(200);
@@ -39,16 +39,18 @@ impl Client {
         Ok(self.submit_with_key(&key(), spec).await?.job)
     }
 
-    /// Refuses a job that needs a later release of the masters. They would ignore its new fields, and run another job.
+    /// Rejects a job that needs a later release of the masters. They would ignore its new fields, and run a different
+    /// job.
     async fn check_level(&self, needed: u32) -> Result<(), Error> {
-        // Masters of every release know the fields up to that level, and check them.
+        // Masters of every release know the fields up to `TEAMS_LEVEL`, and validate them themselves.
         if needed <= self.level.load(Relaxed).max(TEAMS_LEVEL) {
             return Ok(());
         }
         let level = match self.answered(ClusterClient::new(self.clone()).status(request(api::StatusRequest {}))).await {
             Ok(status) => status.feature_level,
             Err(error) if error.kind == ErrorKind::Unreachable => return Err(error),
-            // The user may lack the right to ask. The submission meets any other cause again, and reports it.
+            // The user may lack the right to read the status. Any other error will recur in the submission, which
+            // reports it.
             Err(_) => return Ok(()),
         };
         self.level.fetch_max(level, Relaxed);
@@ -76,7 +78,7 @@ impl Client {
             may_exist |= error.kind == ErrorKind::Unknown;
             match &error.cause {
                 Cause::Call(Outcome::Refused(_)) => return Err(error),
-                // The connection has waited for the cluster already.
+                // Do not retry: the connection has already waited for the cluster.
                 Cause::Call(Outcome::NotSent(_)) if is_first => return Err(error),
                 Cause::Call(Outcome::Unknown(why))
                     if why.contains(NOBODY) && failing_for >= self.wait.max(UNOFFERED) =>
@@ -84,7 +86,7 @@ impl Client {
                     return Err(Error::new(ErrorKind::NoWorker, why));
                 }
                 _ if begun.elapsed() >= WITHIN + self.wait => {
-                    // The kind must hold for all attempts, not only for the last.
+                    // The error kind must be true of all attempts, not only of the last one.
                     if may_exist {
                         error.kind = ErrorKind::Unknown;
                     } else if error.kind == ErrorKind::Unreachable {
@@ -98,7 +100,7 @@ impl Client {
         }
     }
 
-    /// The status of a job. Here and in the other calls, the number after the dash of an id is enough.
+    /// The status of a job. Here and in the other calls, a job id can be shortened to the number after its dash.
     pub async fn status(&self, job: &str) -> Result<JobStatus, Error> {
         self.answered(JobsClient::new(self.clone()).get(request(api::GetJobRequest { job: job.into() }))).await
     }

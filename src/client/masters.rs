@@ -1,8 +1,8 @@
-//! The masters that each cluster listed when it was last reached. With them a context outlives the master that it
-//! names, and a login is valid at every master.
+//! The masters that each cluster listed when it was last reached. The list lets a context fail over from the master
+//! that it names, and lets a login be used at every master.
 //!
 //! The file is JSON: masters.json beside the credentials, with one list for each address that the user named. It is a
-//! cache: commands work without it. A list decides only where the login of its own address may be sent.
+//! cache: commands work without it. Each list controls only where the login stored for its own address may be sent.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -61,7 +61,7 @@ pub(crate) async fn login_address(store: &Store, address: &str, client: &Client)
     for (other, members) in load(store) {
         let is_listed = address.split(',').all(|one| members.addresses.iter().any(|master| master == one));
         if is_listed && store.get(&other)?.is_some() {
-            // Another cluster may have the address now.
+            // Verify the cluster's id, because the address may have been reassigned to another cluster.
             let asked = async { client::belongs_to(client.channel.clone(), &members.cluster).await.map(Response::new) };
             if client.answered(asked).await? {
                 return Ok(other);

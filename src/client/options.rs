@@ -34,7 +34,7 @@ pub(crate) const WAIT_SECONDS: (u64, u64) = (5, 3600);
 #[must_use]
 pub struct Options {
     pub(crate) target: Target,
-    /// Only a context fails over to masters that the user did not name.
+    /// Whether these options come from a context. Only a context fails over to masters that the user did not name.
     is_context: bool,
     saved_login: bool,
     wait: Duration,
@@ -124,7 +124,7 @@ impl Options {
         Ok(client)
     }
 
-    /// The address of the cluster as the user named it, and the way to find one of its masters.
+    /// The address of the cluster as the user named it, and a `Finder` for its masters.
     pub(crate) fn finder(&self) -> Result<(String, Finder), Error> {
         let wire = self.target.secured.wire()?;
         let connector = Connector { wire, connect_within: CONNECT_WITHIN, ..Connector::new(ELECTION) };

@@ -1,5 +1,5 @@
-//! Sends the calls of a client with its token. Repeats those that meet an election or a master that restarts, where that
-//! is safe.
+//! Sends the calls of a client with its token. Retries calls that fail because of an election or a master's restart, if
+//! that is safe.
 //!
 //! A call that only reads is repeated after any temporary failure. Other calls are repeated only if they are known not to
 //! have been carried out. Uploads are not repeated, because their bodies are not kept.
@@ -57,7 +57,7 @@ impl Client {
         loop {
             let answer = self.once(Request::from_parts(head.clone(), Body::new(body.clone()))).await;
             let repeats = match &answer {
-                // The connection has waited for the cluster itself.
+                // Do not retry: the connection has already waited for the cluster.
                 Err(status) if matches!(grpc_status::outcome(status), Error::NotSent(_)) => false,
                 Err(status) => is_repeated(&call, status),
                 // A call that fails before its first message has its status in the headers.

@@ -1,8 +1,9 @@
 //! `check`: finds mistakes in a job of Python functions or scripts that make its result depend on how it is run.
 //!
-//! The engine runs the whole job over a sample of its input, many times. Each of the `probes` compares two runs that differ
-//! in how one function is called, so a difference names that function. Only final `results` are compared: a mapper may
-//! aggregate, and a step may pass on lists in any order. The sample is then shrunk, and `report` shows the rest.
+//! The engine runs the whole job over a sample of its input, many times. Each of the `probes` compares two runs that
+//! differ in how one function is called, so a difference identifies the faulty function. Only final `results` are
+//! compared: a mapper may aggregate, and a step may pass on lists in any order. The sample is then shrunk, and `report`
+//! shows the remaining records.
 //!
 //! The job is built once. Its runner reads the current run from a shared `Trial`.
 
@@ -95,7 +96,7 @@ impl Check {
         if sample.records.is_empty() {
             return Err(Error::Usage("the input has no records to check the job with".into()));
         }
-        // What the code prints would be repeated in each run.
+        // Discard the code's messages, because every run would repeat them.
         let context = Context { observer: &(), ..*context };
         Search { trial, job, context, sample: &sample, inputs: count }.verdict(allowed)
     }
@@ -157,7 +158,7 @@ impl Search<'_> {
         self.trial.functions.get().map_or(&[], Vec::as_slice)
     }
 
-    /// Shrinks the sample, on which the runs of a probe had `two` different outcomes, and describes the mistake.
+    /// Shrinks the sample and describes the mistake. `two` holds the differing outcomes of the probe's runs.
     fn report(
         &self,
         mut probe: &Probe,
@@ -166,7 +167,7 @@ impl Search<'_> {
     ) -> Result<String, Error> {
         let (all, mut ways) = (Vec::from_iter(&self.sample.records), variations(probe, function));
         if function.is_some() {
-            // Code that reads a clock may have passed `AGAIN` within one tick.
+            // Code that reads a clock may have passed `AGAIN` because both runs saw the same time. Test it again.
             let again = self.run(ways[0], &all)?;
             if again.differs_from(&two[0]) {
                 (probe, function, ways[1], two[1]) = (&AGAIN, None, ways[0], again);
@@ -208,7 +209,7 @@ impl Search<'_> {
             _ if self.trial.stop.load(Ordering::Relaxed) => return Err(Error::Interrupted),
             Ok(()) => Ok(String::from_utf8_lossy(&lock(&output.0)).into_owned()),
             Err(Error::Code(mut failed)) => {
-                // It would name the empty input.
+                // The location would name the empty placeholder input.
                 failed.place.clear();
                 Err(Error::Code(failed))
             }

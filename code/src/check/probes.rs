@@ -1,5 +1,5 @@
-//! The mistakes that `gristmill check` looks for. Each has two ways to run a function, which must give the same result, and
-//! the message for when they do not.
+//! The mistakes that `gristmill check` looks for. Each probe has two ways to run a function, which must give the same
+//! result, and the message to print if the results differ.
 
 use super::Allowed;
 use crate::trial::{Combining, Kind, Order, Tasks, Variation};
@@ -7,9 +7,9 @@ use crate::trial::{Combining, Kind, Order, Tasks, Variation};
 pub(super) struct Probe {
     /// The kind of function that it varies.
     pub(super) kind: Kind,
-    /// The two runs, each with the words that follow "result".
+    /// The two runs, each with the text that follows "result" in the report.
     pub(super) runs: [(Variation, &'static str); 2],
-    /// The words that follow the function's name.
+    /// The text that follows the function's name in the report.
     pub(super) mistake: &'static str,
     pub(super) advice: &'static str,
 }
@@ -32,7 +32,7 @@ const fn with(combining: Combining, order: Order) -> Variation {
 
 const UNCOMBINED: Variation = with(Combining::Never, Order::Input);
 
-/// Two equal runs. It varies no function: the first one whose output differs is at fault.
+/// Two identical runs. No function is varied: the first function whose output differs is at fault.
 pub(super) const AGAIN: Probe = Probe {
     kind: Kind::Map,
     runs: [(UNCOMBINED, "of one run"), (UNCOMBINED, "of another run")],
@@ -82,7 +82,7 @@ const SPLITTING: Probe = Probe {
 
 const WITHOUT: (Variation, &str) = (UNCOMBINED, "without combining");
 
-/// In this order, because a function at fault would fail the later probes of other functions too.
+/// The order matters: a faulty function would also fail the later probes of other functions, which would get the blame.
 pub(super) const PROBES: [Probe; 9] = [
     combining(WITHOUT, Combining::Once, "with all values of a key combined"),
     combining(WITHOUT, Combining::Apart, "with the first value of a key combined apart from the others"),

@@ -105,7 +105,7 @@ pub(crate) fn unpack(name: &str, archive: &Path, to: &Path, room: &mut Room<'_>)
     unpack_pieces(name, (archive, &[]), to, room)
 }
 
-/// Like [`unpack`], for a tar that goes on in further files.
+/// Like [`unpack`], for a tar that is split across several files.
 pub(crate) fn unpack_pieces(
     name: &str,
     (first, further): (&Path, &[PathBuf]),
@@ -121,7 +121,7 @@ pub(crate) fn unpack_pieces(
     // Several wheels are unpacked into one folder, and a later one could write through the links of an earlier one.
     let unpacked = unpacked.and_then(|()| if name.ends_with(".whl") { Ok(()) } else { links.create(to) });
     unpacked.map_err(|source| match source.raw_os_error() {
-        // The archive is not to blame: the machine failed, for example with a full disk.
+        // An OS error, such as a full disk, is not the archive's fault.
         Some(_) => Error::Write { action: "unpack", path: name.into(), source },
         None => Error::Usage(format!("cannot unpack the archive {name}: {source}")),
     })

@@ -25,7 +25,7 @@ const UNREACHABLE: [&str; 7] = [
 ];
 /// Words that show that a denied system call was for the network.
 const SOCKETS: [&str; 4] = ["socket", "Socket", "urlopen", "/dev/tcp"];
-/// Words that show that it was for a socket of this machine, which `--network` does not allow.
+/// Words that show that the call was for a local socket, which `--network` does not allow.
 const LOCAL_SOCKETS: [&str; 3] = ["AF_UNIX", "socketpair", "multiprocessing/connection.py"];
 /// SQLite's message for a file that is denied or missing.
 const NO_DATABASE: &str = "unable to open database file";
@@ -96,7 +96,7 @@ pub(super) fn of_signal(command: &Command, signal: i32) -> String {
     format!("it was killed by signal {signal}{name}")
 }
 
-/// Describes the end of a process that has `used` more than a limit allows.
+/// Describes why a process was killed for exceeding a limit. `used` is the measured amount.
 pub(super) fn of_excess(command: &Command, bound: Bound, used: u64) -> String {
     let (size, limits) = (Size(used), command.limits);
     let why = match bound {
@@ -148,7 +148,7 @@ fn path_in(line: &str) -> Option<&str> {
 fn of_path(command: &Command, named: &Path) -> String {
     let Some(sandbox) = &command.sandbox else { return String::new() };
     let whole = command.folder.join(named);
-    // On a worker, nothing but the code's own words may reach its user.
+    // Do not resolve links on a worker: the user may see only what the code itself printed.
     let path = if command.is_foreign { whole } else { resolved(&whole) };
     let is_below = |folders: &[PathBuf]| folders.iter().any(|folder| path.starts_with(resolved(folder)));
     let (shown, folder) = (path.display(), path.parent().unwrap_or(&path).display());
@@ -161,13 +161,13 @@ fn of_path(command: &Command, named: &Path) -> String {
         false if is_shipped => {
             format!("; the sandbox keeps shipped files read-only: write to a copy of {}", named.display())
         }
-        // The modes of the file deny it.
+        // The sandbox allows this path, so the file's permissions deny the access.
         _ if is_below(&sandbox.own) || is_below(&sandbox.writable) => general(command).into(),
         true => format!(
             "; the sandbox denies {shown}: ship it with --file, or start workers with --sandbox-read {shown}; code can \
              write only in its own folder"
         ),
-        // Reading a missing file gives another error.
+        // Reading a missing file gives another error, so the code tried to create it.
         false if !path.exists() => format!("; the sandbox denies creating {shown}: add --sandbox-write {folder}"),
         false if sandbox.can_read(&path) => {
             format!("; the sandbox denies writing {shown}: add --sandbox-write {shown}")
@@ -188,12 +188,12 @@ pub(super) fn missing(lines: &[String]) -> Option<String> {
     lines.iter().any(is_missing).then(|| "; ship missing files with --file".into())
 }
 
-/// The place of a crash in the job's Python code, from the stack that `faulthandler` prints, innermost call first.
-/// Moves the line with the kind of crash to the end, which errors show.
+/// The location of a crash in the job's Python code, from the stack that `faulthandler` prints, innermost call first.
+/// Also moves the line that names the kind of crash to the end, because errors show the last line.
 pub(super) fn crash(lines: &mut [String]) -> Option<String> {
     let place = lines.iter().find_map(|line| {
         let (path, rest) = line.strip_prefix("  File \"")?.split_once("\", line ")?;
-        // A traceback has a comma after the number.
+        // Skip lines of ordinary tracebacks, which have a comma after the number.
         let (number, function) = rest.split_once(" in ").filter(|(number, _)| number.parse::<u32>().is_ok())?;
         let name = path.rsplit('/').next()?;
         LIBRARIES.iter().all(|part| !path.contains(part)).then(|| format!(" ({name}, line {number}, in {function})"))

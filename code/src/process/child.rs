@@ -21,11 +21,11 @@ const STACK: usize = 64 << 10;
 /// A limit on a resource.
 pub(crate) type Bound = (Resource, Rlimit);
 
-/// Resets what this program inherited: blocked signals, an ignored SIGCHLD, and open descriptors, which are closed on
-/// exec.
+/// Resets inherited state: unblocks all signals, restores the default action of SIGCHLD, and marks all descriptors but
+/// the standard streams close-on-exec.
 pub(crate) fn begin_afresh() -> io::Result<()> {
-    // SAFETY: the set is initialised by `sigemptyset`, the disposition is the default one, and closing on exec is a flag of
-    // descriptors that only the kernel reads.
+    // SAFETY: the set is initialised by `sigemptyset`, the disposition is the default one, and close-on-exec is a
+    // descriptor flag that only the kernel reads.
     let done = unsafe {
         let mut none = std::mem::zeroed();
         libc::sigemptyset(&raw mut none);
@@ -47,16 +47,16 @@ pub(crate) fn begin_afresh() -> io::Result<()> {
     Ok(())
 }
 
-/// A program with everything that is the same for all its processes.
+/// A program, with the settings that all its processes share.
 pub(crate) struct Program {
     words: Vec<CString>,
     folder: CString,
     limits: Vec<Bound>,
-    /// Its elements have the alignment that stacks need.
+    /// The child's stack before exec. `u128` gives it the required alignment.
     stack: Vec<u128>,
 }
 
-/// The memory that a new process reads before exec, and the error that it leaves if it does not get there.
+/// The data that a new process reads before exec. The process sets `failed` if it cannot execute the program.
 struct Start<'s> {
     arguments: Vec<*const c_char>,
     environment: Vec<*const c_char>,

@@ -1,13 +1,13 @@
 //! Reads the processor time of another process, to the nanosecond. `/proc` has it only in ticks, and costs far more.
 
-// rustix has no clocks of other processes.
+// rustix cannot read the clocks of other processes.
 #![allow(unsafe_code)]
 
 use std::time::Duration;
 
 use rustix::process::Pid;
 
-/// The time of all threads that the process has or had. `None` once it is gone.
+/// The CPU time of all threads of the process, including finished ones. `None` once the process is gone.
 pub(super) fn processor_time(process: Pid) -> Option<Duration> {
     let (mut clock, mut time) = (0, libc::timespec::default());
     // SAFETY: both calls only write to these two variables.

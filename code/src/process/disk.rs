@@ -6,18 +6,18 @@ use super::folder::ATTEMPT;
 
 /// Maximum number of files in a task's folder. With more, the task exceeds its limit of bytes, whatever their size.
 const MAX_FILES: usize = 1_000_000;
-/// A folder with less than this fraction of the shared limit is not compared with the others, to save their measurement.
+/// A folder below `1 / MIN_SHARE` of the shared limit is never blamed, which saves measuring the other folders.
 const MIN_SHARE: u64 = 256;
 
-/// Whether `folder`, which has `bytes`, is to blame for a full scratch. It is if all attempts' folders together exceed
-/// `most`, and it is the largest.
+/// Whether `folder`, whose size is `bytes`, is to blame for full scratch space: all attempts' folders together exceed
+/// `most` bytes, and `folder` is the largest.
 pub(super) fn crowds_others(folder: &Path, bytes: u64, most: u64) -> bool {
     let Some(all_jobs) = folder.ancestors().nth(2).filter(|_| is_attempt(folder) && bytes > most / MIN_SHARE) else {
         return false;
     };
     let attempts = entries(all_jobs).flat_map(|job| entries(&job)).filter(|other| is_attempt(other) && other != folder);
     let others = Vec::from_iter(attempts.map(|other| (bytes_in(&other), other)));
-    // The path decides between equal sizes, so that only one is killed.
+    // Break ties by path, so that only one task is killed.
     others.iter().fold(bytes, |sum, other| sum.saturating_add(other.0)) > most
         && others.iter().all(|(size, other)| (*size, other.as_path()) < (bytes, folder))
 }

@@ -1,6 +1,6 @@
 //! The files of a job's scripts: a folder for the job with copies of the shipped files, a folder for each attempt with
-//! links to them, and the saved files of failed attempts. Of these, an attempt can only read the job's folder and write
-//! to its own.
+//! links to them, and the saved files of failed attempts. An attempt can read the shipped files and write to its own
+//! folder, but cannot access the others.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -237,7 +237,7 @@ impl Files {
         Ok(Self { folder, names, keep: parent.into() })
     }
 
-    /// The folder that is deleted with them.
+    /// The folder that is removed on drop.
     pub(crate) fn path(&self) -> &Path {
         self.folder.path()
     }

@@ -21,7 +21,7 @@ pub(super) struct ForkServer {
 }
 
 impl ForkServer {
-    /// The server with this process, which has the other end of the socket.
+    /// Wraps the server process `pid`, which holds the other end of `socket`.
     pub(super) fn new(pid: Pid, socket: UnixStream) -> Self {
         Self { pid, socket }
     }
@@ -32,7 +32,7 @@ impl ForkServer {
         link::send(&self.socket, environment, &streams.each_ref().map(AsFd::as_fd))
     }
 
-    /// How the forked process has ended, if the server has said so. Does not wait.
+    /// How the forked process ended, if the server has reported it. Does not block.
     pub(super) fn end(&self) -> Option<End> {
         let mut status = [0; 4];
         let (4, _) = rustix::net::recv(&self.socket, &mut status[..], RecvFlags::DONTWAIT).ok()? else { return None };

@@ -1,7 +1,8 @@
 //! The socket between this program and a supervisor, which user code does not inherit.
 //!
-//! Requests go to the supervisor, each after its length: first the plan, then an environment with three pipes for each
-//! process to start. Reports come back as lines of JSON. Closing the socket ends the supervisor and all its processes.
+//! Requests go to the supervisor, each prefixed with its length: first the plan, then an environment with three pipes
+//! for each process to start. Reports come back as lines of JSON. Closing the socket ends the supervisor and all its
+//! processes.
 
 use std::io::{self, IoSlice, IoSliceMut, Read};
 use std::mem::MaybeUninit;
@@ -26,7 +27,7 @@ const LONGEST: usize = 64 << 20;
 /// Timeout for a supervisor to end all processes.
 pub(super) const END: Duration = Duration::from_secs(10);
 
-/// A supervisor, as the program that started it sees it. Dropping it ends the supervisor and all its processes.
+/// The parent's handle to a supervisor. Dropping it ends the supervisor and all its processes.
 pub(super) struct Supervisor {
     child: Child,
     socket: UnixStream,
@@ -156,7 +157,7 @@ pub(super) fn receive(mut socket: &UnixStream) -> io::Result<(Vec<u8>, Vec<Owned
     Ok((payload, streams))
 }
 
-/// Sends reports from the supervisor, so that they arrive together.
+/// Sends reports from the supervisor in one buffer, so that they arrive together.
 pub(super) fn report(socket: &UnixStream, reports: &[SupervisorReport]) -> io::Result<()> {
     let mut lines = Vec::new();
     for report in reports {

@@ -9,7 +9,7 @@ use std::path::Path;
 const HEAD: u64 = 256;
 /// Words that only a shell understands.
 const OPERATORS: [&str; 6] = ["|", "&&", "||", "<", ">", ">>"];
-/// Extensions of scripts that `sh` cannot run. It gets every script without a `#!` line.
+/// Extensions of scripts that `sh` cannot run. Any script without a `#!` line is passed to `sh`.
 const NOT_SH: [&str; 6] = ["py", "pl", "rb", "R", "js", "php"];
 
 /// The advice for a mistake in a command that starts in `folder`, to be appended to its error.

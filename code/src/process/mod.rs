@@ -7,9 +7,10 @@
 //! adapts Python to the sandbox.
 //!
 //! Each process runs below a `supervisor`, which starts it in its sandbox and ends all processes that it started.
-//! `link` is the socket over which session and supervisor exchange a `plan` and reports, `tree` lists and measures
-//! processes, `disk` their folders, `clock` tells whether they have run, and `child` starts one. For mrjob, a `fork_server` forks them. `script` passes a supervisor on from
-//! attempt to attempt. Callers such as `streaming` define what input and output mean.
+//! `link` is the socket over which session and supervisor exchange a `plan` and reports. `tree` lists and measures
+//! processes, `disk` measures their folders, `clock` reads their CPU time, and `child` starts a process. For mrjob, a
+//! `fork_server` forks the processes. `script` reuses a supervisor across attempts. Callers such as `streaming` define
+//! what input and output mean.
 
 pub(crate) mod archive;
 mod causes;
@@ -55,13 +56,13 @@ pub(crate) struct Command {
     pub(crate) folder: PathBuf,
     /// The sandbox; `None` runs the process without one.
     pub(crate) sandbox: Option<Sandbox>,
-    /// Whether the job comes from another machine, where other flags give it more rights.
+    /// Whether the job was submitted from another machine. Advice then names the worker's flags.
     pub(crate) is_foreign: bool,
     /// The folder with the copies of the job's files.
     pub(crate) shipped: PathBuf,
     /// Resource limits of the process.
     pub(crate) limits: Limits,
-    /// Prefix of lines on standard error that report a counter or a status; `None` if no line does.
+    /// Prefix of lines on standard error that report a counter or a status; `None` disables such reports.
     pub(crate) prefix: Option<String>,
     /// Longest time without input, output or messages before the process is killed; `None` for no limit.
     pub(crate) patience: Option<Duration>,
@@ -87,8 +88,8 @@ pub(crate) struct Place {
 }
 
 impl Place {
-    /// Copies the shipped files into a new folder below `parent`, and reports what the sandbox lacks. Also returns the
-    /// remaining limits for unpacking archives there.
+    /// Copies the shipped files into a new folder below `parent`, and notes any missing features of the sandbox. Also
+    /// returns the remaining limits for unpacking archives there.
     pub(crate) fn new<'c>(
         sandbox: &SandboxFlags,
         shipped: &[Shipped],
@@ -159,7 +160,7 @@ pub(crate) fn inherited() -> BTreeMap<OsString, OsString> {
     all
 }
 
-/// Splits the values of a flag for variables, each `NAME=VALUE`.
+/// Splits each value of `-cmdenv`, `NAME=VALUE`, into name and value.
 pub(crate) fn variables(cmdenv: &[String]) -> Result<Vec<(String, String)>, String> {
     let pair = |text: &String| match text.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.to_string(), value.to_string())),
@@ -168,7 +169,7 @@ pub(crate) fn variables(cmdenv: &[String]) -> Result<Vec<(String, String)>, Stri
     cmdenv.iter().map(pair).collect()
 }
 
-/// The environment of a process that works in `folder`, which comes first in its `PATH`.
+/// The environment `all`, with the working directory `folder` prepended to `PATH`.
 pub(crate) fn with_path(folder: &Path, mut all: BTreeMap<OsString, OsString>) -> Vec<(OsString, OsString)> {
     let rest = all.remove(&OsString::from("PATH")).unwrap_or_else(|| "/usr/local/bin:/usr/bin:/bin".into());
     let mut path = OsString::from(folder);

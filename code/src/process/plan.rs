@@ -28,7 +28,7 @@ pub(crate) enum End {
     Code(i32),
     /// It was ended by this signal.
     Signal(i32),
-    /// It could not be started, with this error of the system.
+    /// It could not be started. The number is the OS error code.
     NotBegun(i32),
     /// It exceeded a limit. The number is the amount that it used.
     Over(Bound, u64),
@@ -41,7 +41,7 @@ pub(crate) enum Bound {
     Memory,
     /// Bytes in its folder.
     Scratch,
-    /// Bytes in its folder, which is the largest of those that together exceed the worker's limit.
+    /// Bytes in its folder, when all tasks' folders together exceed the worker's limit and this folder is the largest.
     SharedScratch,
     /// Processes and threads.
     Processes,

@@ -10,7 +10,7 @@ use gristmill_engine::error::Error;
 pub(crate) const NAME: &str = "PYTHONPATH";
 /// Name of the shipped archive with the modules of the user's `PYTHONPATH`. Its entries are `0`, `1` and so on.
 pub const MODULES: &str = ".python-path.tar.zst";
-/// The module that adapts an interpreter, by its name.
+/// File name and source of the module that adapts an interpreter to the sandbox.
 pub(crate) const SITE: (&str, &str) = ("gristmill_site.py", include_str!("gristmill_site.py"));
 /// The folder for our files, within the job's files.
 const OURS: &str = ".harness/site";
@@ -22,7 +22,7 @@ pub(crate) fn inherited() -> Vec<PathBuf> {
     std::env::split_paths(&value).filter_map(|entry| std::path::absolute(Path::new(".").join(entry)).ok()).collect()
 }
 
-/// The value for these entries.
+/// Joins entries into a value for `PYTHONPATH`.
 pub(crate) fn joined(entries: impl IntoIterator<Item = impl AsRef<OsStr>>) -> OsString {
     entries.into_iter().map(|entry| entry.as_ref().to_owned()).collect::<Vec<_>>().join(OsStr::new(":"))
 }
@@ -34,7 +34,7 @@ pub(super) fn install(files: &Path) -> Result<Vec<PathBuf>, Error> {
     Ok(std::iter::once(files.join(OURS)).chain(modules).collect())
 }
 
-/// Creates a folder with these files, each a path below it and a text.
+/// Writes `files` below `folder`. Each is a relative path and its content.
 pub(crate) fn write(folder: &Path, files: &[(&str, &str)]) -> Result<(), Error> {
     files.iter().try_for_each(|(name, text)| {
         let path = folder.join(name);

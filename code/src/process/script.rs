@@ -1,7 +1,8 @@
 //! A script as the session of an attempt, and the reuse of its supervisor.
 //!
-//! A supervisor with its sandbox and folder costs several times as much as a small process. So the job's next attempt with
-//! the same command takes them over, if the script has left no process and no file. It still gets a new process.
+//! Setting up a supervisor with its sandbox and folder costs several times as much as starting a small process. So the
+//! job's next attempt with the same command reuses them, if the script left no process or file behind. The attempt
+//! still gets a new process.
 
 use std::sync::Mutex;
 
@@ -60,7 +61,7 @@ impl Idle {
 pub(crate) struct Running<'a> {
     /// `None` once the attempt has succeeded and the script was passed to `idle`.
     script: Option<Script>,
-    /// `None` if no other attempt may have this sandbox.
+    /// `None` if no other attempt may reuse this sandbox.
     idle: Option<&'a Idle>,
     files: &'a Files,
     /// The attempt's name. The observer logs it with each line of the script's standard error.
@@ -102,7 +103,7 @@ impl Session for Running<'_> {
             idle.put(script);
             return Ok(());
         }
-        // Processes that the code left behind could still write there.
+        // Processes that the code left behind could still write to the output folder.
         script.process.kill();
         side_files::each(&script.folder.path().join(OUTPUT), take)
     }

@@ -35,7 +35,7 @@ pub(crate) struct Process {
     /// Whether the supervisor has reported that no process is left.
     idle: bool,
     pub(super) command: Command,
-    /// Advice for a mistake in the command, which takes the place of all other advice.
+    /// Advice for a mistake in the command. It replaces all other advice.
     mistake: Option<&'static str>,
     input: Option<OwnedFd>,
     output: Option<OwnedFd>,
@@ -87,8 +87,8 @@ impl Process {
         super::tree::used(&super::tree::descendants_of(self.supervisor.pid())).memory
     }
 
-    /// Starts a new process of the command after `change`, which must keep the supervisor's plan and `PATH`. The supervisor
-    /// must be idle.
+    /// Applies `change` to the command, and starts a new process. `change` must not affect the supervisor's plan or
+    /// `PATH`. The supervisor must be idle.
     ///
     /// # Errors
     /// Fails if the pipes cannot be created, or the supervisor is gone.
@@ -219,8 +219,8 @@ impl Process {
         Ok(())
     }
 
-    /// How the process has ended, or `None` if it runs. Processes that it left behind may exceed a limit later, which
-    /// then becomes its end.
+    /// How the process ended, or `None` if it is still running. If processes that it left behind exceed a limit later,
+    /// that failure replaces the result.
     fn poll_end(&mut self) -> Result<Option<End>, Failed> {
         while !self.idle
             && let Some(report) = self.supervisor.report()
@@ -337,7 +337,7 @@ impl Process {
         self.stderr.end(&mut |line| shown.push(line.into()));
     }
 
-    /// Like [`Process::settle`], but an unfinished line may go on.
+    /// Like [`Process::settle`], but keeps an unfinished line buffered.
     pub(crate) fn read_lines(&mut self) {
         let mut rounds = 0..READS;
         while rounds.next().is_some()
@@ -358,7 +358,7 @@ impl Process {
         std::mem::take(&mut self.stderr.counters)
     }
 
-    /// Sets the status, which the code has reported in another way than on standard error.
+    /// Sets a status that the code reported by other means than standard error.
     pub(crate) fn set_status(&mut self, status: &str) {
         self.stderr.status = Some(status.into());
     }

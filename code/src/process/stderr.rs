@@ -70,7 +70,7 @@ impl StderrLog {
         }
         let Some(counter) = told.strip_prefix("counter:") else { return false };
         if is_cut {
-            // The line was cut, and the amount with it. So long a name fails the job.
+            // Truncation removed the amount. Add the counter anyway, so that its overlong name fails the job.
             counters::add(&mut self.counters, counter.into(), 0);
             return true;
         }

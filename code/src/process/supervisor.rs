@@ -5,7 +5,7 @@
 //! it can find all of them, watch what they use together, and end them: when they exceed a limit, on SIGTERM, and when
 //! the socket is closed. It reports at once how the code ended, and takes the next request when no process is left.
 //!
-//! Its parent handles input and output, time limits, and the meaning of the code's end.
+//! The parent process handles input, output and time limits, and interprets the code's exit status.
 
 use std::ffi::OsString;
 use std::io;
@@ -36,7 +36,7 @@ const LOOK: Duration = Duration::from_millis(20);
 const MEASURE: Duration = Duration::from_millis(500);
 /// Timeout for killed processes to disappear.
 const GONE: Duration = Duration::from_secs(30);
-/// Processes that the code's user may start elsewhere while a task runs, if other code has the same user.
+/// Headroom in the process limit, for processes that other code of the same user starts while a task runs.
 const SPARE: u64 = 4096;
 
 /// Runs the supervisor if the program's arguments say so.
@@ -74,7 +74,7 @@ fn supervise() -> io::Result<()> {
     }
 }
 
-/// The thread that is in the sandbox, as are the processes that it starts. They are killed when it ends.
+/// The sandboxed thread that starts the code. Its processes inherit the sandbox, and are killed when the thread ends.
 struct Starter {
     identity: Identity,
     /// The environment and the standard streams of each process to start.
@@ -106,14 +106,15 @@ impl Starter {
 
     /// Starts the code.
     fn start(&self, environment: Vec<u8>, streams: [OwnedFd; 3]) -> Result<Pid, SupervisorReport> {
-        // If the thread has ended, its answer says why.
+        // If the thread has exited, it has already sent the reason, so a send error can be ignored.
         let _ = self.requests.send((environment, streams));
         let panicked = |_| Err(SupervisorReport::NoSandbox("the thread that starts the code panicked".into()));
         self.started.recv().unwrap_or_else(panicked)
     }
 }
 
-/// Chooses the code's user and gives it its folder. Also returns how many processes that user may have elsewhere.
+/// Chooses the code's user and makes it the owner of its folder. Also returns how many processes that user may have
+/// outside of this task.
 fn user(plan: &Plan) -> Result<(Identity, u64), SupervisorReport> {
     let identity = match &plan.sandbox {
         None => Identity::Same,
@@ -148,7 +149,7 @@ struct Watch<'p> {
     /// Whether all processes have ended.
     none_left: bool,
     measured: Instant,
-    /// The processes of the last check, with the processor times that they had before it.
+    /// The processes found by the last check, each with its CPU time from just before that check.
     times: Vec<(Pid, Option<Duration>)>,
 }
 
@@ -169,7 +170,7 @@ impl Watch<'_> {
         }
         let failed = |e: io::Error| SupervisorReport::Ended(End::NotBegun(e.raw_os_error().unwrap_or(0)));
         if self.server.is_none() {
-            // The first task gets the messages of a server that cannot start.
+            // The server writes to the first task's streams, so that this task reports why the server cannot start.
             let ((ours, theirs), [_, output, error]) = (UnixStream::pair().map_err(failed)?, &streams);
             let own = [theirs.into(), output.try_clone().map_err(failed)?, error.try_clone().map_err(failed)?];
             self.server = Some(ForkServer::new(self.spawn(starter, environment.clone(), own)?, ours));
@@ -239,7 +240,7 @@ impl Watch<'_> {
         loop {
             match rustix::process::wait(WaitOptions::NOHANG) {
                 Ok(Some((pid, status))) if self.child == Some(pid) => {
-                    // The end of a fork server is that of the code only while this runs.
+                    // The exit of a fork server is reported as the code's end only while a forked task is running.
                     if self.server.take().is_none() || self.is_forked {
                         end = status.terminating_signal().map(End::Signal).or(status.exit_status().map(End::Code));
                     }

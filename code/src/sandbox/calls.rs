@@ -100,7 +100,7 @@ const NAMESPACES: [i32; 7] = [
 /// Socket families for jobs with network access: the internet, and netlink, which resolvers use.
 const FAMILIES: [i32; 3] = [libc::AF_INET, libc::AF_INET6, libc::AF_NETLINK];
 
-/// Types of sockets that are refused although their family is allowed. Linux takes a raw local socket for a datagram one.
+/// Socket types that are refused although their family is allowed. Linux treats a raw Unix socket as a datagram socket.
 const REFUSED_SOCKETS: [(i32, i32); 4] = [
     (libc::AF_INET, libc::SOCK_RAW),
     (libc::AF_INET6, libc::SOCK_RAW),

@@ -70,11 +70,11 @@ pub struct Policy {
     pub readable: Vec<PathBuf>,
     /// Devices that code may use, such as those of a GPU.
     pub devices: Vec<PathBuf>,
-    /// Bytes of memory for a task's code: the default, and the highest that a job can ask for.
+    /// Bytes of memory for a task's code: both the default and the maximum that a job can request.
     pub memory: u64,
-    /// The most bytes that a task may write into its folder.
+    /// Maximum bytes that a task may write to its folder.
     pub scratch: u64,
-    /// The most bytes in the folders of all tasks together. Beyond it, the task with the largest folder is killed.
+    /// Maximum bytes in the folders of all tasks together. Beyond this, the task with the largest folder is killed.
     pub shared_scratch: Option<u64>,
 }
 
@@ -82,7 +82,7 @@ impl Policy {
     /// Checks that the code of jobs cannot read a file.
     ///
     /// # Errors
-    /// Says why it can, and what to do.
+    /// Fails if jobs could read the file. The message gives the reason and any remedy.
     pub fn hides(&self, file: &Path) -> Result<(), String> {
         if !super::restricts_files() {
             return Err("all jobs could read it, because this kernel has no Landlock".into());

@@ -47,7 +47,7 @@ pub(crate) struct Sandbox {
     pub(crate) writable: Vec<PathBuf>,
     /// Whether it may use the network.
     pub(crate) network: bool,
-    /// Whether a worker grants it devices. It then also gets what the driver of a GPU needs.
+    /// Whether a worker grants it devices. It then also gets the access that GPU drivers need.
     pub(crate) has_devices: bool,
 }
 
@@ -67,7 +67,7 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
-    /// Only the limits that this process has itself.
+    /// Adds no limits to those that this process already has.
     pub(crate) const INHERITED: Self =
         Self { memory: u64::MAX, scratch: u64::MAX, shared_scratch: None, processes: u64::MAX, cpu: None };
 
@@ -190,12 +190,13 @@ impl Sandbox {
             (self.own.clone(), write),
             (self.writable.clone(), write),
         ];
-        // Root owns the kernel's settings in /proc, also without capabilities.
+        // Root owns the kernel's settings in /proc and could write them without capabilities, so root gets no write
+        // access.
         let names_threads = !rustix::process::geteuid().is_root();
         let of_drivers = [
             (paths::OF_DRIVERS.iter().map(PathBuf::from).collect(), read),
             (vec![paths::SHARED_MEMORY.into()], write),
-            // CUDA writes /proc/self/task/N/comm. A rule cannot name that file of a process that does not exist yet.
+            // CUDA writes /proc/self/task/N/comm. That file does not exist yet, so the rule must cover all of /proc.
             (Vec::from_iter(names_threads.then(|| "/proc".into())), AccessFs::WriteFile | AccessFs::Truncate),
         ];
         for (paths, access) in all.into_iter().chain(of_drivers.into_iter().filter(|_| self.has_devices)) {

@@ -4,7 +4,7 @@
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
-/// Readable for all code. `/proc` reveals little about processes that the code may not trace.
+/// Readable by all code. `/proc` reveals little about processes that the code may not trace.
 pub(crate) const SYSTEM: &[&str] = &[
     "/bin",
     "/gnu/store",
@@ -29,7 +29,7 @@ pub(crate) const OF_DRIVERS: &[&str] = &[SHARED_MEMORY, "/sys/bus/pci", "/sys/cl
 /// Writable for code that is granted devices. CUDA, NCCL and the loaders of PyTorch share memory there.
 pub(crate) const SHARED_MEMORY: &str = "/dev/shm";
 
-/// Devices that are the same for everybody.
+/// Standard devices that all code may use.
 pub(crate) const DEVICES: &[&str] = &["/dev/full", "/dev/null", "/dev/random", "/dev/urandom", "/dev/zero"];
 
 /// Files and folders of `/etc` without secrets.

@@ -97,8 +97,8 @@ fn histogram(mut counts: Vec<i64>) -> String {
     format!("{n}\t{least}\t{}\t{most}\t{}\t{}", counts[n / 2], java_double(mean), java_double(deviation))
 }
 
-/// A number as Java's `Double.toString` writes it: always with a fraction, and with an exponent below 10^-3 and from
-/// 10^7 on.
+/// Formats a number like Java's `Double.toString`: always with a fraction, and in scientific notation if its magnitude
+/// is below 10^-3 or at least 10^7.
 fn java_double(n: f64) -> String {
     if n.is_nan() {
         return "NaN".into();

@@ -62,8 +62,8 @@ pub(super) fn defines(files: &[PathBuf], defines: &[String]) -> Result<Vec<Strin
     all.iter().map(define).collect()
 }
 
-/// Replaces each `${NAME}` by that setting, and `${env.NAME}` by that variable. As in Hadoop, the first unknown name
-/// ends the replacing. The bytes that are inserted are taken from `room`.
+/// Replaces each `${NAME}` with that setting, and `${env.NAME}` with that variable. As in Hadoop, expansion stops at
+/// the first unknown name. The number of inserted bytes is subtracted from `room`.
 fn expanded(value: &str, values: &BTreeMap<&str, &str>, room: &mut usize) -> Result<String, &'static str> {
     let look_up = |name: &str| match name.strip_prefix("env.") {
         Some(variable) => match variable.split_once(":-") {

@@ -1,9 +1,10 @@
 //! `run streaming`: scripts in any language as mapper, combiner and reducer, by the contract of Hadoop Streaming.
 //!
-//! `settings` reads `-D` settings, and `conf` those in files. `names` lists them with their old names, and `key_options`
-//! parses options such as `-k1,2n`. `reader` reads the flag `-inputreader`. `unshipped` finds files that commands name
-//! but no flag ships. `scripts` starts the commands; `aggregate` and `identity` are those that are built in. The engine's
-//! `runner` divides and shuffles lines, and `process` runs the scripts. `mrjob` makes such jobs of a script of mrjob.
+//! `settings` reads `-D` settings, and `conf` reads settings from files. `names` lists them with their old names, and
+//! `key_options` parses options such as `-k1,2n`. `reader` parses the flag `-inputreader`. `unshipped` finds files that
+//! commands name but no flag ships. `scripts` starts the commands; `aggregate` and `identity` are built-in commands.
+//! The engine's `runner` divides and shuffles lines, and `process` runs the scripts. `mrjob` turns an mrjob script into
+//! such jobs.
 //!
 //! Source of the contract: Hadoop's documentation and code of Streaming (`hadoop-streaming`, 3.x).
 
@@ -46,7 +47,7 @@ const IGNORED: [&str; 6] = ["dfs", "jt", "libjars", "mapdebug", "reducedebug", "
 #[derive(clap::Args)]
 struct Flags {
     /// Inputs, like INPUT; separate several with commas, or repeat the flag
-    // The program divides it, since commas within braces belong to a glob.
+    // Not split by clap, because commas within braces belong to a glob. The program splits the list later.
     #[arg(id = "job.more-input", long = "input", value_name = "INPUT")]
     _input: Vec<OsString>,
     /// Command of the mapper; it runs without a shell
@@ -123,7 +124,7 @@ pub fn entry(policy: Option<Policy>) -> Entry {
     entry_with(policy, None)
 }
 
-/// The app's entry, whose job is that of a check if there is a `trial`.
+/// The app's entry. With a `trial`, it builds the job for a check.
 pub(crate) fn entry_with(policy: Option<Policy>, trial: Option<Arc<Trial>>) -> Entry {
     let build = move |flags: Flags, files: Files<'_>| -> Result<Box<dyn Job>, String> {
         let job = job(&flags, files, policy.as_ref())?;
@@ -209,7 +210,7 @@ fn job(flags: &Flags, files: Files<'_>, policy: Option<&Policy>) -> Result<Runne
     Ok(job)
 }
 
-/// Changes a job into that of a check.
+/// Wraps a job for a check, so that `trial` can vary its scripts.
 fn checked(job: RunnerJob, flags: &Flags, trial: &Arc<Trial>) -> RunnerJob {
     let id = |kind| FunctionId { kind, step: 0, source: 0 };
     let scripts = [

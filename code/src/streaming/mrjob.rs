@@ -1,4 +1,4 @@
-//! `run mrjob`: a script of the Python package mrjob as a job with steps. mrjob is the user's own installation.
+//! `run mrjob`: runs a script for the Python package mrjob as a job with steps, using the user's installation of mrjob.
 //!
 //! `mrjob.py` runs the script once in the sandbox, to get its `Description`. Each step is then a job of scripts, as
 //! mrjob would start it on Hadoop, but with the results of mrjob's inline runner where the two differ: values stay in
@@ -63,7 +63,7 @@ struct Description {
     output_format: Option<String>,
     /// Environment variables, as `NAME=VALUE`.
     variables: Vec<String>,
-    /// What to ship, as `PATH` or `PATH#NAME`.
+    /// Files to ship, as `PATH` or `PATH#NAME`.
     files: Vec<String>,
     archives: Vec<String>,
 }
@@ -71,7 +71,7 @@ struct Description {
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct StepDescription {
     mapper: Option<Start>,
-    /// `None` also if the mapper's process runs it.
+    /// Also `None` if the combiner runs within the mapper's process.
     combiner: Option<Start>,
     reducer: Option<Start>,
     /// Hadoop's settings, as `NAME=VALUE`.
@@ -107,7 +107,7 @@ pub fn entry(policy: Option<Policy>) -> Entry {
             return pass_job(&flags, description, pass, files, Arc::default());
         }
         let installation = Installation::new(&flags.script, PROGRAMS, files)?;
-        // mrjob's own --cmdenv may pass the variables that the notes are about.
+        // The notes are about variables that are not passed on, but mrjob's own --cmdenv may pass them.
         let has_cmdenv = flags.arguments.iter().any(|word| word.starts_with("--cmdenv"));
         let notes = if has_cmdenv { Vec::new() } else { installation.notes.clone() };
         let runner = Box::new(LazyMrjob { flags, installation, loaded: OnceLock::new() });
@@ -181,7 +181,7 @@ fn pass_job(
 }
 
 impl Description {
-    /// The user's flags, and those that ship the script's files.
+    /// The user's flags, extended with the files and archives that the script asks for.
     fn with_files(&self, flags: &ScriptFlags) -> ScriptFlags {
         let mut all = flags.clone();
         all.files.extend_from_slice(&self.files);
@@ -189,7 +189,7 @@ impl Description {
         all
     }
 
-    /// Each step reads the one before it.
+    /// A linear graph: each step reads the output of the previous step.
     fn graph(&self) -> Graph {
         let name = |n: usize| if n == 0 { "input".to_string() } else { n.to_string() };
         let step = |(n, step): (usize, &StepDescription)| Step {
@@ -203,7 +203,7 @@ impl Description {
         Graph { inputs, steps: self.steps.iter().enumerate().map(step).collect() }
     }
 
-    /// Removes the files that are `known`, or listed before, by the same name but another path.
+    /// Removes duplicates: entries with the same name and the same real file as a `known` or an earlier entry.
     fn remove_repeated(&mut self, mut known: Vec<Shipped>) {
         let mut is_new = |file: &String| {
             let Ok(Some(file)) = folder::shipped(&[], std::slice::from_ref(file), &[]).map(|mut one| one.pop()) else {
@@ -239,7 +239,7 @@ impl Description {
                         "it asks for {path}, which is outside of its folder; name it with --files too"
                     ));
                 }
-                // Links in a folder may lead out of it, or in a circle.
+                // Links in a folder may lead out of it, or form a cycle.
                 if real.is_dir() && folders.insert(real) {
                     for entry in path.read_dir().map_err(failed)? {
                         paths.push(entry.map_err(failed)?.path());
@@ -284,7 +284,7 @@ impl LazyMrjob {
         let arguments = [&["describe".to_string()], &arguments[..]].concat();
         let command = launcher.command(&arguments, |words| place.command(&sandbox, words, environment, folder.path()));
         let printed = installation::output(&command, DESCRIPTION_BYTES, context.stop).map_err(|mut error| {
-            // The last line of Python has the cause.
+            // Python prints the cause on its last line.
             if let AttemptError::Code(failed) = &mut error {
                 let advice = command.advice(&failed.words);
                 failed.what = failed.words.pop().map_or_else(|| failed.what.clone(), |last| last + &advice);
@@ -318,7 +318,7 @@ impl Runner for LazyMrjob {
         let wrong = |e: String| Error::Usage(format!("{}: {e}", self.installation.name));
         let graph = description.graph();
         graph.check().map_err(wrong)?;
-        // Find wrong settings before the first step runs.
+        // Detect invalid settings before the first step runs.
         for (step, of) in graph.steps.iter().enumerate() {
             let (work, writes) = (Work::MapReduce, Writes::Output);
             let pass = Pass { step, round: 1, work, source: 0, reads: Vec::new(), writes, graph: None };

@@ -23,7 +23,7 @@ use crate::sandbox::flags::SandboxFlags;
 /// Attempts per task, unless the job's settings say otherwise.
 pub(super) const ATTEMPTS: u32 = 4;
 
-/// What a job of scripts consists of.
+/// The commands, settings and files from which a job of scripts is built.
 pub(super) struct Setup<'s> {
     pub(super) mapper: Code,
     pub(super) combiner: Option<Code>,
@@ -42,14 +42,14 @@ pub(super) struct Setup<'s> {
     pub(super) prepared: Arc<Prepared>,
 }
 
-/// What is shipped with the scripts.
+/// The files that are shipped with the scripts.
 pub(super) enum Kit {
     Files(Vec<Shipped>),
     /// A Python file, with its interpreter and other files.
     Python(Box<Installation>),
 }
 
-/// The files and the waiting supervisors of a job on this machine. Its passes share them.
+/// The files and idle supervisors of a job on this machine, shared by all its passes.
 #[derive(Default)]
 pub(super) struct Prepared {
     /// Declared before `here`, so that supervisors end before the files are removed.
@@ -178,7 +178,8 @@ impl Scripts {
             Code::Aggregate | Code::Identity => return None,
         };
         if let (Some(launcher), Kit::Python(python)) = (launcher, &self.kit) {
-            // The code itself has chosen these words and variables, so paths in them must not become readable.
+            // The user's script chose this command's words and variables, so paths in them must not become readable.
+            // Use the launcher's own sandbox instead.
             let own = |words| here.command(&self.sandbox, words, python.environment(folder), folder);
             command.sandbox = launcher.command(&[], own).sandbox;
         }
@@ -193,14 +194,14 @@ impl Scripts {
         (to.prefix, to.patience, to.codes_count) = (Some(self.prefix.clone()), self.patience, self.codes_count);
     }
 
-    /// The file of this machine that is the whole input of an attempt, which may then open it too.
+    /// The local file that an attempt reads as a whole, if any. The sandbox lets the attempt open this file.
     fn whole_file(&self, attempt: &Attempt<'_>) -> Option<PathBuf> {
         let split = attempt.split.filter(|_| self.reads_files && attempt.job.is_empty())?;
         std::path::absolute(split.name).ok().filter(|path| path.is_file())
     }
 
-    /// Later variables replace earlier ones of the same name. Their order: inherited variables, the job's settings,
-    /// facts about the attempt, the user's variables.
+    /// The environment of an attempt: inherited variables, the job's settings, the attempt's own variables, and the
+    /// user's variables. Later ones replace earlier ones of the same name.
     fn environment(&self, attempt: &Attempt<'_>, folder: &Path) -> Vec<(OsString, OsString)> {
         let mut all = process::inherited();
         let plain = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
@@ -306,7 +307,7 @@ impl Runner for Scripts {
             command.environment = here.completed(self.environment(attempt, &command.folder));
             self.apply_settings(command);
         };
-        // Only this attempt's sandbox allows its file.
+        // A sandbox that allows an input file is specific to one attempt, so it cannot be reused.
         let may_reuse = self.whole_file(attempt).is_none();
         let script = match may_reuse.then(|| idle.restart(fits, change)).flatten() {
             Some(script) => script,

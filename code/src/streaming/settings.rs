@@ -211,7 +211,8 @@ impl Settings {
             },
             mapped: fields(mapped, "stream.map.output.field.separator", "stream.num.map.output.key.fields")?,
             between: Between((!key_only("stream.reduce.input")?).then_some(between)),
-            // Also for lines of combiners, which have values unless both mappers and reducers write only keys.
+            // This also applies to the output of combiners, which has values unless both mappers and reducers write
+            // only keys.
             reduced: fields(
                 mapped && reduced,
                 "stream.reduce.output.field.separator",

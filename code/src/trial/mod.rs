@@ -16,12 +16,12 @@ use serde::{Deserialize, Serialize};
 pub(crate) use runner::vary;
 use sample::{Sample, Task};
 
-/// How an interpreter gets any subset of the rows of Parquet.
+/// Encodes Parquet rows one by one, so that any subset of them can be sent to an interpreter.
 #[derive(Clone, Copy)]
 pub(crate) struct RowCodec {
-    /// Appends each row of a batch after its length.
+    /// Appends each row of a batch, prefixed with its length.
     pub(crate) encode: fn(&Batch, &mut Vec<u8>) -> Result<(), String>,
-    /// Makes a mapper's input of such rows.
+    /// Builds a mapper's input from encoded rows.
     pub(crate) frame: fn(&[u8]) -> Vec<u8>,
 }
 
@@ -56,7 +56,7 @@ pub(crate) struct Function {
 /// How a run differs from an ordinary one. `_job_file/check.py` reads it as JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Variation {
-    /// The varied function. `combining` and `order` apply to its step, or without one to all steps.
+    /// The varied function. `combining` and `order` apply to its step, or to all steps if this is `None`.
     pub(crate) function: Option<FunctionId>,
     pub(crate) combining: Combining,
     pub(crate) order: Order,
@@ -89,9 +89,9 @@ pub(crate) enum Order {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(crate) enum Tasks {
     Once,
-    /// Each runs twice, in the same interpreter. The second output counts.
+    /// Each task runs twice in the same interpreter. Only the second output is used.
     Repeated,
-    /// Each is cut into splits, which get a new process each.
+    /// Each task is cut into splits, and each split gets a new process.
     Split,
 }
 
@@ -120,7 +120,7 @@ pub(crate) struct Trial {
 }
 
 impl Trial {
-    /// Names the job's functions, in the order of their steps.
+    /// Registers the job's functions, in the order of their steps.
     pub(crate) fn define(&self, functions: Vec<Function>) {
         self.functions.get_or_init(|| functions);
     }
@@ -129,7 +129,7 @@ impl Trial {
         lock(&self.run).as_ref().map_or(Variation::PLAIN, |run| run.variation)
     }
 
-    /// Whether the next task must not run in an interpreter of earlier tasks. Resets the request.
+    /// Whether the next task needs a fresh interpreter. Clears the flag.
     pub(crate) fn take_restart(&self) -> bool {
         self.needs_new_interpreter.swap(false, Ordering::Relaxed)
     }

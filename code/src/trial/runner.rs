@@ -26,8 +26,8 @@ use super::{Combining, FunctionId, Kind, Order, RowCodec, Run, Tasks, Trial};
 /// Maximum bytes of a task's output, which is held in memory.
 const MAX_OUTPUT: usize = 256 << 20;
 
-/// Changes a job or a pass into that of a check. `mapper` is the function that its map tasks call, and `input` the number
-/// of the named input that they read, unless they read the result of a step.
+/// Wraps a job or a pass for a check. `mapper` is the function that its map tasks call. `input` is the index of the
+/// named input that they read, or `None` if they read the result of a step.
 pub(crate) fn vary(
     mut job: RunnerJob,
     trial: &Arc<Trial>,
@@ -111,7 +111,7 @@ struct Buffered<'b> {
     run: Option<Arc<Run>>,
     /// The named input that it maps.
     input: Option<usize>,
-    /// Bytes of input after which it needs no more.
+    /// Maximum bytes of input that the attempt needs.
     room: usize,
     bytes: Vec<u8>,
 }
@@ -203,7 +203,7 @@ impl Varied {
                 all.append(call(1, usize::MAX)?);
                 Ok(all)
             }
-            // With other separators a combiner cannot read its own lines.
+            // A combiner can read its own output only if its input and output separators are equal.
             (Stage::Combine, Combining::Twice) if text.between.0.as_ref() == Some(&text.reduced.separator) => {
                 self.call(attempt, &call(0, usize::MAX)?.bytes)
             }

@@ -1,5 +1,5 @@
 //! The sample of a check: the first records of each input, in the form in which mappers read them. Any subset of them can
-//! be made into map tasks again.
+//! be turned back into map tasks.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use gristmill_engine::runner::{Attempt, BATCHES};
 
 use super::{FunctionId, RowCodec};
 
-/// Maximum number of map tasks of an input in the sample. Each takes a process in each run of scripts.
+/// Maximum number of map tasks per input in the sample. For scripts, each task costs one process per run.
 pub(crate) const MAX_TASKS: usize = 20;
 /// Bytes of an input after which the sample takes no further record.
 const MAX_BYTES: usize = 4 << 20;
@@ -19,7 +19,7 @@ const MAX_BYTES: usize = 4 << 20;
 pub(crate) struct Sample {
     /// Maximum number of records of an input.
     limit: usize,
-    /// By their numbers among the job's named inputs.
+    /// Keyed by the index of the job's named input.
     inputs: BTreeMap<usize, Taken>,
     tasks: Vec<Origin>,
     pub(crate) records: Vec<Record>,
@@ -48,11 +48,11 @@ struct Origin {
 enum Form {
     /// Each record ends with a line feed.
     Lines,
-    /// Each record follows its length.
+    /// Each record is prefixed with its length.
     Sized,
     /// Rows of CSV. Holds the record with their header.
     Csv(Vec<u8>),
-    /// Rows of Parquet, each pickled and after its length.
+    /// Rows of Parquet, each pickled and prefixed with its length.
     Parquet(RowCodec),
 }
 
@@ -61,8 +61,8 @@ pub(crate) struct Record {
     task: usize,
     /// Its number in its file, from 1.
     number: usize,
-    /// Records of a task with different values here are in different splits, if the task is split. Splits double in length,
-    /// so that a few give both short and long ones. A subset of the sample keeps them.
+    /// The split that holds this record if its task is split. Splits double in length, so a few of them cover both
+    /// short and long splits. The record keeps its split in any subset of the sample.
     split: u32,
     bytes: Vec<u8>,
 }
@@ -83,7 +83,7 @@ impl Sample {
         Self { limit, ..Self::default() }
     }
 
-    /// Bytes that the sample takes from the next task with which `reader` reads an input.
+    /// Bytes that the sample still accepts from the next task in which `reader` reads `input`.
     pub(crate) fn room(&self, input: usize, reader: FunctionId) -> usize {
         match self.inputs.get(&input) {
             None => MAX_BYTES,
@@ -117,7 +117,7 @@ impl Sample {
         self.tasks.push(Origin { input, name: split.name.into(), start: split.start, format: of.format, form });
     }
 
-    /// The map tasks over some records, for each of the job's `inputs` named inputs.
+    /// Builds map tasks from `records`, grouped by named input. The job has `inputs` named inputs.
     pub(crate) fn tasks(&self, records: &[&Record], inputs: usize) -> Vec<Vec<Task>> {
         let mut all = Vec::from_iter((0..inputs).map(|_| Vec::new()));
         for records in records.chunk_by(|a, b| a.task == b.task) {
@@ -199,7 +199,7 @@ fn cut_at(bytes: &[u8], offsets: impl Iterator<Item = usize>) -> impl Iterator<I
     offsets.chain([bytes.len()]).filter_map(piece)
 }
 
-/// Records, each with the four bytes of its length before it.
+/// Splits `bytes` into length-prefixed records. Each keeps its four-byte prefix.
 fn sized(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || bytes.split_off(..4 + u32::from_le_bytes(*bytes.first_chunk()?) as usize))
 }

@@ -107,7 +107,7 @@ pub(super) struct App {
     pub(super) limits: Limits,
     pub(super) has_combine: bool,
     pub(super) has_reduce: bool,
-    /// Counts time for as long as the app exists.
+    /// Advances the engine's epoch while the app exists.
     _clock: Clock,
 }
 
@@ -255,7 +255,7 @@ pub(super) fn one_line(text: &str) -> String {
     if end < text.len() { format!("{}…", &text[..end]) } else { text }
 }
 
-/// A thread that advances the time of an engine.
+/// A thread that increments an engine's epoch once per tick, for the time limit of calls.
 struct Clock {
     ends: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,

@@ -30,10 +30,10 @@ pub const NAME: &str = "wasm";
 
 /// Maximum memory that an app gets by default, in bytes.
 const MEMORY: u64 = 1 << 30;
-/// Largest app that a worker compiles, in bytes. Compiling takes a multiple of its size.
+/// Largest app that a worker compiles, in bytes. Compiling needs several times the app's size in memory.
 const MAX_APP: u64 = 64 << 20;
-/// Highest time limit of a call on a worker, in seconds. A call ends only by itself or at its limit: a cancelled job and
-/// a draining worker wait for that.
+/// Highest time limit of a call on a worker, in seconds. Only this limit can interrupt a call, so cancelling a job or
+/// draining a worker may take as long.
 const MAX_TIME: u64 = 240;
 /// Bytes that a module can address.
 const MAX_MEMORY: u64 = 4 << 30;
@@ -112,7 +112,7 @@ impl Runner for Component {
             memory: self.flags.task_memory.map_or_else(share, |size| size.0).min(MAX_MEMORY),
             time: Duration::from_secs(self.flags.timeout),
         };
-        // A large app takes a minute.
+        // Report a status, because compiling a large app can take a minute.
         let status = format!("compiling {}", self.flags.app.display());
         context.observer.so_far("setup", &Counters::new(), Some(&status));
         let app = App::load(&self.bytes, limits)
@@ -140,7 +140,7 @@ impl Runner for Component {
         Ok(Box::new(Task::begin(app, attempt)?))
     }
 
-    /// Apps have no input from outside, so the same command over the same input repeats the failure.
+    /// Saves nothing: an app sees only its input, so running the same command again reproduces the failure.
     fn keep(&self, _: &Attempt<'_>, _: &mut Input<'_>) -> Option<String> {
         None
     }

@@ -1,9 +1,9 @@
 //! Memory for the instances of apps, in huge pages.
 //!
-//! By default, wasmtime maps pages of 4 KiB. An app that looks into a table of some MiB then often misses the TLB, and
-//! the kernel clears and maps each page separately. Here, memory is reserved as a whole, followed by a guard on which
-//! compiled code relies instead of comparing addresses. Only memory that the app has requested can be accessed;
-//! `component.rs` limits how much that may be. Source of the contract: `wasmtime::MemoryCreator`.
+//! By default, wasmtime maps pages of 4 KiB. An app that accesses a table of several MiB then often misses the TLB, and
+//! the kernel clears and maps each page separately. Here, the whole address range is reserved at once, followed by a
+//! guard region that lets compiled code omit bounds checks. Only memory that the app has requested is accessible;
+//! `component.rs` limits the amount. Source of the contract: `wasmtime::MemoryCreator`.
 
 #![expect(unsafe_code, reason = "wasmtime takes memory as a pointer, and only system calls reserve without allocating")]
 
@@ -21,8 +21,8 @@ const PAGE: usize = 64 << 10;
 /// Creates memory in huge pages.
 pub(super) struct HugePages;
 
-// SAFETY: `new_memory` gives zeroed memory of `minimum` bytes that does not move, within a reservation that nothing else maps,
-// of at least the bytes and the guard that were asked for.
+// SAFETY: `new_memory` returns `minimum` zeroed bytes that never move. They lie in a reservation that nothing else
+// maps, and that covers at least the requested capacity and guard.
 unsafe impl MemoryCreator for HugePages {
     fn new_memory(
         &self,
@@ -60,12 +60,12 @@ impl Reserved {
         // One additional huge page, to align the start.
         let mapped = capacity.checked_add(guard).and_then(|n| n.checked_add(HUGE)).ok_or(Errno::NOMEM)?;
         let flags = MapFlags::PRIVATE | MapFlags::NORESERVE;
-        // SAFETY: a new mapping, wherever the system has room.
+        // SAFETY: this creates a new mapping, at an address that the kernel chooses.
         let mapping = unsafe { mmap_anonymous(ptr::null_mut(), mapped, ProtFlags::empty(), flags)? };
         let skip = mapping.cast::<u8>().align_offset(HUGE);
-        // SAFETY: `skip` is less than a huge page, and the mapping longer by one.
+        // SAFETY: `skip` is less than a huge page, and the mapping includes one extra huge page.
         let base = unsafe { mapping.cast::<u8>().add(skip) }.cast();
-        // SAFETY: within the mapping. Advice that the kernel does not take changes speed only.
+        // SAFETY: the range is within the mapping. If the kernel rejects the advice, only speed is affected.
         let _ = unsafe { madvise(base, capacity, Advice::LinuxHugepage) };
         Ok(Self { mapping, mapped, base, usable: 0, capacity })
     }

@@ -120,8 +120,8 @@ impl<'t> Task<'t> {
         returned.map_err(|what| failed(format!("{name} failed: {}", one_line(&what))))
     }
 
-    /// Where the current batch ends in `input`, if it does. A batch ends with the first record that ends at or after
-    /// the batch's size, however the input is divided into calls.
+    /// The offset in `input` at which the current batch ends, if it ends there. A batch ends with the first record that
+    /// brings it to `BATCH` bytes, regardless of how the input is divided into calls.
     fn batch_end(&self, input: &[u8]) -> Option<usize> {
         if !self.lines {
             // Framed records arrive whole, one at a time.
@@ -256,7 +256,7 @@ impl Session for Task<'_> {
             self.records = records;
             return done.map(|()| input.len());
         }
-        // At most one batch, so that the caller can pass on output and check whether the job was stopped.
+        // Take at most one batch, so that the caller can pass on output and check whether the job was stopped.
         let end = self.batch_end(input);
         let n = end.unwrap_or(input.len());
         self.taken += n as u64;
@@ -352,7 +352,7 @@ fn failure(app: &App, store: &Store<HostState>, e: &wasmtime::Error, name: &str)
         (Some(trap), None) => format!("{name} trapped: {trap}"),
         (None, None) => {
             let what = one_line(&format!("{e:#}"));
-            // The type of this error is not public.
+            // Match on the text, because the type of this error is not public.
             let much = if what.contains("hostcall") { "; a call may return at most 128 MiB" } else { "" };
             format!("{name}: {what}{much}")
         }

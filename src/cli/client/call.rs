@@ -26,7 +26,7 @@ pub(crate) fn patience() -> Result<Duration, Failure> {
     seconds.map(Duration::from_secs).ok_or_else(wrong)
 }
 
-/// The time limit of a call with this deadline, including the wait for the cluster.
+/// The total time limit of a call: `within`, plus the wait for a cluster that is starting.
 pub(crate) fn deadline(within: Duration) -> Result<Duration, Failure> {
     Ok(within + patience()?)
 }
@@ -50,7 +50,7 @@ pub(crate) fn stay() {
     STAYS.store(true, Ordering::Relaxed);
 }
 
-/// Starts to record Ctrl-C, for a command that reports it in its own words.
+/// Starts listening for Ctrl-C, for a command that reports the interruption itself.
 pub(crate) fn interrupts() -> Result<Signal, Failure> {
     // The handler cannot be removed, so later commands of a shell have to watch for the signal too.
     stay();
@@ -93,12 +93,12 @@ pub(crate) fn done<T>(call: impl Future<Output = Result<Response<T>, Status>>) -
     block_on(answered(call))
 }
 
-/// Waits for the answer of one call, [`WITHIN`] at most.
+/// Waits for the answer to one call, for at most [`WITHIN`] plus the wait for the cluster.
 pub(crate) async fn answered<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, Failure> {
     answered_within(WITHIN, call).await
 }
 
-/// Waits for the answer of one call, `within` at most.
+/// Waits for the answer to one call, for at most `within` plus the wait for the cluster.
 pub(crate) async fn answered_within<T>(
     within: Duration,
     call: impl Future<Output = Result<Response<T>, Status>>,

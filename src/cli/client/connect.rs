@@ -1,4 +1,4 @@
-//! The flags that say where the cluster is, and the client that they give.
+//! The flags that select a cluster, and the client that is built from them.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, IsTerminal as _};
@@ -64,7 +64,7 @@ impl ClusterArgs {
         Ok(options.wait(patience()?).on_wait(report_wait))
     }
 
-    /// The address of the cluster, and the way to find one of its masters.
+    /// The address of the cluster, and a `Finder` for its masters.
     pub(crate) fn found(self) -> Result<(String, Finder), Failure> {
         Ok(self.options()?.finder()?)
     }
@@ -83,7 +83,7 @@ impl ClusterArgs {
         }
     }
 
-    /// The same flags, whose [`ClusterArgs::channel`] is this one.
+    /// Makes [`ClusterArgs::channel`] return `client` instead of connecting.
     #[cfg(feature = "scripts")]
     pub(crate) fn through(self, client: Client) -> Self {
         Self { client: Some(client), ..self }
@@ -129,7 +129,7 @@ impl ClusterArgs {
     }
 }
 
-/// Tells a person at a terminal why the command pauses.
+/// Prints why the command is waiting, if standard error is a terminal.
 pub(crate) fn report_wait(line: &str) {
     if io::stderr().is_terminal() {
         say(&format!("{}: {line}", program()));

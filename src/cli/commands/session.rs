@@ -1,8 +1,9 @@
-//! `__session`: the process that runs the jobs of one Python program, so that interpreters stay between them. Its other side
-//! is `python/gristmill/_client/session.py`.
+//! `__session`: the process that runs the jobs of one Python program, so that interpreters are reused between jobs. Its
+//! other side is `python/gristmill/_client/session.py`.
 //!
-//! Both sides write lines of JSON. A session first names its folder. For each job it writes progress, and then a report or
-//! an error. It ends with its parent. A program has another one for each cluster that it uses.
+//! Both sides write lines of JSON. A session first sends the path of its folder. For each job it writes progress, and
+//! then a report or an error. It ends with its parent. A program has an additional session for each cluster that it
+//! uses.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -27,17 +28,17 @@ use crate::cli::output::progress::ProgressObserver;
 use crate::cli::{app_of, signals, tree};
 
 pub(crate) const COMMAND: &str = "__session";
-/// Interval between reports of progress, and between checks that the parent lives.
+/// Interval between reports of progress, and between checks that the parent is alive.
 const TICK: Duration = Duration::from_millis(100);
 
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Request {
-    /// Runs a job in a folder, from the arguments of `run`.
+    /// Runs a job, given a working directory and the arguments of `run`.
     Run(OsString, Vec<String>),
     /// Ends the interpreters, so that the next job starts new ones.
     Restart,
-    /// Stops the job that runs, if any. The answer has this number, and follows the job's last message.
+    /// Stops the running job, if any. The answer echoes this number, and comes after the job's last message.
     Cancel(u64),
     #[cfg(feature = "cluster")]
     Cluster(super::cluster::session::Request),
@@ -78,7 +79,7 @@ pub(crate) fn session(program: &str, apps: &[Entry], parent: PathBuf) -> Result<
     Ok(())
 }
 
-/// Takes standard input and output, so that no job reads or writes them.
+/// Duplicates standard input and output, and redirects the originals to /dev/null, so that no job uses them.
 fn own_streams() -> io::Result<(File, File)> {
     let taken = (rustix::stdio::stdin().try_clone_to_owned()?, rustix::stdio::stdout().try_clone_to_owned()?);
     let nothing = File::options().read(true).write(true).open("/dev/null")?;
@@ -109,7 +110,8 @@ impl Session {
         self.ends.fetch_or(is_closed, Ordering::Relaxed);
     }
 
-    /// A forked child of the parent may keep the pipes open, so the parent itself is watched too.
+    /// Whether the session should continue. The parent's pid is checked too, because its forked children may keep the
+    /// pipes open.
     fn goes_on(&self) -> bool {
         !self.ends.load(Ordering::Relaxed) && signals::received().is_none() && rustix::process::getppid() == self.parent
     }
@@ -140,11 +142,11 @@ impl Session {
     }
 }
 
-/// The message about a failure, with the exception of the attempt that has failed the job, if it had one.
+/// The message about a failure. Includes the exception, if any, of the attempt that failed the job.
 fn failed(failure: &Failure, watch: &ProgressObserver) -> Value {
     let mut message = failure.as_json();
     if let Failure::Engine(Error::Code(code)) = failure {
-        // The name of a step may precede that of the task.
+        // The error's task name may be prefixed with the name of a step.
         let is_last = |task: &str, earlier: u32| code.task.ends_with(task) && earlier + 1 == code.attempts;
         let exceptions = lock(&watch.exceptions);
         let found = exceptions.iter().find(|(task, (earlier, _))| is_last(task, *earlier));

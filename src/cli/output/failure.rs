@@ -77,7 +77,7 @@ pub(crate) enum Failure {
     /// A signal asked the job to stop. `begun`: a part of the result is on standard output.
     #[error("interrupted; {}", if *begun { "the result on standard output is incomplete" } else { "nothing was written" })]
     Interrupted { begun: bool },
-    /// Ctrl-C ended a command, but not its job on a cluster. Holds what became of the job.
+    /// Ctrl-C ended a command, but not its job on a cluster. Holds a message on how to check on the job.
     #[cfg(feature = "cluster")]
     #[error("interrupted; {0}")]
     Detached(String),
@@ -107,7 +107,7 @@ impl Failure {
             #[cfg(any(feature = "cluster", feature = "scripts"))]
             Self::Reported(_) => {}
             Self::Engine(Error::Code(code)) => {
-                // The last line is part of the error's own line.
+                // Skip the code's last line, which the error message already contains.
                 code.words.iter().rev().skip(1).rev().for_each(|word| say(&format!("  {word}")));
                 say(&format!("{program}: {}", self.line()));
             }

@@ -1,6 +1,6 @@
 //! Prints what libraries report through `tracing`, as `RUST_LOG` selects. Without the variable nothing is printed.
 //!
-//! Only libraries whose events were checked for secrets can be selected: see [`allowed`].
+//! Only libraries whose events were audited not to contain secrets can be selected: see [`allowed`].
 
 use std::io;
 

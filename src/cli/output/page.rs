@@ -29,8 +29,8 @@ use gristmill_server::web::local::{self, Job};
 const PIECES: usize = 100_000;
 /// Bytes of input that count as one map task.
 const CHUNK: u64 = 1 << 20;
-/// Time for which the page is served after the job's end if there is no terminal, so that an open page can show the
-/// end.
+/// Without a terminal, the page is served for this long after the job's end, so that an open page can show the final
+/// state.
 const LAST_LOOK: Duration = Duration::from_secs(1);
 
 /// The pieces of work of each thread, with their times.
@@ -78,8 +78,8 @@ impl Pieces {
         }
     }
 
-    /// The chunks of the input as map tasks. Input counts once a mapper has received it, so the last chunk is done
-    /// only when the phase has ended.
+    /// Presents the chunks of the input as map tasks. Bytes are counted when a mapper receives them, not when it
+    /// finishes them, so the last chunk is shown as done only after the phase has ended.
     fn maps(&self) -> api::TaskCounts {
         let inner = self.lock();
         let total = inner.known_bytes.max(inner.mapped_bytes).div_ceil(CHUNK).max(1);

@@ -1,5 +1,5 @@
 //! Shows the progress of a running job: as a bar on a terminal, otherwise as lines. The job only adds to counters; a
-//! separate thread prints them. [`if_slow`] names other work that takes long.
+//! separate thread prints them. [`if_slow`] prints a message about other slow work.
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
@@ -17,7 +17,7 @@ use super::{failure, say, stdout};
 use crate::cli::flags::{JobFlags, ShowProgress};
 use gristmill_engine::sizes::{Size, counted, grouped};
 
-/// A job that ends sooner shows no bar.
+/// Delay before the bar appears, so that short jobs show none.
 const PATIENCE: Duration = Duration::from_millis(300);
 /// Interval between updates of the bar.
 const TICK: Duration = Duration::from_millis(100);
@@ -25,7 +25,7 @@ const TICK: Duration = Duration::from_millis(100);
 const LINE: Duration = Duration::from_secs(1);
 /// On a terminal without a bar, work that takes longer prints a line.
 const SLOW: Duration = Duration::from_secs(2);
-/// Interval between further lines on a terminal that waits for the result.
+/// Interval between further progress lines while a terminal waits for the result.
 const REMINDER: Duration = Duration::from_secs(10);
 
 /// The counters of a job.
@@ -45,7 +45,7 @@ pub(crate) struct ProgressObserver {
     records: Mutex<BTreeMap<String, (u64, Option<f64>)>>,
     /// The last status before the first phase, such as "compiling app.wasm".
     preparation: Mutex<Option<String>>,
-    /// The current step and round, as the beginning of a line; empty for a job without steps.
+    /// The current step and round, as a prefix for lines; empty for a job without steps.
     step: Mutex<String>,
     /// The program's name, if log lines of user code may be printed.
     program: Option<String>,
@@ -145,12 +145,12 @@ impl ProgressObserver {
         self.now().map(|now| (now.phase, now.done, now.total))
     }
 
-    /// What the job does before its first phase.
+    /// The job's status before its first phase.
     pub(crate) fn preparation(&self) -> String {
         lock(&self.preparation).clone().unwrap_or_else(|| "preparing the job".into())
     }
 
-    /// What the job does now, as one line.
+    /// The job's current progress, as one line.
     pub(crate) fn line(&self, sized: bool) -> String {
         let step = lock(&self.step).clone();
         let line = |now: Now| format!("{step}{} {}{}", name(now.phase), now.text(sized), self.counted());
@@ -169,7 +169,7 @@ impl ProgressObserver {
         std::mem::take(&mut lock(&self.notes))
     }
 
-    /// The counters of user code and its last status, as the end of a line.
+    /// The counters of user code and its last status, as a suffix for a progress line.
     fn counted(&self) -> String {
         let so_far = lock(&self.so_far);
         let sums = so_far.counters().into_iter().map(|(name, n)| format!(", {name} {n}"));
@@ -197,7 +197,7 @@ struct Now {
     number: usize,
     total: u64,
     done: u64,
-    /// The records that user code has got through, and their share of the input.
+    /// The number of records that user code has processed, and their share of the input.
     records: (u64, Option<f64>),
     /// Time since the phase began.
     time: Duration,
@@ -216,12 +216,12 @@ impl Now {
                 let rate = records as f64 / seconds;
                 let rate = if rate < 10.0 { format!("{rate:.2}") } else { grouped(rate as u64) };
                 let share = self.records.1.unwrap_or(self.done as f64 / self.total as f64);
-                // Input that was only read says nothing once all of it is.
+                // Once all input is read, the share says nothing about the remaining time, so show no estimate.
                 let left = Duration::try_from_secs_f64(seconds * (1.0 - share) / share).ok().filter(|_| share < 1.0);
                 let left = left.map_or(String::new(), |left| format!(", {} left", clock(left)));
                 format!("{}, {rate}/s{left}", counted(records, "record"))
             }
-            // Input counts once user code has received it, which may be long before the code has mapped it.
+            // Input is counted when user code receives it, which may be long before the code has mapped it.
             Phase::Map if sized && self.total > 0 && self.done >= self.total => {
                 format!("{done} read, waiting for the mappers")
             }
@@ -369,7 +369,8 @@ fn lines(program: &str, watch: &ProgressObserver, ended: &AtomicBool, sized: boo
     }
 }
 
-/// Prints a few lines on the terminal that gets the result, until the result begins. A bar would be drawn into it.
+/// Prints occasional progress lines until the result begins. Used if the result goes to the same terminal, where a bar
+/// would corrupt it.
 fn lines_before_result(program: &str, watch: &ProgressObserver, ended: &AtomicBool, sized: bool) {
     let mut pause = SLOW;
     while runs_on(ended, pause) && !stdout::has_begun() {

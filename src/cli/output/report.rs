@@ -111,7 +111,7 @@ impl Summary<'_> {
     }
 }
 
-/// A line about the result of each step, unless the summary says it all.
+/// A line about the result of each step. Omitted for a single step, unless it is a broadcast join.
 fn step_lines(steps: &[StepReport]) -> impl Iterator<Item = String> {
     let steps =
         &steps[..steps.len() - usize::from(steps.last().is_some_and(|last| conversion_of(&last.name).is_some()))];

@@ -67,7 +67,8 @@ impl Stdout {
         if !kind.is_fifo() && !kind.is_socket() && !file.is_terminal() {
             return Ok(Self { file, most: usize::MAX, waits: false });
         }
-        // Open the pipe again: other processes share the old descriptor, and would find it non-blocking too.
+        // Reopen the pipe for non-blocking writes. Setting the flag on the old descriptor would affect other processes
+        // that share it.
         let again = || OpenOptions::new().write(true).custom_flags(libc::O_NONBLOCK).open("/proc/self/fd/1");
         match kind.is_fifo().then(again) {
             Some(Ok(file)) => Ok(Self { file, most: usize::MAX, waits: true }),

@@ -126,7 +126,7 @@ fn sources(path: &Path, name: &str, all: &mut Vec<(String, PathBuf)>) -> Result<
     Ok(())
 }
 
-/// The digests of those files that the cluster lacks.
+/// The digests of the `files` that the cluster does not have.
 pub(super) fn missing(channel: Client, files: &[api::AppFile]) -> Result<Vec<bytes::Bytes>, Failure> {
     let digests = files.iter().map(|file| file.digest.clone()).collect();
     // This may take long: the cluster renews old files that it finds, so that they are not deleted meanwhile.
@@ -244,8 +244,8 @@ pub(super) fn flags_alone(
     }
 }
 
-/// The description of a Python app's steps. An app that cannot be loaded here is pushed without: it may have none, and
-/// need packages that only workers have.
+/// The description of a Python app's steps. An app that cannot be loaded here is pushed without a description, because
+/// it may have no steps and need packages that only workers have.
 #[cfg(feature = "scripts")]
 fn steps_of(program: &str, here: &[Entry], (kind, flags): (&str, &[String]), files: &[PathBuf]) -> String {
     let entry = here.iter().find(|entry| entry.name() == kind && kind == gristmill_code::python::NAME);
@@ -284,7 +284,7 @@ fn push(program: &str, here: &[Entry], channel: Client, of: &ArgMatches) -> Resu
     Ok(())
 }
 
-/// Lists the apps of all pages.
+/// Lists apps, fetching all pages.
 fn list(channel: Client, mut request: api::ListAppsRequest) -> Result<Vec<api::PushedApp>, Failure> {
     let mut client = AppsClient::new(channel);
     let mut all = Vec::new();

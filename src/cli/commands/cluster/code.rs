@@ -1,5 +1,6 @@
 //! User code on a cluster. A worker's flags say whether it runs users' programs, and what these programs may do; the
-//! sandbox itself is in `gristmill_code`. `portable` frees a submission from files that only the user's machine has.
+//! sandbox itself is in `gristmill_code`. `portable` makes a submission independent of files that only the user's
+//! machine has.
 
 use clap::{ArgMatches, Command};
 #[cfg(feature = "scripts")]
@@ -69,8 +70,9 @@ pub(super) fn flags(command: Command) -> Command {
     <CodeFlags as clap::Args>::augment_args(command)
 }
 
-/// The apps that a worker runs: the built-in ones, and the kinds of user code that its administrator allows. By default, each
-/// slot may use an equal share of the memory beyond `--memory` for user code. A pod's versions of Python become capabilities.
+/// The apps that a worker runs: the built-in ones, and the kinds of user code that its administrator allows. By
+/// default, each slot may use an equal share of the memory beyond `--memory` for user code. A worker in a pod also
+/// advertises its Python versions as capabilities.
 pub(super) fn of_worker(here: &[Entry], of: &ArgMatches, part: &mut WorkerPart) -> Result<Vec<Entry>, Failure> {
     let flags = <CodeFlags as clap::FromArgMatches>::from_arg_matches(of)?;
     let share = || (limit::whole().saturating_sub(part.memory) / u64::from(part.slots.max(1))).max(MIN_MEMORY);
@@ -154,8 +156,8 @@ fn pythons() -> std::collections::BTreeSet<String> {
     names.filter(|name| name.strip_prefix("python3.").is_some_and(|minor| minor.parse::<u8>().is_ok())).collect()
 }
 
-/// Adds to the `arguments` of a submission what they refer to on this machine: the settings of `-conf`, or the virtual
-/// environment and the modules of Python. Returns the files that it has uploaded for them, and passes its notes to `tell`.
+/// Adds the local dependencies of a submission to its `arguments`: the settings of `-conf`, or Python's virtual
+/// environment and modules. Returns the files that it uploaded, and passes notes for the user to `tell`.
 #[cfg(feature = "scripts")]
 pub(super) fn portable(
     (at, requires): (&ClusterArgs, &[String]),
@@ -176,7 +178,7 @@ pub(super) fn portable(
             let modules = match of.try_get_one::<std::path::PathBuf>("job.modules") {
                 Ok(Some(folder)) => {
                     let mut modules = python::pack::modules_in(vec![folder.clone()], most);
-                    // The first note names the folder, which is a temporary one of a Dataset.
+                    // Drop the first note, because it names a Dataset's temporary folder.
                     modules.notes.drain(..usize::from(modules.archive.is_some()));
                     modules
                 }

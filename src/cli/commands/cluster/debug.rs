@@ -44,8 +44,8 @@ use gristmill_engine::sizes::{self, Size};
 
 /// Timeout for the start of an answer with file content.
 const FETCHED_WITHIN: std::time::Duration = std::time::Duration::from_secs(60);
-/// Bytes first fetched beyond a task's range, for the rest of its last record. If the record is longer, more are
-/// fetched.
+/// Bytes initially fetched beyond a task's range, to cover the rest of its last record. If the record is longer, more
+/// are fetched.
 const BEYOND: u64 = 1 << 20;
 /// Maximum bytes of input of a job that is divided by lines, as on a cluster. All of it is read into memory.
 const MAX_DIVIDED_BY_LINES: u64 = 256 << 20;
@@ -179,7 +179,8 @@ impl<'a> LocalRerun<'a> {
         if spec.map_task_bytes == 0 {
             plan = Division { job: &*job, objects: &listing, options: &options }.with_tasks(plan, maps.into())?;
         }
-        // Small files share tasks only if the master and the workers had the same build.
+        // If the counts differ, the cluster may have packed small files into shared tasks. It does so only if the
+        // master and the workers have the same build.
         if plan.tasks.len() as u32 != maps {
             plan.share_tasks(target);
         }
@@ -218,7 +219,7 @@ impl<'a> LocalRerun<'a> {
         if let Err(Error::Code(code)) = &mut done
             && code.words.last() == last_line.as_ref()
         {
-            // The lines are printed already. The error's own line keeps the last.
+            // The observer has already printed these lines. Keep only the last one, for the error message.
             code.words = last_line.into_iter().collect();
         }
         Ok(done?)
@@ -233,7 +234,7 @@ impl<'a> LocalRerun<'a> {
         for range in ranges {
             let object = &self.listing[range.object as usize];
             let (start, end) = match self.plan.format {
-                // The task decides by the first bytes whether it reads the whole object.
+                // The task inspects the first bytes to decide whether it reads the whole object, so fetch all of it.
                 _ if object.stream != Some(false) => (0, object.len),
                 // Where records begin can depend on all text before the range.
                 Format::Delimited(_) | Format::Csv(_) | Format::Marked(_) => (0, object.len),
@@ -386,7 +387,7 @@ impl<'a> LocalRerun<'a> {
         Ok(())
     }
 
-    /// Prints a scratch file. `name`, its name in the output, tells its codec.
+    /// Prints a scratch file. Its codec is derived from `name`, the file's name in the output.
     fn print_part(&self, file: &str, name: &str) -> Result<(), Failure> {
         let path = self.folder.join(file);
         let file = File::open(&path).map_err(file_error("read", &path))?;
@@ -446,7 +447,8 @@ fn listing(channel: &Client, spec: &api::JobSpec) -> Result<Vec<Object>, Failure
     for text in &spec.inputs {
         let pattern = |text: &str| Pattern::new(text).map_err(|e| Failure::Cluster(format!("input {text}: {e}")));
         let mut named = pattern(text)?;
-        // A glob also selects the objects below the folders that it matches, which its own listing lacks.
+        // A glob also selects the objects below the folders that it matches. Listing the glob omits them, so list its
+        // prefix.
         let listed = if named.is_glob() { named.prefix() } else { text };
         let found = data::list(channel, listed)?;
         let mut found: Vec<Object> = found.into_iter().map(|f| Object::new(f.name, f.bytes)).collect();

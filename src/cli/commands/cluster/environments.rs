@@ -44,7 +44,7 @@ impl Shipped {
     }
 }
 
-/// Refuses an environment with compiled packages, if a worker that could run the job has another processor.
+/// Rejects an environment with compiled packages if a worker that could run the job has a different CPU architecture.
 pub(super) fn check_processor(
     channel: impl Fn() -> Result<Client, Failure>,
     (app, of): (&str, &ArgMatches),
@@ -52,7 +52,8 @@ pub(super) fn check_processor(
 ) -> Result<(), Failure> {
     let Some(Compiled { package, processor, .. }) = compiled::first(of) else { return Ok(()) };
     let mut cluster = ClusterClient::new(channel()?);
-    // A user may lack the right to list the workers. An import then fails on a worker of the wrong kind.
+    // The user may lack the right to list workers. The check is then skipped, and a mismatch shows up as a failed
+    // import.
     let workers = block_on(async { Ok(answered(cluster.workers(request(api::WorkersRequest {}))).await.ok()) })?;
     let has = |worker: &api::Worker, word: &str| worker.capabilities.iter().any(|own| own == word);
     let is_able = |worker: &&api::Worker| {
@@ -71,7 +72,8 @@ pub(super) fn check_processor(
     )))
 }
 
-/// A worker names its processor as a capability, if it has room for one. Release 0.1.0 did not, and ran only on x86-64.
+/// A worker's CPU architecture. Workers advertise it as a capability unless their list is full. Release 0.1.0 did not
+/// advertise it, and ran only on x86-64.
 fn processor_of(worker: &api::Worker) -> Option<&'static str> {
     let named = PROCESSORS.into_iter().find(|name| worker.capabilities.iter().any(|word| word == name));
     named.or((worker.capabilities.len() < CAPABILITIES).then_some("x86_64"))
@@ -94,7 +96,7 @@ pub(super) fn ship(channel: impl Fn() -> Result<Client, Failure>, of: &ArgMatche
     known.retain(|other| other.stamp != shipped.stamp);
     known.insert(0, shipped.clone());
     known.truncate(MAX_REMEMBERED);
-    // Without this, the environment is packed again.
+    // Errors are ignored: at worst, the environment is packed again next time.
     let _ = store.map(|store| store.replace_beside(FILE, &known));
     Ok(shipped)
 }

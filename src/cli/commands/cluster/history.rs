@@ -122,7 +122,7 @@ fn report(of: &ArgMatches, channel: Client, id: &str) -> Result<(), Failure> {
     })
 }
 
-/// Prints lines as they come; with `-o json` one object a line.
+/// Prints log lines as they arrive; with `-o json`, one object per line.
 fn logs(of: &ArgMatches, channel: Client, id: &str) -> Result<(), Failure> {
     let (json, follow) = (format(of) == "json", of.get_flag("follow"));
     let task = of.get_one::<String>("task").cloned().unwrap_or_default();

@@ -194,8 +194,8 @@ struct Signed {
 }
 
 impl Signed {
-    /// Signs certificates with the existing authority, given as certificate and key, or with a new one. That of the masters
-    /// also gets the `extra` names.
+    /// Signs certificates with the existing authority, given as certificate and key, or with a new one. The masters'
+    /// certificate also gets the `extra` names.
     fn new(
         there: Option<&(String, String)>,
         (name, namespace): (&str, &str),

@@ -148,7 +148,7 @@ fn as_json(pool: &api::Pool) -> Value {
     })
 }
 
-/// Formats pools. In tables, problems are listed below, one a line.
+/// Formats pools. Tables are followed by the pools' problems, one per line.
 fn listed(pools: &[api::Pool], format: &str) -> String {
     match format {
         "json" => Value::from(pools.iter().map(as_json).collect::<Vec<_>>()).to_string() + "\n",

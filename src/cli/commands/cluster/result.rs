@@ -28,7 +28,7 @@ pub(super) fn result(client: &Client, job: &str, of: &ArgMatches) -> Result<(), 
     let format = status.steps.last().and_then(|last| conversion_of(&last.name)).filter(|_| !is_raw);
     let is_packed = !is_raw && format != Some(OutputFormat::Parquet);
     let codec = node::compression(status.spec.unwrap_or_default().compress()).filter(|_| is_packed);
-    // Each task of a conversion writes a part, which is printed on its own.
+    // Each task of a format conversion writes one part, so fetch and print the parts one by one.
     let parts = match (part, format) {
         (None, Some(_)) => (0..status.maps.unwrap_or_default().total).map(Some).collect(),
         _ => vec![part],

@@ -10,7 +10,7 @@ use crate::cli::output::Failure;
 use crate::cli::output::progress::{ProgressObserver, if_slow};
 use crate::cli::{program, signals};
 
-/// The steps of an app whose files are on this machine, if it has some. Prints nothing unless it `talks`.
+/// Loads an app whose files are on this machine, and returns its steps, if any. Prints nothing unless `talks` is set.
 pub(super) fn load(entry: &Entry, of: &ArgMatches, talks: bool) -> Result<Option<Steps>, Failure> {
     let load = || -> Result<_, Failure> {
         let exec = Threads::new(1).map_err(|e| Failure::System("start threads", e))?;
@@ -21,8 +21,8 @@ pub(super) fn load(entry: &Entry, of: &ArgMatches, talks: bool) -> Result<Option
     if talks { if_slow("loading the job", load) } else { load() }
 }
 
-/// Like [`load`], for flags that name `files` without their folders. They are linked into a temporary folder, which is
-/// the current one meanwhile.
+/// Like [`load`], for flags that name `files` without their folders. The files are linked into a temporary folder,
+/// which is the working directory during the load.
 #[cfg(feature = "scripts")]
 pub(super) fn load_pushed(
     entry: &Entry,

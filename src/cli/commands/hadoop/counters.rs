@@ -28,7 +28,7 @@ pub(super) fn text(report: &Report, read: u64) -> String {
         of_scripts.entry(group).or_default().push((name, *n));
     }
     for (name, mut counters) in of_scripts {
-        // Negative counters come last: mrjob takes each for the name of a group, and loses the counters after it.
+        // Negative counters come last: mrjob mistakes them for group names, and loses the counters after them.
         counters.sort_by_key(|(_, n)| *n < 0);
         group(&mut lines, name, counters);
     }

@@ -57,8 +57,8 @@ impl Item {
         File::open(&self.place.path).map(|file| Box::new(file) as _).map_err(|e| fault(&self.place, &e))
     }
 
-    /// The content of the folder, by name. Omits links to a folder that contains them, which would be followed without
-    /// end.
+    /// The entries of the folder, sorted by name. Omits links to an enclosing folder, which would cause endless
+    /// recursion.
     pub(super) fn children(&self) -> Result<Vec<Self>, String> {
         let failed = |e: io::Error| fault(&self.place, &e);
         // Two folders may have links to each other, so check every folder on the path by which this one was reached.

@@ -16,7 +16,8 @@ use crate::cli::commands::run::{self, PreparedJob, UnlistedJob};
 use crate::cli::inputs;
 use crate::cli::output::{Failure, say};
 
-/// Exit codes of Hadoop Streaming. `FAILED` also stands for wrong flags, `NOT_BEGUN` for a job that could not begin.
+/// Exit codes of Hadoop Streaming. `FAILED` is also used for invalid flags. `NOT_BEGUN` means that the job could not
+/// start.
 const FAILED: u8 = 1;
 const NOT_BEGUN: u8 = 5;
 

@@ -82,7 +82,7 @@ impl JobLog {
         format!("job_{}", self.number)
     }
 
-    /// Logs a task whose script failed. mrjob shows what follows the first line as the cause of the job's failure.
+    /// Logs a task whose script failed. mrjob shows the lines after the first one as the cause of the job's failure.
     pub(super) fn failed(&self, code: &CodeFailed) {
         let kind = if code.task.starts_with("reduce") { 'r' } else { 'm' };
         let task: u32 = code.task.rsplit(' ').next().and_then(|n| n.parse().ok()).unwrap_or(0);

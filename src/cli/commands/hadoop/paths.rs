@@ -1,4 +1,4 @@
-//! Maps HDFS paths to this machine. One folder stands for HDFS, and no path leads out of it.
+//! Maps HDFS paths to this machine. One local folder is the root of HDFS, and no path leads out of it.
 //!
 //! A path is absolute, relative to the user's folder, or a URL. URLs with `file:` name this machine's own files.
 
@@ -8,16 +8,16 @@ use std::{env, fs};
 use super::{glob, owners};
 use crate::cli::output::Failure;
 
-/// Environment variable with the folder that stands for HDFS.
+/// Environment variable with the local folder that is the root of HDFS.
 pub(super) const VARIABLE: &str = "GRISTMILL_HDFS";
 
-/// Characters that the path of the folder cannot have, because it becomes part of job flags, in which they are special.
+/// Characters that the root folder's path must not contain: the path becomes part of job flags, where they are special.
 const SPECIAL: &str = ",#*?[{\\";
 
 /// Folder that every HDFS has, besides the user's.
 const TMP: &str = "tmp";
 
-/// The folder that stands for HDFS.
+/// An emulated HDFS in a local folder.
 pub(super) struct Hdfs {
     root: String,
     /// The names of the folders from the root to the user's.
@@ -37,7 +37,7 @@ pub(super) struct Place {
 
 /// A path that the user wrote, split into its parts.
 struct Parsed<'t> {
-    /// The URL up to the path, such as `hdfs://host`; empty if it is no URL.
+    /// The URL up to the path, such as `hdfs://host`; empty if the text is not a URL.
     prefix: &'t str,
     root: PathBuf,
     /// The names of the folders below the root.
@@ -72,7 +72,7 @@ impl Hdfs {
         }
     }
 
-    /// The folder that stands for HDFS.
+    /// The local folder that is the root of HDFS.
     pub(super) fn root(&self) -> &str {
         &self.root
     }
@@ -133,7 +133,7 @@ impl Hdfs {
         Ok(Parsed { prefix, root, names, is_relative })
     }
 
-    /// Shows a path as the user wrote `parsed`: as a URL, absolute or relative.
+    /// Formats the path `names` in the same style as `parsed`: as a URL, absolute or relative.
     fn shown(&self, parsed: &Parsed<'_>, names: &[String]) -> String {
         if !parsed.is_relative {
             return format!("{}/{}", parsed.prefix, names.join("/"));

@@ -39,7 +39,7 @@ pub(super) fn command(program: &str) -> Command {
 
 pub(super) fn inspect(program: &str, of: &ArgMatches) -> Result<(), Failure> {
     let Some(folder) = of.get_one::<PathBuf>("folder") else { return Ok(()) };
-    // The data folder of a master contains that of the log.
+    // In a master's data folder, the log is in the subfolder `raft`.
     let within = folder.join("raft");
     let folder = if within.is_dir() { &within } else { folder };
     let system = std::env::temp_dir();

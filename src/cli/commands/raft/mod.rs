@@ -1,5 +1,5 @@
 //! `raft`: inspects a folder of the replicated log, and changes the members of its cluster. Inspection needs a stopped
-//! node, changes of members a running one.
+//! node; membership changes need a running one.
 
 mod inspect;
 mod members;

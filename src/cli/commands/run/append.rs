@@ -1,4 +1,4 @@
-//! A job on this machine that adds to a table: what it takes from the table, and which of its inputs are new.
+//! Appending to a table from a local job: reads the table's state, and finds out which inputs are new.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
@@ -16,7 +16,7 @@ use crate::cli::output::Failure;
 /// An append whose job has not run yet.
 pub(crate) struct Appending {
     pub(crate) append: Append,
-    /// A random id, by which the table knows the job.
+    /// A random id that identifies the job in the table.
     pub(crate) job: String,
 }
 
@@ -28,7 +28,7 @@ pub(super) struct Before<'f> {
 }
 
 impl<'f> Before<'f> {
-    /// Reads the table. `None` if the job creates an output.
+    /// Reads the table. `None` if the job does not append to one.
     pub(super) fn read(flags: &'f JobFlags) -> Result<Option<Self>, Failure> {
         let Some(output) = flags.folder().filter(|_| flags.table.appends()) else { return Ok(None) };
         #[cfg(feature = "objects")]
@@ -38,7 +38,7 @@ impl<'f> Before<'f> {
         Ok(Some(Self { flags, output, table: table::folder::read(output)? }))
     }
 
-    /// Begins the append. With `--only-new`, removes the inputs that the table has had.
+    /// Begins the append. With `--only-new`, removes the inputs that were already added to the table.
     pub(super) fn begin(self, listing: &mut Listing, named: &mut Named) -> Result<Appending, Failure> {
         let (mut append, once) =
             (Append::new(self.table.as_ref(), self.flags.table.replace_partitions), &self.flags.table.only_new);
@@ -70,7 +70,7 @@ impl<'f> Before<'f> {
     }
 }
 
-/// The name and the version by which a table knows an input. `folders` caches the real paths of folders.
+/// The name and version that identify an input in a table. `folders` caches the real paths of folders.
 fn identity(input: &Input, folders: &mut BTreeMap<PathBuf, PathBuf>) -> Result<(String, String), Failure> {
     let failed = |source| Failure::File { action: "look up", path: input.path.clone(), source };
     match (&input.source, input.path.parent().zip(input.path.file_name())) {

@@ -23,8 +23,8 @@ pub(crate) enum Destination<'f> {
 }
 
 impl<'f> Destination<'f> {
-    /// Opens the destination. Rejects an existing output in a bucket. The engine rejects one in a folder when the job
-    /// begins.
+    /// Opens the destination. An existing output in a bucket is rejected here; in a local folder, the engine rejects it
+    /// when the job begins.
     pub(crate) fn open(flags: &'f JobFlags) -> Result<Self, Failure> {
         #[cfg(feature = "objects")]
         if let Some(url) = flags.folder().filter(|path| location::is_bucket(path)) {
@@ -60,7 +60,8 @@ impl<'f> Destination<'f> {
         })
     }
 
-    /// Publishes the output of a completed job in a bucket, or adds it to its table. The engine has already published any other.
+    /// Publishes the output of a completed job in a bucket, or adds it to its table. The engine has already published
+    /// all other kinds of output.
     pub(crate) fn publish(self, appending: Option<&Appending>) -> Result<(), Failure> {
         Ok(match (self, appending) {
             (Self::Table(staging), Some(Appending { append, job })) => staging.commit(append, job),

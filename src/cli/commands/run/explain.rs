@@ -56,7 +56,7 @@ pub(crate) fn explain(
         lines.insert(2, ("skipped", format!("{entries} with '_' or '.'")));
     }
     if let Some(steps) = &steps {
-        // These lines are about a single pass.
+        // Drop the lines that describe only a single pass.
         lines.retain(|(label, _)| !["input", "records", "work", "shuffle"].contains(label));
         let has_reducers = flags.reducers.is_some_and(|n| n > 1 || folder.is_some());
         lines.splice(1..1, step_lines(steps, &plan, has_reducers));
@@ -81,7 +81,8 @@ fn step_lines((graph, files): &PlannedSteps, plan: &Plan, has_reducers: bool) ->
     inputs.chain(graph.steps.iter().map(step)).collect()
 }
 
-/// How a join of two inputs runs if their pairs are as large as their files. `None` for pipes, and for empty or compressed files.
+/// The likely strategy for a join of two inputs, assuming that their pairs are as large as their files. `None` for
+/// pipes, and for empty or compressed files.
 fn likely_join(step: &Step, graph: &Graph, files: &[Vec<Input>]) -> Option<String> {
     let bytes = |side: usize| {
         let name = &step.sources.get(side)?.name;

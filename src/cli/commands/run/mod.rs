@@ -37,7 +37,7 @@ use crate::cli::{inputs, program, signals};
 use append::{Appending, Before};
 use destination::Destination;
 
-/// Bytes of input below which the output always stays in the system's cache.
+/// Input size in bytes below which the output is always left in the page cache, without write-behind.
 const LARGE: u64 = 1 << 30;
 
 /// A job whose flags are checked. Its inputs need not exist yet.
@@ -85,7 +85,7 @@ impl UnlistedJob {
         self.flags.has_inputs() || !self.request.inputs.is_empty()
     }
 
-    /// Replaces the inputs that the job's code writes itself.
+    /// Redirects inputs that the job's code generates itself to the generated files.
     fn use_own_inputs(&mut self) -> Result<(), Failure> {
         let exec = Threads::new(1).map_err(|e| Failure::System("start threads", e))?;
         let (options, observer) = (self.flags.options(), ProgressObserver::new(&program(), self.flags.talks()));
@@ -105,7 +105,8 @@ impl UnlistedJob {
             self.use_own_inputs()?;
         }
         let Self { app, flags, request, mut job, is_passed_on, .. } = self;
-        // First, so that the commit notices what others have added since the inputs were listed. They may be in the table.
+        // Read the table before listing the inputs, so that the commit detects concurrent appends, which may have added
+        // the same inputs.
         let table = Before::read(&flags)?;
         let listed = if_slow(&flags, "listing the inputs", || inputs::list(&flags, &request.inputs));
         let (mut listing, mut named) = listed.map_err(or_interrupted)?;
@@ -121,7 +122,8 @@ impl UnlistedJob {
         let unnamed = flags.input.iter().map(|spec| spec.to_string_lossy().into_owned());
         options.named = unnamed.chain(request.inputs.values().flatten().cloned()).collect();
         options.compress = options.compress.or(job.compression());
-        // By default Linux begins to write dirty pages at a tenth of the memory, so such an output goes to disk anyway.
+        // By default, Linux starts writeback when a tenth of the memory is dirty, so an output this large goes to disk
+        // anyway.
         let bytes: u64 = listing.inputs.iter().map(|input| input.len).sum();
         options.write_behind = !is_passed_on && bytes >= LARGE && bytes > limit::whole() / 10;
         Ok(PreparedJob { app, begun, flags, request, job, is_passed_on, listing, named, appending, options, threads })
@@ -139,7 +141,7 @@ pub(crate) struct PreparedJob {
     is_passed_on: bool,
     /// All inputs.
     pub(crate) listing: Listing,
-    /// The same by their names, if they have names.
+    /// The same inputs, grouped by name; empty if they have no names.
     named: Named,
     appending: Option<Appending>,
     options: Options,
@@ -147,7 +149,7 @@ pub(crate) struct PreparedJob {
 }
 
 impl PreparedJob {
-    /// Runs the job, once: its inputs are removed from the listing. Signals stop it.
+    /// Runs the job. Call it only once, because it takes the inputs out of the listing. Signals stop the job.
     pub(crate) fn run(&mut self, observer: &dyn Observer) -> Result<Report, Failure> {
         if self.has_nothing_new() {
             return Ok(Report::default());
@@ -187,7 +189,7 @@ impl PreparedJob {
         Threads::new(self.threads).map_err(|e| Failure::System("start threads", e))
     }
 
-    /// The job's steps, if it has some.
+    /// The job's steps, if any.
     fn steps(&self, context: &Context<'_>) -> Result<Option<Steps>, Failure> {
         let steps = self.job.steps(&self.options, context)?;
         if steps.is_none() {

@@ -68,14 +68,14 @@ pub(crate) fn run(
         let output = job.flags.output.clone().filter(|_| job.is_passed_on);
         run::run_prepared(program, job.list()?, repeated.take())?;
         if let Some(read) = std::mem::replace(&mut temporary, output) {
-            // What is left is removed with the whole folder.
+            // Errors are ignored: leftovers are removed with the whole temporary folder.
             let _ = std::fs::remove_dir_all(read);
         }
     }
     Ok(())
 }
 
-/// The job of a `--then`. It runs and reports as the first one does, unless its own flags differ.
+/// The job of a `--then`. It inherits the first job's flags for resources and reporting, unless it sets its own.
 fn follower(apps: &[Entry], of: &ArgMatches, first: &UnlistedJob) -> Result<UnlistedJob, Failure> {
     let (entry, of) = crate::cli::app_of(apps, of)
         .ok_or_else(|| Failure::Usage("--then must begin with the name of an app".into()))?;
@@ -131,7 +131,7 @@ fn connect(jobs: &mut [UnlistedJob]) -> Result<TempFolder, Failure> {
         if job.is_passed_on {
             job.flags.output = Some(between.path().join(n.to_string()));
         }
-        // A report in JSON must not get into the result.
+        // A JSON report must not be mixed into the result on standard output.
         if job.flags.json && (job.is_passed_on || prints_result) {
             (job.flags.json, job.flags.quiet) = (false, true);
         }

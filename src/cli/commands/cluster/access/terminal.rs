@@ -26,7 +26,7 @@ pub(in crate::cli::commands::cluster) fn line() -> Result<Option<Secret>, Failur
     line_until(None)
 }
 
-/// Reads a line like `line`. The byte `interrupt`, which stands for Ctrl-C, interrupts the command.
+/// Reads a line like `line`. Reading the byte `interrupt`, the terminal's Ctrl-C character, aborts the command.
 fn line_until(interrupt: Option<u8>) -> Result<Option<Secret>, Failure> {
     let mut line = Zeroizing::new(Vec::<u8>::with_capacity(ROOM));
     loop {

@@ -64,7 +64,7 @@ fn failed(path: &Path) -> impl FnOnce(io::Error) -> Failure + use<> {
     move |source| Failure::File { action: "write", path, source }
 }
 
-/// New files, which replaced no existing ones. Dropping this deletes them.
+/// Newly created files that did not replace existing ones. Dropping this deletes them.
 #[derive(Default)]
 struct Fresh(Vec<PathBuf>);
 

@@ -1,4 +1,4 @@
-//! `data fetch`: downloads files from the web into the store. This machine downloads them, not a master, which may
+//! `data fetch`: downloads files from the web into the store. The download runs on this machine, because a master might
 //! reach hosts that the user cannot. An interrupted download is resumed, if the server supports that.
 
 use std::fs::File;

@@ -10,8 +10,8 @@ use object::{Endianness, ReadCache, ReadRef};
 
 use crate::cli::output::Failure;
 
-/// The build ID that the linker wrote into the program, which depends on the program's content. If there is none, the file's
-/// length and checksum: that takes longer, because the whole file is read.
+/// The build ID that the linker derived from the program's content. Falls back to the file's length and checksum, which
+/// is slower because the whole file is read.
 pub(super) fn id() -> Result<String, Failure> {
     let read = || {
         let mut program = File::open(std::env::current_exe()?)?;

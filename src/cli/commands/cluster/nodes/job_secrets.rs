@@ -1,4 +1,5 @@
-//! The flag `--secret` of nodes: a secret that jobs may name, the roles that may, and the file with its value.
+//! The flag `--secret` of nodes: a secret that jobs may request, the roles that may use it, and the file with its
+//! value.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -38,7 +39,7 @@ impl FromStr for Provided {
     }
 }
 
-/// Accepts the name of a secret, which is also that of its environment variable.
+/// Validates the name of a secret, which is also the name of its environment variable.
 pub(in crate::cli::commands::cluster) fn name(text: &str) -> Result<String, String> {
     let is_word = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
     match text.len() {
@@ -81,7 +82,7 @@ pub(super) fn secrets(of: &ArgMatches, has_worker: bool) -> Result<Vec<JobSecret
     provided(of).cloned().map(secret).collect()
 }
 
-/// The text of a file, without a byte order mark and the line ends after it.
+/// The text of a file, without a leading byte order mark and trailing line ends.
 fn read(file: &Path) -> Result<Secret, String> {
     let (shown, mut text) = (file.display(), String::new());
     let read = std::fs::File::open(file).and_then(|file| file.take(MAX_BYTES + 1).read_to_string(&mut text));

@@ -58,7 +58,7 @@ pub(super) fn config(of: &ArgMatches) -> Result<Option<Config>, Failure> {
         folder: of.get_one::<PathBuf>("kubernetes-folder").cloned().unwrap_or_else(|| FOLDER.into()),
         audience: text("kubernetes-audience").unwrap_or_else(|| AUDIENCE.into()),
     };
-    // Report unreadable files at the start, not to the first user with such a token.
+    // Report unreadable files at startup, not when the first such token arrives.
     config.check().map_err(|(path, source)| Failure::File { action: "read", path, source })?;
     Ok(Some(config))
 }

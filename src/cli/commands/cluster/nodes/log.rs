@@ -244,7 +244,8 @@ struct Bound {
 }
 
 impl Bounds {
-    /// Decides whether to log another line of this kind: `Some` with the number left out since the last one, or `None`.
+    /// Decides whether to log another line of this kind. Returns the number of lines suppressed since the last logged
+    /// one, or `None` to suppress this line too.
     fn admit(&mut self, kind: Discriminant<Note>, now: Instant) -> Option<u64> {
         let bound = self.0.entry(kind).or_insert(Bound { due: now, left_out: 0 });
         if bound.due > now + PACE * (BURST - 1) {

@@ -40,7 +40,8 @@ use log::{Format, Log};
 
 /// Maximum number of capabilities of a worker.
 const CAPABILITIES: usize = 16;
-/// The variable for `--scratch`. The chart sets it, because a pool may have the image of a release without that flag.
+/// Environment variable for `--scratch`. The chart uses it instead of the flag, because a pool may run the image of a
+/// release that lacks the flag.
 const SCRATCH: &str = "GRISTMILL_SCRATCH";
 
 fn node(name: &'static str, listen: &'static str) -> Command {
@@ -196,7 +197,7 @@ fn restore() -> Arg {
 
 /// The flag with which a master deletes old histories and logs.
 fn retention() -> Arg {
-    // For a day, the key of a submission gives its job.
+    // For a day, a repeated submission key returns the first job, so keep the job's history at least that long.
     let parse = |text: &str| match durations::seconds(text).map(Duration::from_secs)? {
         time if time.as_millis() < KEY_MS.into() => Err("use at least 1d".to_string()),
         time => Ok(time),

@@ -48,7 +48,7 @@ pub(super) fn proof(role: &str, data: &Path, of: &ArgMatches) -> Result<Option<P
     }
 }
 
-/// Waits for the file of a first master that is starting.
+/// Waits for the secret's file, which the first master may still be creating.
 fn wait_for(path: &Path) -> Result<(), Failure> {
     let until = Instant::now() + patience()?;
     loop {

@@ -1,4 +1,4 @@
-//! Follows a job for a Python program: its progress, and what its tasks print and note. It outlasts a lost connection.
+//! Follows a job for a Python program: its progress, and its tasks' output and notes. Survives lost connections.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -25,9 +25,9 @@ use crate::cli::output::progress::ProgressObserver;
 use crate::cli::tree;
 use crate::client::{self, ErrorKind};
 
-/// A job that lasts longer gets its page named, and its logs followed.
+/// Once a job has run this long, the program gets the URL of its page, and its logs are followed.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// Pause before the next attempt to reach the cluster, and the time without it after which the user is told.
+/// Pause between attempts to reach the cluster, and the length of an outage after which the user is notified.
 pub(super) const PAUSE: Duration = Duration::from_millis(500);
 const OUTAGE: Duration = Duration::from_secs(3);
 /// Maximum numbers of a job's notes and printed lines that are forwarded to the caller.
@@ -59,7 +59,8 @@ impl Connection {
         Ok(report)
     }
 
-    /// Returns when the job has ended, so that it publishes nothing after the session's folder was removed.
+    /// Cancels a job. If it is too late to cancel, waits for the job's end, so that it publishes nothing after the
+    /// session's folder is removed.
     fn cancel(&self, job: &str) {
         let ended = async {
             if self.client.cancel(job).await.is_err_and(|e| e.kind() == ErrorKind::State) {
@@ -70,7 +71,7 @@ impl Connection {
         let _ = block_on(ended);
     }
 
-    /// The report of a job, once it has ended.
+    /// Follows a job to its end, and returns its report.
     pub(super) fn follow(
         &mut self,
         job: &str,
@@ -115,7 +116,7 @@ impl Connection {
     }
 }
 
-/// Waits for the end of a job, however long the cluster cannot be reached.
+/// Waits for the end of a job, retrying indefinitely while the cluster is unreachable.
 async fn ended(client: &Client, job: &str, watch: &ProgressObserver) -> Result<api::JobStatus, client::Error> {
     let (mut statuses, mut lost, mut is_told) = (client.watch(job), None, false);
     loop {
@@ -171,17 +172,17 @@ fn report(status: &api::JobStatus, failure: Option<api::LogLine>) -> Value {
     })
 }
 
-/// Passes on each line of a job's logs once, however often they are read.
+/// Forwards each line of a job's logs exactly once, even if the logs are read repeatedly.
 struct Logs<'l> {
     job: &'l str,
     watch: &'l ProgressObserver,
     /// For each attempt, how many lines of its log were already passed on.
     known: BTreeMap<String, usize>,
-    /// The notes and warnings so far. Many tasks give the same.
+    /// Notes and warnings that were already forwarded. Many tasks emit identical ones.
     told: BTreeSet<String>,
     notes: usize,
     printed: usize,
-    /// The failures of each task, and the last one of the task with the most, after their number.
+    /// The number of failures per task. `failure` holds the highest count, and the last failure of that task.
     failures: BTreeMap<String, usize>,
     failure: Option<(usize, api::LogLine)>,
 }

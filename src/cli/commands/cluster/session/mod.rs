@@ -1,8 +1,8 @@
 //! The part of `__session` that serves a Python program on a cluster, over one connection. Its other side is
 //! `python/gristmill/_client/cluster.py`.
 //!
-//! The program stores its lists and results in a folder of the store, which is removed when the session ends. `transfer` moves
-//! these files, `job` follows its jobs, and `reader` reads those that are streams.
+//! The program stores its lists and results in a folder of the store, which is removed when the session ends.
+//! `transfer` moves these files, `job` follows the program's jobs, and `reader` reads the output of streams.
 
 mod job;
 mod reader;
@@ -32,11 +32,11 @@ use crate::cli::output::progress::ProgressObserver;
 use crate::cli::signals::STOP;
 use crate::client::{Error, ErrorKind, jobs, request};
 
-/// Files that are transferred at a time.
+/// Maximum number of concurrent file transfers.
 const TRANSFERS: usize = 8;
 /// Interval between checks whether a request was cancelled.
 const LOOK: Duration = Duration::from_millis(50);
-/// Interval at which a file is written to the session's folder, so that the cluster does not take it for abandoned.
+/// Interval at which a file is written to the session's folder, so that the cluster does not consider it abandoned.
 const REFRESH: Duration = Duration::from_secs(6 * 60 * 60);
 
 #[derive(Deserialize)]
@@ -44,8 +44,8 @@ const REFRESH: Duration = Duration::from_secs(6 * 60 * 60);
 pub(crate) enum Request {
     /// Connects to the cluster that these flags name. The answer is the session's folder.
     Connect(Vec<String>),
-    /// Connects again with the contexts and logins as they are now. The answer is whether they still name the same cluster and
-    /// user. If not, the connection stays as it was.
+    /// Reconnects with the current contexts and logins. The answer is whether they still refer to the same cluster and
+    /// user. If not, the old connection is kept.
     Reconnect,
     /// The workers and the pools, as far as the user may see them.
     Workers,
@@ -53,19 +53,20 @@ pub(crate) enum Request {
     Sizes(String),
     /// Uploads files to a folder.
     Put(String, Vec<PathBuf>),
-    /// Downloads these files of a folder to a new one.
+    /// Downloads these files from a folder of the store into a new local folder.
     Get(String, Vec<String>, PathBuf),
-    /// Removes folders, without waiting for that.
+    /// Removes folders in the background.
     Remove(Vec<String>),
-    /// Submits a job in a folder, from the arguments of `submit`. Unless it is detached, follows it, and cancels it with the request.
+    /// Submits a job, given a working directory and the arguments of `submit`. Unless the job is detached, follows it,
+    /// and cancels it if the request is cancelled.
     Submit(OsString, Vec<String>),
-    /// Like `Submit`, for a stream with this `read_ahead`. Delivers its records to the last folder.
+    /// Like `Submit`, for a stream with this `read_ahead`. Its records are delivered to the folder in the last field.
     Stream(OsString, Vec<String>, u32, PathBuf),
     /// The cluster's feature level; null if the user may not read it.
     Level,
-    /// Follows a job that stays if the request is cancelled.
+    /// Follows a job. The job keeps running if the request is cancelled.
     Follow(String),
-    /// Lets the session's folder outlive it, because a detached job reads it.
+    /// Keeps the session's folder after the session ends, because a detached job reads it.
     Keep,
 }
 
@@ -169,7 +170,7 @@ impl Connection {
         }
     }
 
-    /// Removes the session's folder. What remains after an error expires.
+    /// Removes the session's folder. If that fails, the remaining files expire later.
     pub(crate) fn close(self) {
         if let (false, Ok(runtime)) = (self.is_kept, runtime()) {
             runtime.block_on(remove(self.client, self.folder));
@@ -177,7 +178,7 @@ impl Connection {
     }
 }
 
-/// The address of the cluster that the flags name now, a client, and its user.
+/// Connects to the cluster that the flags currently select. Returns its address, a client, and the logged-in user.
 fn log_in(flags: &ClusterArgs) -> Result<(String, Client, api::WhoAmIResponse), Failure> {
     let (address, client) = (flags.clone().page()?, flags.clone().channel()?);
     let me = block_on(answered(AccessClient::new(client.clone()).who_am_i(request(api::WhoAmIRequest {}))))?;
@@ -208,7 +209,7 @@ fn failed(action: &'static str, path: &Path) -> impl Fn(std::io::Error) -> Failu
     move |source| Failure::File { action, path: path.into(), source }
 }
 
-/// After an error, the folder goes with that of its session, or expires.
+/// Removes a folder. Errors are ignored: it is removed with the session's folder, or expires.
 async fn remove(client: Client, name: String) {
     let _ = answered(DataClient::new(client).remove(request(api::RemoveDataRequest { name, recursive: true }))).await;
 }
@@ -216,7 +217,7 @@ async fn remove(client: Client, name: String) {
 async fn refresh(client: Client, folder: String) {
     loop {
         tokio::time::sleep(REFRESH).await;
-        // The folder outlasts many failures.
+        // Errors are ignored: the folder expires only after many missed refreshes.
         let _ = client.overwrite(&format!("{folder}/alive"), std::io::empty()).await;
     }
 }

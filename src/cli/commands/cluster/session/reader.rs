@@ -1,5 +1,5 @@
-//! Reads the parts of a stream for a Python program. It writes each to a folder as a chunk, as a job on this machine writes its
-//! chunks (`code/src/python/task/delivery.rs`), and pauses while the program has not taken them.
+//! Reads the parts of a stream for a Python program. Each part is written to a folder as a chunk, like the chunks of a
+//! local job (`code/src/python/task/delivery.rs`). Reading pauses while too many chunks wait for the program.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -19,17 +19,17 @@ use crate::cli::client::Client;
 use crate::cli::output::Failure;
 use crate::client::{self, request};
 
-/// Pieces that are fetched at a time. Each has 1 MiB.
+/// Number of pieces that are fetched concurrently. Each has 1 MiB.
 const FETCHED: usize = 8;
-/// No further part is fetched while so many chunks, or so many bytes, wait for the program.
+/// Backpressure limits: no further part is fetched while this many chunks, or bytes, wait for the program.
 const WAITING: usize = 32;
 const WAITING_BYTES: u64 = 32 << 20;
 /// Interval between checks whether the program has taken a chunk.
 const LOOK: Duration = Duration::from_millis(5);
-/// Interval at which a reader that pauses tells the cluster that it lives.
+/// Interval between keep-alive requests of a paused reader.
 const SIGN_OF_LIFE: Duration = Duration::from_secs(60);
 
-/// The position in a stream. It outlasts a connection.
+/// The position in a stream. It survives reconnects.
 pub(super) struct Reader {
     job: String,
     folder: PathBuf,
@@ -46,7 +46,7 @@ impl Reader {
         Self { job: job.into(), folder: folder.into(), part: 0, offset: 0, chunks: 0, waiting: VecDeque::new() }
     }
 
-    /// Delivers the remaining records. Returns early if the job has failed, which its status tells.
+    /// Delivers the remaining records. Returns early with `Ok` if the job has failed; the job's status has the error.
     pub(super) async fn deliver(&mut self, client: &Client) -> Result<(), Failure> {
         while let Some(first) = read(client, &self.job, self.part, self.offset).await?.filter(|first| !first.ended) {
             let Some(piece) = first.chunk else { continue };
@@ -103,7 +103,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Ends the chunks with an empty one. Call it once the job has completed, which it does only after all were read.
+    /// Writes the empty chunk that ends the stream. Call this once the job has completed, which implies that all parts
+    /// were read.
     pub(super) fn finish(mut self) -> Result<(), Failure> {
         self.append(&[])?;
         self.publish()
@@ -114,7 +115,7 @@ impl Reader {
     }
 }
 
-/// Asks until the cluster answers with an intact piece. `None` if the job has failed or was cancelled.
+/// Reads a piece, retrying until it arrives intact. `None` if the job has failed or was cancelled.
 async fn read(client: &Client, job: &str, part: u32, offset: u64) -> Result<Option<api::ReadResponse>, Failure> {
     let is_intact = |chunk: &api::Chunk| chunk.crc32c == Some(crc32c::crc32c(&chunk.content));
     loop {

@@ -1,5 +1,5 @@
-//! Moves the lists and results of a Python program to and from the store. A transfer begins again if its master dies, which
-//! the client does not do on its own. That is safe, because each one replaces a whole file.
+//! Moves the lists and results of a Python program to and from the store. The client does not retry a transfer whose
+//! master dies, so this module does. Retrying is safe, because each transfer replaces a whole file.
 
 use std::fs::File;
 use std::io::Write as _;

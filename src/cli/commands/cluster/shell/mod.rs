@@ -1,7 +1,7 @@
 //! `admin`: a shell for the commands about a cluster. A line is a command without the program's name, and runs the same
 //! code. Lines use the cluster flags that `admin` was given, unless they have their own.
 //!
-//! On a terminal, the shell prints errors and goes on. Otherwise it reads commands from standard input, one a line,
+//! On a terminal, the shell prints errors and continues. Otherwise it reads commands from standard input, one per line,
 //! and ends at the first command that fails, as scripts expect.
 
 mod completion;

@@ -20,7 +20,8 @@ use crate::client::ErrorKind;
 
 /// Follows a job to its end, and fails if the job fails. Prints every update.
 pub(crate) fn watch(program: &str, channel: &Client, job: &str) -> Result<(), Failure> {
-    // Reports a missing cluster at once, and turns a short id into the whole one. `follow` retries after other errors.
+    // Reports an unreachable cluster at once, and expands a short id to the full one. `follow` retries after other
+    // errors.
     let job = match block_on(async { Ok(channel.status(job).await) })? {
         Err(e) if e.kind() == ErrorKind::Unreachable => return Err(e.into()),
         found => found.map_or_else(|_| job.into(), |status| status.id),
@@ -110,7 +111,7 @@ fn completed(
     })
 }
 
-/// Prints a line about a change of the job, if it is wanted.
+/// Prints progress lines for a change of the job's status, as far as `reporting` asks for them.
 fn show(program: &str, now: &api::JobStatus, last: Option<&api::JobStatus>, reporting: &Reporting) {
     let counts = |counts: Option<&api::TaskCounts>| counts.map_or((0, 0), |c| (c.done, c.total));
     let ((maps, all_maps), (parts, all_parts)) = (counts(now.maps.as_ref()), counts(now.reduces.as_ref()));

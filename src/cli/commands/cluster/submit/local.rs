@@ -11,16 +11,16 @@ use crate::cli::client::{Client, WITHIN, answered};
 /// Characters that make an input a glob.
 const WILDCARDS: [char; 4] = ['*', '?', '[', '{'];
 
-/// The input up to the folder with its first wildcard, if that is a path of this machine.
+/// The part of an input before the first component with a wildcard, if it is a local path.
 fn local_part(input: &str) -> Option<&Path> {
     let path = input.strip_prefix("file://").unwrap_or(input);
     let path = Path::new(path.find(WILDCARDS).map_or(path, |at| &path[..path[..at].rfind('/').unwrap_or(0)]));
     (path.is_absolute() || path.exists()).then_some(path)
 }
 
-/// The reason and the advice if `why` refuses an input that is a path of this machine.
+/// If `why` rejects an input that is a local path, returns a better message, with advice on how to upload it.
 pub(super) async fn explain(program: &str, channel: Client, inputs: &[String], why: &str) -> Option<String> {
-    // The words in which masters refuse an input.
+    // Match the messages with which masters reject an input.
     let is_refused = |input: &str| {
         let about = [format!("may not read {input};"), format!("matches {input};"), format!("input {input}:")];
         about.iter().any(|words| why.contains(words)) || why.starts_with(&format!("'{}'", input.trim_end_matches('/')))

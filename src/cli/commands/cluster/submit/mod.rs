@@ -38,8 +38,8 @@ use run_flags::Reporting;
 /// Clap id of the option that adds inputs, which only some apps have.
 const MORE_INPUT: &str = "job.more-input";
 
-// No documentation comment: clap would take it for the help of every app. Ids begin with `job.`, so that an app is free to
-// name its fields as it likes.
+// Not a doc comment, because clap would use it as the help text of every app. Ids begin with `job.`, so that they
+// cannot clash with an app's field names.
 #[derive(Debug, clap::Args)]
 struct SubmitFlags {
     /// Files, globs, or folders (ending in /) in the store; `data put` uploads files of this machine
@@ -156,7 +156,7 @@ pub(crate) fn command(program: &str, apps: &[Entry]) -> Result<Command, Failure>
 fn arguments(entry: &Entry, of: &ArgMatches) -> Vec<String> {
     let mut flags = Vec::new();
     let mut values = Vec::new();
-    // Some flags of apps, such as those that name inputs, are about the job.
+    // Skip the app's flags that configure the job, such as those that name inputs.
     for arg in entry.command().get_arguments().filter(|arg| !arg.get_id().as_str().starts_with("job.")) {
         let name = arg.get_id().as_str();
         if of.value_source(name) != Some(ValueSource::CommandLine) {
@@ -203,7 +203,7 @@ pub(crate) fn of_pushed(
         _ => return Ok((arguments, None)),
     };
     let known = here.iter().any(|entry| entry.name() == name) || name == "help" || name.starts_with('-');
-    // The app is not known here, so only the cluster flags are parsed yet.
+    // The app is not built in, so only the cluster flags can be parsed at this point.
     let at = (!known).then(|| ClusterArgs::among(&arguments[3..])).flatten();
     let Some(pushed) = at.map(|at| super::app::find(at, &name)).transpose()?.flatten() else {
         return Ok((arguments, None));
@@ -277,7 +277,7 @@ fn spec(
         app.flags.pop_if(|last| last == "--");
         (app.pushed, app.files, app.steps) = (pushed.called, pushed.files, pushed.steps);
     } else {
-        // Not for a pushed app: its flags must not make this machine run or upload anything.
+        // Skipped for pushed apps, whose flags must not make this machine run or upload anything.
         if let Some(steps) = super::steps::load(entry, of, reporting.talks)? {
             app.steps = steps.graph.to_string();
             app.arguments.splice(..0, steps.flags);
@@ -386,7 +386,7 @@ fn submit_spec(
     follow::follow(program, &channel, &done.job, &mut reporting, &mut interrupts)
 }
 
-/// Submits a job, unless Ctrl-C comes first.
+/// Submits a job. Ctrl-C aborts the wait for the answer.
 fn submitted(
     program: &str,
     channel: &Client,

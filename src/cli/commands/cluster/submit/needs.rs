@@ -20,7 +20,7 @@ pub(super) fn concurrency(text: &str) -> Result<StepNeeds, String> {
     Ok(StepNeeds { step, requires: Vec::new(), concurrency: units.parse().map_err(|_| "end with a whole number")? })
 }
 
-/// One entry for each step.
+/// Merges the flags into one entry per step.
 pub(super) fn merged<'f>(flags: impl Iterator<Item = &'f StepNeeds>) -> Vec<StepNeeds> {
     let mut steps = BTreeMap::new();
     for StepNeeds { step, requires, concurrency } in flags {

@@ -11,19 +11,19 @@ use gristmill_proto::v1::jobs_client::JobsClient;
 use crate::cli::client::{Client, block_on};
 use crate::cli::output::Failure;
 
-/// Maximum number of notes that are printed. Each task may name another input.
+/// Maximum number of notes that are printed. There can be many, because each task's note may name a different input.
 const PRINTED: usize = 10;
-/// How long the logs are read. Scripts can write gigabytes to them.
+/// Time limit for reading the logs. Scripts can write gigabytes to them.
 const WITHIN: Duration = Duration::from_secs(10);
 
-/// Each note of an ended job once. Logs that cannot be read do not fail the command.
+/// The distinct notes of a finished job. Unreadable logs do not fail the command.
 pub(super) fn read(program: &str, channel: Client, job: &str) -> Result<Vec<String>, Failure> {
     let mut notes = BTreeSet::new();
     let read = async {
         let request = api::LogsRequest { job: job.into(), ..Default::default() };
         let mut lines = JobsClient::new(channel).logs(request).await.ok()?.into_inner();
         while let Some(logged) = lines.message().await.ok()? {
-            // Workers of earlier releases give no kind.
+            // Workers of earlier releases do not set the kind, so only exclude printed lines.
             let note = logged.line.strip_prefix(NOTE).filter(|_| logged.kind() != api::log_line::Kind::Printed);
             notes.extend(note.map(String::from));
             if notes.len() > PRINTED {

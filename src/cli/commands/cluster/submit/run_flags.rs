@@ -1,5 +1,5 @@
-//! The flags of `run` that are not part of a job's spec. `submit` takes those about inputs and reporting, and refuses
-//! the others with the reason.
+//! The flags of `run` that are not part of a job's spec. `submit` accepts those about inputs and reporting, and rejects
+//! the others with an explanation.
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args as _, Command};
@@ -58,9 +58,9 @@ pub(super) fn checkpoint(of: &ArgMatches) -> Option<String> {
     of.try_contains_id("plan").ok()?.then(|| folder.to_string_lossy().into_owned())
 }
 
-/// Fails if a flag is given that only one machine can obey.
+/// Fails if a flag is given that applies only to local runs.
 pub(super) fn check(of: &ArgMatches) -> Result<(), Failure> {
-    // A build without pages has no `--ui`.
+    // Check that the id exists first, because a build without web pages has no `--ui`.
     let is_given =
         |id: &str| of.ids().any(|given| given == id) && of.value_source(id) == Some(ValueSource::CommandLine);
     match REFUSED.into_iter().find(|(id, _)| is_given(id) && (*id != "job.checkpoint" || checkpoint(of).is_none())) {
@@ -96,7 +96,7 @@ impl Reporting {
         self.notes.push(note.into());
     }
 
-    /// Prints a message for people, if they want some.
+    /// Prints a message to standard error if `talks` is set.
     pub(super) fn tell(&self, line: &str) {
         if self.talks {
             crate::cli::output::say(&format!("{}: {line}", crate::cli::program()));

@@ -154,7 +154,7 @@ fn one(shell: &mut Shell<'_>, item: &Item, target: &Place, way: Way) {
     if shell.report(done).is_none() || way == Way::Rename {
         return;
     }
-    // Of a link, copy the file or folder that it leads to, but delete only the link itself.
+    // For a link, copy its target, but delete only the link itself.
     let is_link = item.place.path.is_symlink();
     if item.is_folder() {
         let way = if is_link { Way::Copy } else { way };

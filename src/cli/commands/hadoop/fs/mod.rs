@@ -1,4 +1,4 @@
-//! `hadoop fs`: Hadoop's commands for files, on the folder that stands for HDFS.
+//! `hadoop fs`: Hadoop's file commands, on the local folder that emulates HDFS.
 //!
 //! Output, messages and exit codes are those of Hadoop's `FsShell` (`org.apache.hadoop.fs.shell`). An error about one
 //! path does not stop a command: it goes on with the next, and ends with exit code 1.
