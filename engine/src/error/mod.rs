@@ -54,7 +54,7 @@ pub enum Error {
         /// First offset that was expected and is missing.
         offset: u64,
     },
-    /// An input of fixed-length records ends within one.
+    /// An input of fixed-length records ends in the middle of a record.
     #[error(
         "{name} has {len} bytes, which is not a multiple of the record length {size}: the last record is cut short; \
          correct --input-format or the file"
@@ -105,7 +105,7 @@ pub enum Error {
     /// The job's counters exceed a bound.
     #[error("the job has {what}, such as '{example}'; count by keys of the output instead")]
     Counters {
-        /// The counters, with the bound that they exceed.
+        /// A description of the counters and of the bound that they exceed.
         what: String,
         /// The first bytes of a name, escaped.
         example: String,
@@ -154,10 +154,10 @@ pub enum Error {
     Interrupted,
 }
 
-/// The advice for an output that exists.
+/// The advice in the message for an output that already exists.
 pub const OUTPUT_CHOICES: &str = "choose another name or pass --overwrite to replace all of it, --append to add to it, or \
                                   --replace-partitions to replace only the partitions that the job writes";
-/// The end of the message for a partition that a job was to overwrite.
+/// The end of the error message when `--overwrite` targets one partition of a table.
 pub const PARTITION_CHOICE: &str = "--overwrite leaves it alone; to replace a partition, write to its table with --partition-by and --replace-partitions";
 
 impl Error {
@@ -176,7 +176,7 @@ impl Error {
         text.rsplit_once(setting).map_or_else(|| text.clone(), |(before, after)| format!("{before}{flag}{after}"))
     }
 
-    /// The same error in a job that cannot skip bad records, without the advice to do so.
+    /// Removes the advice to skip a bad record from the error, for jobs that cannot skip any.
     pub fn without_skipping(self) -> Self {
         let Self::BadRecord { name, offset, reason, excerpt } = self else { return self };
         let place = format!(" at a bad record in {name} at byte {offset}");
@@ -222,7 +222,8 @@ pub struct CodeFailed {
     pub again: Option<String>,
 }
 
-/// The last line of standard error for a message, unless the description begins with it, as that of Python does.
+/// Formats the last line of standard error for a message. Empty if the description `what` already begins with that
+/// line, as it does for Python.
 pub(crate) fn last_words(what: &str, words: &[String]) -> String {
     let last = words.last().filter(|last| last.is_empty() || !what.starts_with(last.as_str()));
     last.map_or(String::new(), |last| format!("; last line of stderr: {last}"))

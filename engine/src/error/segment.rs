@@ -28,8 +28,8 @@ pub enum Error {
     )]
     Version { name: Arc<str>, at: u64, found: u32 },
 
-    /// The checksums hold, but a key is smaller than the one before it. `record` counts from 0 at
-    /// the start of the segment, `at` is where the block starts.
+    /// The checksums are valid, but a key is smaller than the one before it. `record` is its index in the segment, from
+    /// 0, and `at` is the offset of its block.
     #[error(
         "{name}: block at byte {at}: the key of record {record} is smaller than the one before; the segment was written unsorted, report this as a bug"
     )]

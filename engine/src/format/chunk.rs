@@ -17,9 +17,10 @@ use crate::mem::prefetch::{AHEAD, prefetch};
 /// Number of an input in the sorted list of all inputs of the job.
 pub type InputId = u32;
 
-/// Rows of a Parquet file that a chunk stands for. Its bytes are then an empty line for each.
+/// The rows of a chunk that was read from a Parquet file as a batch. The bytes of such a chunk are only placeholders:
+/// one empty line per row.
 pub(crate) trait TypedRows: std::any::Any + std::fmt::Debug + Sync + std::panic::RefUnwindSafe {
-    /// The bytes that they take.
+    /// Size of the rows in memory, in bytes.
     fn bytes(&self) -> usize;
 
     /// A row as JSON.
@@ -98,7 +99,7 @@ impl<'c> Chunk<'c> {
         self.offset_of(record) >= self.rows
     }
 
-    /// Raises a warning for each sign that a CSV input has another header than the one that was found.
+    /// Raises a warning for each sign that a CSV input has a different header from the one that was detected.
     pub(crate) fn check_header(&self, csv: Csv) {
         let Some(warnings) = self.warnings.filter(|_| self.begins_input) else { return };
         let row = Self { bytes: self.rows(), ..*self }.records().next().unwrap_or_default();
@@ -205,13 +206,14 @@ impl<'c> Chunk<'c> {
         }
     }
 
-    /// Passes on the first runs, many at a time. Returns the bytes that are left for [`Chunk::runs_of_each_record`].
+    /// Calls `f` with batches of runs, as far as the whole chunk can be searched at once. Returns the remaining bytes,
+    /// which need [`Chunk::runs_of_each_record`].
     #[inline(always)]
     pub(crate) fn run_batches(&self, class: Class<'_>, f: impl FnMut(words::Batch<'c, '_>)) -> &'c [u8] {
         if self.separates(class) { words::batches(self.isa, class, self.bytes, f) } else { self.bytes }
     }
 
-    /// The chunk of some of its records, for their bytes only: it has the position of the whole chunk.
+    /// A chunk with only these records. Use it only for its bytes: it keeps the offset of the whole chunk.
     pub(crate) fn part(&self, bytes: &'c [u8]) -> Self {
         Self { bytes, ..*self }
     }
@@ -241,8 +243,8 @@ impl<'c> Chunk<'c> {
 #[derive(Debug)]
 pub struct Records<'c> {
     rest: &'c [u8],
-    /// Length of every record; 0 if separators end them, `usize::MAX` if the format finds them. The last record may be
-    /// shorter.
+    /// Length of every record, although the last may be shorter. 0 if a separator byte ends records, and `usize::MAX`
+    /// if `Format::split` finds their ends.
     size: usize,
     format: Format,
     separators: Separators<'c, 1>,

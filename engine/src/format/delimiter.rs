@@ -82,7 +82,7 @@ impl Delimiter {
     }
 
     /// An offset before `start` that no delimiter crosses. Delimiters can overlap, and only the first of them ends a
-    /// record, so the search for records begins there.
+    /// record, so the search for records must begin at such an offset.
     fn uncrossed(self, input: &[u8], start: usize) -> usize {
         let delimiter = self.as_bytes();
         let len = delimiter.len();

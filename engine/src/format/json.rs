@@ -1,18 +1,21 @@
-//! JSON that is not one value on each line: one array, values of several lines, or values without line ends between them.
-//! [`Relined`] turns such text into JSON Lines. It only follows strings and brackets; mappers parse the values.
+//! Reads JSON that does not have one value per line: a single array, values that span several lines, or values without
+//! line ends between them. [`Relined`] turns such text into JSON Lines. It only tracks strings and brackets; mappers
+//! parse the values.
 
 use std::io::{self, BufRead, BufReader, Read};
 
 use serde::de::IgnoredAny;
 
-/// Bytes of a first line that are searched for its end. A longer line that begins an array is the whole file.
+/// Maximum bytes to search for the end of the first line. If a longer line begins an array, that array is assumed to be
+/// the whole file.
 const FIRST_LINE: u64 = 16 << 20;
 
 /// Whether a file that begins with `head` may have to be read by [`Relined`].
 pub(crate) fn needs_lines(name: &str, head: &[u8]) -> bool {
     let text = head.strip_prefix(super::MARK).unwrap_or(head).trim_ascii_start();
     let line = text.split(|byte| *byte == b'\n').next().unwrap_or_default();
-    // serde_json takes a number that is cut after a sign, a point or an `e` for invalid, not for incomplete.
+    // serde_json reports a number that is truncated after a sign, a point or an `e` as invalid instead of incomplete,
+    // so trim these characters.
     let whole = text.len() - text.iter().rev().take_while(|byte| b"+-.eE".contains(byte)).count();
     let mut values = serde_json::Deserializer::from_slice(&text[..whole]).into_iter::<IgnoredAny>();
     let is_valid = matches!(text.first(), Some(b'[' | b'{'));
@@ -29,7 +32,7 @@ pub(crate) fn needs_lines(name: &str, head: &[u8]) -> bool {
     }
 }
 
-/// Whether an array that is a file's only line holds its records, and is not its only record.
+/// For a file whose only line is an array: whether each element is a record. Otherwise the whole array is one record.
 fn is_table(name: &str, array: &[u8]) -> bool {
     let endings = name.rsplit('/').next().unwrap_or(name).split('.').skip(1);
     match endings.filter(|ending| matches!(*ending, "json" | "jsonl" | "ndjson")).last() {
@@ -38,8 +41,8 @@ fn is_table(name: &str, array: &[u8]) -> bool {
     }
 }
 
-/// A stream of JSON values, each on one line. Line ends within values become spaces, and so offsets stay the same, except
-/// after values that had nothing between them.
+/// A reader that puts each JSON value on its own line. Line ends within values become spaces, so offsets are preserved,
+/// except that a line feed is inserted between top-level values that nothing separates.
 pub(crate) struct Relined<R> {
     text: BufReader<io::Chain<io::Cursor<Vec<u8>>, R>>,
     /// Whether the text is one array, whose elements are the values.
@@ -80,7 +83,7 @@ impl<R: Read> Relined<R> {
         Ok(Self { text, is_array, is_lines, depth: 0, state: State::Outside })
     }
 
-    /// The byte that stands for the next one.
+    /// Advances the state by one input byte, and returns the byte to output for it.
     fn convert(&mut self, byte: u8) -> io::Result<u8> {
         let (is_end, outer) = (matches!(byte, b'\n' | b'\r'), u64::from(self.is_array));
         match (self.state, byte) {

@@ -2,7 +2,8 @@
 //! `warnings` collects signs of a misread input, and [`records`] is the format of results between steps.
 //!
 //! A record belongs to the chunk that holds its first byte. Cutting reads only the bytes around a nominal border, so
-//! that any chunk can be found without reading those before it. Rows and elements may need some of the text before it.
+//! that any chunk can be found without reading those before it. CSV rows and XML elements may need some of the text
+//! before the border.
 
 #![warn(missing_docs)]
 
@@ -107,7 +108,7 @@ impl Format {
         }
     }
 
-    /// The format of an input that begins with `start`: for CSV, with the separator that its header shows.
+    /// The format of an input that begins with `start`: for CSV, with the separator detected from its header.
     pub(crate) fn of(self, start: &[u8]) -> Self {
         match self {
             Self::Csv(csv) => Self::Csv(csv.header(start).csv),
@@ -115,7 +116,7 @@ impl Format {
         }
     }
 
-    /// Whether the beginning of a stream is long enough to tell its format.
+    /// Whether the beginning of a stream is long enough to detect its format.
     pub(crate) fn is_known(self, start: &[u8]) -> bool {
         match self {
             Self::Csv(csv) => csv.has_header(start),
@@ -123,7 +124,7 @@ impl Format {
         }
     }
 
-    /// Whether `bytes`, which begin with a record, contain one that no further input can complete.
+    /// Whether `bytes`, which begin with a record, contain a record that no further input can complete.
     pub(crate) fn is_broken(self, bytes: &[u8]) -> bool {
         matches!(self, Self::Csv(csv) if csv.is_broken(bytes))
     }
@@ -157,7 +158,8 @@ impl Format {
         self.of(input).cut_known(first, input, start, end)
     }
 
-    /// Like `cut_from`, for the format [of](Self::of) the input. `input` need not include the header of a CSV file.
+    /// Like `cut_from`, but `self` must already be the [detected](Self::of) format of the input. So `input` need not
+    /// include the header of a CSV file.
     pub(crate) fn cut_known(self, first: Option<usize>, input: &[u8], start: usize, end: usize) -> Range<usize> {
         let end = end.min(input.len());
         match self {

@@ -25,7 +25,8 @@ pub(crate) const DAMAGED: &str = "the result of an earlier step is damaged, or w
 /// Bytes that are copied and tested at once.
 const BLOCK: usize = 16;
 
-/// The top bit of each byte of a word that is [`END`] or [`ESCAPE`], and maybe of bytes above such a byte.
+/// Sets the top bit of each byte of `word` that is [`END`] or [`ESCAPE`]. More significant bytes than a match may be
+/// false positives.
 #[inline(always)]
 fn specials(word: u64) -> u64 {
     const ONES: u64 = u64::MAX / 0xff;
@@ -49,15 +50,15 @@ pub(crate) fn write_fields([a, b, c, d]: [&[u8]; 4], out: &mut Vec<u8>) {
         | copy(c, &mut room[a.len() + b.len()..])
         | copy(d, &mut room[len - d.len()..]);
     room[len].write(END);
-    // SAFETY: the fields and the end were written one after the other.
+    // SAFETY: the fields and the terminator were written contiguously, so all of these bytes are initialised.
     unsafe { out.set_len(start + len + 1) };
     if has_special {
         escape(out, start..start + len);
     }
 }
 
-/// Copies bytes to the start of `room`, which must have [`BLOCK`] bytes more. Returns whether one must be escaped. They are
-/// tested on their way, because a load of bytes that several stores have just written stalls.
+/// Copies `bytes` to the start of `room`, which must be at least [`BLOCK`] bytes longer. Returns whether any byte must
+/// be escaped. The test runs during the copy, because loading bytes that several stores have just written would stall.
 #[inline(always)]
 fn copy(bytes: &[u8], room: &mut [MaybeUninit<u8>]) -> bool {
     let Some(last) = bytes.last_chunk::<BLOCK>() else {
@@ -73,12 +74,12 @@ fn copy(bytes: &[u8], room: &mut [MaybeUninit<u8>]) -> bool {
     whole | copy_at(bytes.len() - BLOCK, last)
 }
 
-/// Escapes the last record, which lies in this range and is ended.
+/// Escapes the last record of `out` in place. The record lies in this range, and its terminator must follow it.
 #[inline(never)]
 fn escape(out: &mut Vec<u8>, Range { start, end }: Range<usize>) {
     let mut extra = out[start..end].iter().filter(|byte| matches!(**byte, END | ESCAPE)).count();
     out.resize(end + 1 + extra, END);
-    // From the end, so that each byte moves once.
+    // Work backwards, so that each byte moves only once.
     let mut end = end;
     while extra > 0
         && let Some(at) = memchr::memrchr2(END, ESCAPE, &out[start..end]).map(|at| start + at)
@@ -95,12 +96,13 @@ pub fn count(bytes: &[u8]) -> u64 {
     memchr::memchr_iter(END, bytes).count() as u64
 }
 
-/// The bytes up to the first end of a record, or all if there is none.
+/// The first record with its terminator, or all of `bytes` if there is no terminator.
 pub fn first(bytes: &[u8]) -> &[u8] {
     memchr::memchr(END, bytes).map_or(bytes, |end| &bytes[..=end])
 }
 
-/// Calls `f` with each record of `bytes`. `None` if they are damaged or cut short, or `f` says so.
+/// Calls `f` with each record of `bytes`. Returns `None` if the bytes are damaged or truncated, or if `f` returns
+/// `None`.
 #[inline(always)]
 pub(crate) fn read(bytes: &[u8], mut f: impl FnMut(&[u8]) -> Option<()>) -> Option<()> {
     let (mut specials, mut start, mut unescaped) = (Separators::of([END, ESCAPE], bytes), 0, Vec::new());
@@ -125,12 +127,13 @@ pub(crate) fn read(bytes: &[u8], mut f: impl FnMut(&[u8]) -> Option<()>) -> Opti
 /// Reads records that arrive in blocks.
 #[derive(Debug, Default)]
 pub struct Reader {
-    /// The start of a record that the last block has cut, as it is stored.
+    /// The incomplete record at the end of the previous block, still escaped.
     cut: Vec<u8>,
 }
 
 impl Reader {
-    /// Calls `f` with each record that ends in this block. Returns `None` if the bytes are damaged, or `f` does.
+    /// Calls `f` with each record that ends in this block. Returns `None` if the bytes are damaged, or if `f` returns
+    /// `None`.
     pub fn push(&mut self, mut block: &[u8], mut f: impl FnMut(&[u8]) -> Option<()>) -> Option<()> {
         let cut = block.split_off(memchr::memrchr(END, block).map_or(0, |end| end + 1)..)?;
         if !self.cut.is_empty() && !block.is_empty() {

@@ -3,7 +3,7 @@
 
 use crate::mem::prefetch::{AHEAD, prefetch};
 
-/// The offsets of all bytes that are one of `N` wanted ones.
+/// Yields the offset of each byte that equals one of the `N` wanted bytes.
 #[derive(Debug)]
 pub(crate) struct Separators<'c, const N: usize> {
     pub(crate) bytes: &'c [u8],

@@ -1,5 +1,5 @@
-//! Signs that an input is not what the job takes it for. They never change a result: each becomes one note for the user,
-//! which names the first input that showed it.
+//! Warnings that an input may not have the format or encoding that the job assumes. They never change a result. Each
+//! kind becomes one note for the user, which names the first input that raised it.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -34,8 +34,8 @@ pub(crate) enum InputWarning {
     UnendedBgzip,
 }
 
-/// The text after the input's name in the note of each warning, in the order of [`InputWarning`]. `{}` stands for the
-/// warning's detail.
+/// The text after the input's name in the note of each warning, in the order of [`InputWarning`]. `{}` is replaced by
+/// the warning's detail.
 const NOTES: [&str; 21] = [
     "is not UTF-8 and was read as it is; if all inputs have another encoding, name it with --encoding",
     "has NUL bytes at a line end and was read as it is; if it is UTF-16, add --encoding utf-16le or utf-16be",
@@ -67,15 +67,16 @@ const NOTES: [&str; 21] = [
 /// The warnings of a job or task.
 #[derive(Debug)]
 pub(crate) struct InputWarnings {
-    /// For each warning, the lowest number of an input that showed it, or `u32::MAX`.
+    /// For each warning, the lowest number of an input that raised it, or `u32::MAX`.
     first: [AtomicU32; NOTES.len()],
-    /// The details of warnings, by their numbers and inputs.
+    /// The details of warnings, keyed by the warning's number and the input.
     details: Mutex<BTreeMap<(usize, u32), String>>,
     headers: Variants,
     separators: Variants,
 }
 
-/// The two first distinct variants of something that inputs should agree on, each with the first input that has it.
+/// The first two distinct values, in input order, of a property that all inputs should share. Each is stored with the
+/// first input that has it.
 #[derive(Debug, Default)]
 struct Variants(Mutex<BTreeMap<Vec<u8>, u32>>);
 

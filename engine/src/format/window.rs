@@ -37,7 +37,8 @@ impl Window<'_> {
     }
 
     /// Offset of the first record that begins at `at` or later, or the length of the input if there is none. `None` if
-    /// the window is too small to find it. The format must be that [of](Format::of) the input, and not a fixed size.
+    /// the window is too small to find it. `format` must be the [detected](Format::of) format of the input, and not
+    /// `Format::Fixed`.
     pub(crate) fn record_from(&self, format: Format, at: u64) -> Option<u64> {
         let (bytes, start) = (self.bytes, (at - self.from) as usize);
         let is_clear = self.from == 0
@@ -95,7 +96,7 @@ mod tests {
                 records.map(|records| bytes[from..to][records.clone()].as_ptr_range())
             };
             let want = &bytes[whole.clone()];
-            // The place of an empty range has no meaning.
+            // The position of an empty range is irrelevant.
             let is_right = |found: std::ops::Range<*const u8>| match want {
                 [] => found.is_empty(),
                 _ => found == want.as_ptr_range(),

@@ -15,7 +15,8 @@ use crate::mem::isa::Isa;
 pub struct ByteSet {
     /// 0xff for members, 0 for others.
     member: [u8; 256],
-    /// By low nibble: bit `h` is set if the byte with high nibble `h` (first half) or `h + 8` (second) is a member.
+    /// Indexed by a byte's low nibble. Bit `h` is set if the byte with the high nibble `h` (first table) or `h + 8`
+    /// (second table) is a member.
     nibbles: [[u8; 16]; 2],
 }
 
@@ -65,7 +66,7 @@ pub(crate) fn runs<'c>(isa: Isa, class: Class<'_>, bytes: &'c [u8], mut f: impl 
     )
 }
 
-/// Like [`runs`], but passes on many at a time.
+/// Like [`runs`], but calls `f` with batches of runs.
 #[inline(always)]
 pub(crate) fn batches<'c>(isa: Isa, class: Class<'_>, bytes: &'c [u8], mut f: impl FnMut(Batch<'c, '_>)) -> &'c [u8] {
     let mut edges = Edges::new();
@@ -79,7 +80,7 @@ pub(crate) fn batches<'c>(isa: Isa, class: Class<'_>, bytes: &'c [u8], mut f: im
 #[derive(Clone, Copy)]
 pub(crate) struct Batch<'c, 'e> {
     bytes: &'c [u8],
-    /// The start and the end of each.
+    /// The start and end offset of each run in `bytes`.
     runs: &'e [[u32; 2]],
 }
 
@@ -95,13 +96,13 @@ impl<'c> Batch<'c, '_> {
         self.runs.iter().map(move |[from, to]| unsafe { self.bytes.get_unchecked(*from as usize..*to as usize) })
     }
 
-    /// Without the first `n` runs.
+    /// This batch without its first `n` runs.
     #[inline(always)]
     pub(crate) fn skip(self, n: usize) -> Self {
         Self { runs: &self.runs[n..], ..self }
     }
 
-    /// Number of runs, from the first on, that begin at least `n` bytes before the end of the searched bytes.
+    /// Number of leading runs that begin at least `n` bytes before the end of the searched bytes.
     pub(crate) fn with_room(self, n: usize) -> usize {
         self.runs.iter().rposition(|[from, _]| *from as usize + n <= self.bytes.len()).map_or(0, |last| last + 1)
     }
@@ -190,7 +191,7 @@ impl Edges {
     fn find_bytewise(&mut self, bytes: &[u8], member: impl Fn(u8) -> bool) {
         for byte in &bytes[self.done..] {
             let now = u64::from(member(*byte));
-            // Write each time and keep it only at an edge: faster than an unpredictable branch.
+            // Always write the position, but keep it only at an edge: this is faster than an unpredictable branch.
             self.found[self.n].write((self.done - self.base) as u32);
             self.n += (now ^ self.inside) as usize;
             (self.inside, self.done) = (now, self.done + 1);
@@ -322,7 +323,7 @@ mod x86 {
         let n = bits.count_ones() as usize;
         while bits != 0 {
             for i in 0..4 {
-                // SAFETY: the caller has room for the bits and three more.
+                // SAFETY: the caller guarantees room for one position per set bit, plus three.
                 unsafe { out.add(i).write(base.wrapping_add(bits.trailing_zeros())) };
                 bits &= bits.wrapping_sub(1);
             }
@@ -351,7 +352,7 @@ mod x86 {
         };
         let (mut base, mut n) = (_mm256_set1_epi32(base as i32), 0);
         for byte in bits.to_le_bytes() {
-            // SAFETY: a row has eight bytes, and the caller has room for the bits and eight more.
+            // SAFETY: a row has eight bytes, and the caller guarantees room for one position per set bit, plus eight.
             unsafe {
                 let row = _mm256_cvtepu8_epi32(_mm_loadl_epi64(POSITIONS[usize::from(byte)].as_ptr().cast()));
                 _mm256_storeu_si256(out.add(n).cast(), _mm256_add_epi32(row, base));
@@ -401,15 +402,15 @@ mod x86 {
             /// Adds the edges up to `end`, in blocks of 64 bytes.
             ///
             /// # Safety
-            /// The machine must have the features. `end` must be within `bytes` and at most `GATHER` bytes after
-            /// `edges.done`.
+            /// The CPU must support the enabled target features. `end` must be within `bytes` and at most `GATHER`
+            /// bytes after `edges.done`.
             #[target_feature(enable = $features)]
             pub(crate) unsafe fn $name(edges: &mut Edges, set: &$set, bytes: &[u8], end: usize) {
                 let (found, base) = (&mut edges.found, edges.base);
                 let (mut n, mut done, mut inside) = (edges.n, edges.done, edges.inside);
                 while done < end {
                     // SAFETY: 64 bytes from `done` on are within the slice, or copied out of it; `found` has room for
-                    // one edge a byte of this round, one before it, and 64 more.
+                    // one edge per byte of this round, one carried over from the previous round, and 64 more.
                     unsafe {
                         let start = bytes.as_ptr().add(done);
                         prefetch(start.addr() + AHEAD);

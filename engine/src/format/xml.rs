@@ -10,11 +10,12 @@ use memchr::memmem;
 
 use super::delimiter::Delimiter;
 
-/// The last mark before a chunk is searched at least this many bytes back. Longer records may be cut wrongly.
+/// Minimum distance in bytes that the search for the last mark before a chunk looks back. Longer records may be cut
+/// wrongly.
 const LONGEST: usize = 1 << 30;
 /// Bytes before a chunk that are searched first. Each further search covers four times as many.
 const NEAR: usize = 64 << 10;
-/// Comments of a chunk that are searched for elements.
+/// Maximum number of XML comments per chunk that are searched for elements.
 const COMMENTS: usize = 64;
 
 /// The marks at the beginning and the end of a record.
@@ -158,7 +159,7 @@ impl Marks {
         from..if from < end { self.record_from(text, end) } else { from }
     }
 
-    /// See [`Format::complete`](super::Format::complete). Includes what is between the records.
+    /// See [`Format::complete`](super::Format::complete). Includes the text between records.
     pub(crate) fn complete(&self, bytes: &[u8]) -> usize {
         let mut rest = bytes;
         while self.next(&mut rest).is_some() {}
@@ -183,7 +184,8 @@ impl Marks {
         }
     }
 
-    /// Whether the start of a chunk has the element within itself or within a comment. Both are misread.
+    /// Whether, near the start of a chunk, the element is nested in itself or appears inside a comment. Both cases are
+    /// misread.
     pub(crate) fn is_enclosed(&self, chunk: &[u8]) -> bool {
         let mut rest = &chunk[..chunk.len().min(NEAR)];
         let comments = memmem::find_iter(rest, b"<!--").map(move |at| &rest[at..]);
@@ -192,7 +194,7 @@ impl Marks {
         self.tags && (comments.take(COMMENTS).any(has_tag) || records.any(|record| self.begins_in(&record[1..])))
     }
 
-    /// Length of the first record, which must begin the text, or 0.
+    /// Length of the record at the very start of `bytes`, or 0 if no complete record begins there.
     pub(crate) fn first(&self, bytes: &[u8]) -> usize {
         let mark = self.begin_from(bytes, 0).filter(|mark| mark.at == 0);
         mark.and_then(|mark| self.end_of(bytes, &mark)).unwrap_or(0)

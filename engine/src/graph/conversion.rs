@@ -17,7 +17,7 @@ fn step(name: String, source: &str, reduces: bool) -> Step {
     Step { name, sources, reduces, repeat: None, join: None }
 }
 
-/// The name of a conversion. No step of a user has it, because of its space.
+/// The name of a conversion. It contains a space, so it cannot clash with the name of a user's step.
 fn name(format: OutputFormat) -> String {
     format!("as {}", format.name())
 }
@@ -29,7 +29,7 @@ impl Graph {
         Self { steps: vec![step("job".into(), &input.name, true)], inputs: vec![input] }
     }
 
-    /// The same steps, and then one that converts the output to this format.
+    /// This graph, with a final step that converts the output to `format`.
     pub fn with_conversion(&self, format: OutputFormat) -> Self {
         let mut graph = self.own().into_owned();
         let last = graph.steps.last().map(|last| step(name(format), &last.name, false));

@@ -1,13 +1,13 @@
-//! Joins whose function gets one value of each source at a time. Such a join need not sort: a small source is broadcast,
-//! that is loaded into memory wherever the other one is read.
+//! Joins whose function gets one value of each source at a time. Such a join need not sort: it can broadcast a small
+//! source, which means loading it into memory wherever the other source is read.
 
 use serde::{Deserialize, Serialize};
 
 use crate::knob;
 use crate::sizes::Size;
 
-/// Maximum memory of a source that is broadcast. The choice shapes the order of the result, so this must not depend
-/// on the machine or on the job's memory.
+/// Maximum memory of a source that is broadcast. Broadcasting changes the order of the result, so this limit must not
+/// depend on the machine or on the job's memory.
 const MAX_BROADCAST: u64 = 64 << 20;
 
 /// Which pairs without a match a join keeps.
@@ -23,10 +23,11 @@ pub enum Join {
 }
 
 impl Join {
-    /// The counter of the bytes that a source would take in memory beyond those of its records, such as for the rows of a batch.
+    /// Name of the counter for the extra bytes that a source needs in memory, beyond the size of its records. The
+    /// decoded rows of a batch are an example.
     pub const MORE_BYTES: &str = "gristmill:bytes to look up";
 
-    /// The source to broadcast, by the bytes that each would take in memory. `None` if both must be sorted.
+    /// Chooses the source to broadcast, given the size of each in memory in bytes. `None` if both must be sorted.
     pub fn broadcast(self, bytes: [u64; 2]) -> Option<usize> {
         let side = self.only_broadcast().unwrap_or(usize::from(bytes[1] <= bytes[0]));
         (bytes[side] <= knob!(MAX_BROADCAST, 0, 4096)).then_some(side)
@@ -42,7 +43,7 @@ impl Join {
         }
     }
 
-    /// What a join of these sources does, for `--explain`.
+    /// Describes the join of these sources, for `--explain`.
     pub(crate) fn describe(self, names: [&str; 2]) -> String {
         let kind = match self {
             Self::Inner => "inner",

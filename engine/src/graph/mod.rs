@@ -81,11 +81,11 @@ pub struct Source {
 pub struct Repeat {
     /// Maximum number of rounds.
     pub most: u64,
-    /// What ends it earlier.
+    /// A condition that ends the repetition earlier.
     pub until: Option<Until>,
 }
 
-/// What ends a repeated step.
+/// The condition that ends a repeated step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Until {
@@ -161,7 +161,8 @@ impl Graph {
         }
     }
 
-    /// Checks that no step concatenates. Where users write the steps, such a step has lost its function.
+    /// Checks that no step concatenates. In steps that users write by hand, a concatenation means that a function is
+    /// missing.
     ///
     /// # Errors
     /// Says which function the first such step needs.
@@ -169,7 +170,7 @@ impl Graph {
         self.steps.iter().try_for_each(Step::refuse_concatenation)
     }
 
-    /// A checksum of all that the graph says about the job's own steps.
+    /// A checksum of the graph without its conversion step.
     pub fn checksum(&self) -> u32 {
         crc32c::crc32c(self.own().to_string().as_bytes())
     }
@@ -190,7 +191,8 @@ impl Graph {
         self.own_steps().split_last().map_or(&[], |(_, kept)| kept)
     }
 
-    /// The files of each input, from those that the user gave by name, or else without one.
+    /// Assigns the user's files to the job's inputs, and returns them in the order of the inputs. `unnamed` is used
+    /// only if the job has a single input and `named` is empty.
     ///
     /// # Errors
     /// Fails if a name is unknown, or an input is missing.
@@ -255,7 +257,8 @@ impl NamedInput {
 }
 
 impl Step {
-    /// Whether its result is the pairs of its sources, one after the other: it neither reduces nor only maps one source.
+    /// Whether the step concatenates the pairs of its sources. That is so if it does not reduce, and is not just a map
+    /// of a single source.
     pub fn concatenates(&self) -> bool {
         !self.reduces && self.only_mapped().is_none()
     }

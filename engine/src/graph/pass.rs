@@ -12,16 +12,16 @@ pub struct Pass {
     /// Number of the round, from 1; 0 for a pass before or after the rounds.
     #[serde(default)]
     pub round: u64,
-    /// The part of the step that it does.
+    /// The part of the step that the pass performs.
     pub work: Work,
     /// Which of the step's sources it maps, from 0.
     pub source: usize,
     /// Names of the folders of the datasets that it reads. Empty if it reads an input of the job.
     pub reads: Vec<String>,
-    /// What its output is.
+    /// The kind of output that it writes.
     pub writes: Writes,
-    /// [`Graph::checksum`](super::Graph::checksum) of the job's steps, by which a worker notices that the code has
-    /// other steps there.
+    /// [`Graph::checksum`](super::Graph::checksum) of the job's steps, so that a worker can detect that its copy of the
+    /// code defines different steps.
     #[serde(default)]
     pub graph: Option<u32>,
 }
@@ -56,7 +56,7 @@ impl Work {
     }
 }
 
-/// What the output of a pass is.
+/// The kind of output that a pass writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Writes {
@@ -69,13 +69,13 @@ pub enum Writes {
 }
 
 impl Pass {
-    /// Which of [`Pass::reads`] a part belongs to, by its path.
+    /// The index in [`Pass::reads`] of the dataset that contains the part with this path.
     pub fn dataset_of(&self, part: &str) -> Option<usize> {
         let folder = part.rsplit('/').nth(1)?;
         self.reads.iter().position(|name| name == folder)
     }
 
-    /// Which of [`Pass::reads`] is looked up, if the pass is a [`Work::Probe`].
+    /// The index in [`Pass::reads`] of the dataset that is looked up, if the pass is a [`Work::Probe`].
     pub fn broadcast(&self) -> Option<usize> {
         (self.work == Work::Probe).then_some(usize::from(self.source == 0))
     }

@@ -29,9 +29,9 @@ use crate::value::Stable;
 /// Number of bytes at the start of each chunk that are checked to be UTF-8. Checking whole chunks would slow down fast
 /// apps.
 const CHECKED: usize = 8 << 10;
-/// Bytes that a job or task checks in addition, so that small inputs are checked completely.
+/// Budget of additional bytes that a job or task checks, so that small inputs are checked completely.
 const CHECKED_FIRST: usize = 4 << 20;
-/// Number that no input has.
+/// Sentinel for "no input".
 const NONE: u32 = u32::MAX;
 
 pub(crate) type Stream<'s> = Box<dyn Read + Send + 's>;
@@ -48,7 +48,7 @@ pub(crate) struct ReadOptions {
     /// Whether records are raw bytes, not text. Raw input is decompressed only if its file extension names a codec, and
     /// converted to UTF-8 only if the user sets an encoding.
     binary: bool,
-    /// Whether files are never decompressed either.
+    /// Whether files are never decompressed, whatever their extension.
     pub(crate) is_raw: bool,
     /// Whether user code reads the input. For it, a CR without an LF ends a line.
     pub(super) is_for_code: bool,
@@ -61,13 +61,13 @@ pub(crate) struct ReadOptions {
     pub(crate) takes_batches: bool,
     /// [`Options::named`]; `None` if folders add no columns to Parquet files.
     pub(crate) named: Option<Arc<[String]>>,
-    /// The columns of such folders that have text.
+    /// The partition columns, from folder names, whose values are text instead of numbers.
     pub(super) text_partitions: OnceLock<BTreeSet<String>>,
     /// Whether a damaged file is a bad record, not an error.
     pub(crate) skips: bool,
-    /// The memory for the windows of codecs.
+    /// The memory budget for the windows of decompressors.
     windows: Windows,
-    /// The job's memory in bytes, and the disk for wide row groups that exceed their share of it.
+    /// The job's memory in bytes, and the scratch space for wide row groups that exceed their share of that memory.
     pub(super) memory: u64,
     pub(super) scratch: Option<Arc<dyn Scratch>>,
     pub(super) warnings: Arc<InputWarnings>,
@@ -120,7 +120,7 @@ impl ReadOptions {
         Self { rows: rows.clone(), ..self }
     }
 
-    /// For a worker, whose disk is not the folder of its options.
+    /// Replaces the scratch space. A worker has its own, and does not use the folder in its options.
     pub(crate) fn with_scratch(self, scratch: Option<Arc<dyn Scratch>>) -> Self {
         Self { scratch, ..self }
     }
@@ -212,8 +212,9 @@ impl ReadOptions {
         Ok(Box::new(lines))
     }
 
-    /// If the job may skip bad records and this stream is damaged, reports it as one and returns `true`. The stream is read
-    /// to its end for that, because the records before the damage may be wrong too, and so none of them may be mapped.
+    /// If the job may skip bad records and this stream is damaged, reports it as one bad record and returns `true`.
+    /// This check reads the whole stream in advance, because records before the damage may be wrong too, and so must
+    /// not be mapped.
     pub(crate) fn skip_damaged<'s>(
         &self,
         named: Named<'_>,
@@ -312,7 +313,8 @@ impl ReadOptions {
         visit(&Loaded { chunk, stable, content: Content::Records })
     }
 
-    /// Checks whether an input is an image or the like, or lacks the columns that the user has selected.
+    /// Warns if an input is an image or another media file, or if the user has selected columns although it is not
+    /// Parquet.
     fn check_start(&self, chunk: &Chunk<'_>) {
         if !chunk.begins_input() || self.takes_any() {
             return;
@@ -325,7 +327,7 @@ impl ReadOptions {
         }
     }
 
-    /// Checks that a chunk is UTF-8: its start, or more while [`CHECKED_FIRST`] lasts.
+    /// Warns if a chunk is not UTF-8. Checks only its start once the budget of [`CHECKED_FIRST`] is used up.
     fn check_encoding(&self, chunk: &Chunk<'_>) {
         if self.binary || !chunk.may_raise(InputWarning::NotUtf8) {
             return;
@@ -379,7 +381,7 @@ pub(crate) struct Chunks {
     start: Arc<[u8]>,
     /// Bytes of all chunks so far.
     offset: u64,
-    /// Whether records have marks, and no chunk had one so far.
+    /// Whether the format uses marks, and no begin mark has been seen so far.
     lacks_marks: bool,
 }
 
@@ -388,7 +390,7 @@ impl Chunks {
         Self { start: Arc::default(), offset: 0, lacks_marks: matches!(reading.format, Format::Marked(_)) }
     }
 
-    /// Counts the next chunk. Returns its offset and the start of the stream, for [`ReadOptions::give`].
+    /// Advances past the next chunk. Returns its offset and the start of the stream, for [`ReadOptions::give`].
     pub(crate) fn advance(&mut self, reading: &ReadOptions, bytes: &[u8]) -> (u64, Arc<[u8]>) {
         if let (0, Format::Csv(csv)) = (self.offset, reading.format) {
             self.start = csv.start(bytes).into();
@@ -413,7 +415,7 @@ impl Chunks {
         reading.give(named, (bytes, offset, Stable::NONE), &start, visit)
     }
 
-    /// Ends the stream of an input. Returns the bytes of all its chunks.
+    /// Ends the stream of an input. Returns the total size of its chunks in bytes.
     pub(crate) fn finish(&self, reading: &ReadOptions, input: u32) -> u64 {
         if self.lacks_marks && self.offset > 0 {
             reading.warnings.raise(InputWarning::NoRecord, input);
@@ -422,7 +424,7 @@ impl Chunks {
     }
 }
 
-/// Rejects rows with a quote that begins no valid cell: it would hide rows after it.
+/// Rejects a quote that opens an invalid cell, because that cell would swallow the rows after it.
 fn check_quotes(chunk: &Chunk<'_>) -> Result<(), Error> {
     let Format::Csv(csv) = chunk.format() else { return Ok(()) };
     let Some((at, fault)) = csv.bad_quote(chunk.bytes()) else { return Ok(()) };
@@ -438,14 +440,14 @@ fn check_quotes(chunk: &Chunk<'_>) -> Result<(), Error> {
     Err(Error::Read { name, offset, source: io::Error::new(io::ErrorKind::InvalidData, what) })
 }
 
-/// How an input is compressed. [`Compression`] cannot get further variants without breaking its users.
+/// How an input is compressed. xz is separate, because a new variant of [`Compression`] would break its users.
 #[derive(Clone, Copy)]
 enum Packing {
     Codec(Compression),
     Xz,
 }
 
-/// Whether an error says that the bytes of an input are wrong, not that they cannot be read.
+/// Whether an error means that the input's data is corrupt, as opposed to an I/O failure.
 pub(super) fn is_damage(e: &io::Error) -> bool {
     let is_read = matches!(e.get_ref().and_then(|e| e.downcast_ref()), Some(crate::codec::Error::Read { .. }));
     !is_read && matches!(e.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
@@ -459,15 +461,15 @@ fn refused(name: &str, foreign @ Foreign { format, unpacker }: Foreign) -> Error
     Error::Foreign { name: name.into(), format, unpacker }
 }
 
-/// The first [`HEAD`] bytes of a stream. Fewer if it is shorter, or if a pipe falls silent after enough bytes to rule
-/// out a magic number.
+/// The first [`HEAD`] bytes of a stream. Fewer if it is shorter, or if a pipe stalls after enough bytes to rule out a
+/// magic number.
 fn first_bytes(stream: &mut Stream<'_>) -> io::Result<Vec<u8>> {
     let mut head = Vec::new();
     while head.len() < HEAD {
         let left = (HEAD - head.len()) as u64;
         match stream.by_ref().take(left).read_to_end(&mut head) {
             Ok(_) => break,
-            // The pipe is silent, but more bytes could complete a magic number: wait for them.
+            // The pipe has no data yet, but more bytes could complete a magic number: wait for them.
             Err(e) if e.kind() == io::ErrorKind::WouldBlock && may_be_marked(&head) => {}
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => break,
             Err(e) => return Err(e),
@@ -476,7 +478,7 @@ fn first_bytes(stream: &mut Stream<'_>) -> io::Result<Vec<u8>> {
     Ok(head)
 }
 
-/// Waits for a silent pipe, because decoders would treat `io::ErrorKind::WouldBlock` as a failure.
+/// Retries reads until a pipe has data, because decoders would treat `io::ErrorKind::WouldBlock` as a failure.
 struct Patient<'s>(Stream<'s>);
 
 impl Read for Patient<'_> {

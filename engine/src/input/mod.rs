@@ -1,4 +1,4 @@
-//! From the inputs that the user names to chunks of records.
+//! Turns the inputs that the user names into chunks of records.
 //!
 //! [`list()`] finds the files. `load` opens, cuts and decompresses them with the help of `decode`, as the `source` of a
 //! pipeline. `spans` divides them among threads, and `sample` serves sorting jobs. `parquet` reads rows, to which

@@ -1,4 +1,4 @@
-//! Parquet files as inputs. A range of a file's bytes stands for the row groups that begin in it, so such files are divided
+//! Parquet files as inputs. A byte range of a file selects the row groups that begin in it, so such files are divided
 //! into chunks and tasks like text. Mappers that take typed rows get batches; all others get lines.
 
 use std::io;
@@ -22,14 +22,15 @@ use crate::value::Stable;
 
 /// Maximum number of row groups of a file whose first rows are sampled.
 const SAMPLED_GROUPS: usize = 16;
-/// The pages of a wide row group may take this fraction of a job's memory in each thread, and at most this many bytes.
+/// Each thread may use the job's memory divided by `PAGES_SHARE` for the pages of a wide row group, but at most
+/// `MAX_PAGES` bytes.
 const PAGES_SHARE: u64 = 16;
 const MAX_PAGES: u64 = 256 << 20;
 
 /// A Parquet input whose footer was read.
 pub(crate) enum Opened {
     File(Box<Reader>),
-    /// A filter excludes it by its folders.
+    /// The partition values in its folder names fail the filter.
     Excluded,
     Damaged(io::Error),
 }
@@ -66,7 +67,8 @@ pub(crate) fn read_mapping(mapping: Arc<dyn Mapping>) -> ReadAt {
 }
 
 impl ReadOptions {
-    /// Whether an input that begins with `head` is read as Parquet. One that is cut within its mark has only its name.
+    /// Whether an input that begins with `head` is read as Parquet. A file that is truncated within its magic number is
+    /// recognised by its extension.
     pub(crate) fn is_parquet(&self, name: &str, head: &[u8]) -> bool {
         let is_cut = name.ends_with(".parquet") && !head.is_empty() && b"PAR1".starts_with(head);
         self.format.is_lines() && (is_cut || (head.starts_with(b"PAR1") && detect(Path::new(""), head) == Err(PARQUET)))
@@ -99,7 +101,8 @@ impl ReadOptions {
                 }
                 let selected = file.select((&self.rows.columns, &self.scan), folders);
                 selected.map_err(|e| Error::Usage(format!("{name} {e}")))?;
-                // A row group is skipped whole, whichever of its columns is damaged.
+                // A job that skips bad records must skip a whole row group, whichever column is damaged. So it neither
+                // slices groups nor leaves columns undecoded.
                 if self.takes_batches && !self.skips {
                     file.slice(names.len());
                     self.decoded.iter().for_each(|names| file.decode_only(names));
@@ -129,8 +132,9 @@ impl ReadOptions {
         if let Some(batch) = (self.scan.keeps_empty && range.start == 0).then(|| file.only_columns()).flatten() {
             visit(&Loaded { chunk: self.chunk(named, &[]), stable: Stable::NONE, content: Content::Batch(&batch) })?;
         }
-        // Each slice decompresses its first pages again, and DuckDB writes a whole column of a group as one page. The ranges of user
-        // code are its tasks, so joining their slices gives the same batches everywhere.
+        // Merge the slices of a row group: each slice decompresses its first pages again, and DuckDB writes a whole
+        // column of a group as one page. For user code, each range is a task, so merging gives the same batches
+        // everywhere.
         let mut groups = file.groups(range.clone());
         groups.dedup_by(|next, last| self.is_for_code && last.absorb(next));
         for group in groups {
@@ -158,7 +162,8 @@ impl ReadOptions {
                 true => lines.resize(batch.len(), b'\n'),
                 false => self.write_lines(&batch, &mut lines).map_err(|e| unreadable(named.1, group, e))?,
             }
-            // The number of its first row stands for a chunk's offset. An app may take the first line for a header.
+            // The chunk's offset is the number of its first row. Lines never get offset 0, because an app might then
+            // treat the first line as a header.
             let mut chunk = self.chunk(named, &lines).at(row.max(u64::from(!self.takes_batches)));
             chunk.typed = self.takes_batches.then_some(&batch);
             if !self.is_for_code && self.format == Format::Lines && self.rows.columns.is_empty() {
@@ -171,7 +176,8 @@ impl ReadOptions {
         Ok(())
     }
 
-    /// Appends each row as a line of JSON. If the user has selected one column and asks for no JSON, as its text.
+    /// Appends each row as a line of JSON. If the user has selected one column and the format is not JSON, appends that
+    /// column's plain text instead.
     fn write_lines(&self, batch: &Batch, out: &mut Vec<u8>) -> io::Result<()> {
         let is_plain = self.rows.columns.len() == 1 && self.format == Format::Lines;
         let written = batch.rows().try_for_each(|row| {
@@ -191,7 +197,7 @@ impl ReadOptions {
         let groups = file.groups(range);
         let groups = groups.iter().step_by(groups.len().div_ceil(SAMPLED_GROUPS.min(of.places)).max(1));
         let share = of.bytes.saturating_mul(of.places) / groups.len().max(1);
-        // The map reports a row group that cannot be read.
+        // Skip row groups that cannot be read: the map phase reports them.
         let first_rows = |group: &Group| {
             let mut bytes = Vec::new();
             self.write_lines(&file.batches(group).next()?.ok()?, &mut bytes).ok()?;

@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 
 use crate::row::{FolderColumn, NO_VALUE, Value};
 
-/// Columns whose numbers are padded with zeros so that they sort. In all others, such zeros belong to a code.
+/// Columns whose numbers are padded with zeros so that they sort. In any other column, leading zeros mark a code, such
+/// as a ZIP code, which stays text.
 const PADDED: [&str; 9] = ["month", "mm", "week", "day", "dd", "hour", "hh", "hr", "minute"];
 
-/// The columns that have text. As in pyarrow, a column has numbers if its value is an integer for all inputs.
+/// The partition columns whose type is text. As in pyarrow, a column is numeric if its value is an integer for all
+/// inputs.
 pub(super) fn texts(names: &[String]) -> BTreeSet<String> {
     let all = names.iter().flat_map(|name| folders(name));
     let texts = all.filter(|(column, value)| *value != NO_VALUE && number(column, value).is_none());
@@ -17,7 +19,8 @@ pub(super) fn texts(names: &[String]) -> BTreeSet<String> {
     })
 }
 
-/// The columns that the folders of an input give, from the outermost on. `named` is how the user named the inputs.
+/// The partition columns from an input's folder names, outermost first. `named` has the files, folders and globs by
+/// which the user named the inputs.
 pub(super) fn columns(name: &str, texts: &BTreeSet<String>, named: &[String]) -> Vec<FolderColumn> {
     let column = |(column, value): (&str, &str)| {
         let is_number = !texts.contains(column);
@@ -34,7 +37,7 @@ pub(super) fn columns(name: &str, texts: &BTreeSet<String>, named: &[String]) ->
     columns
 }
 
-/// The folders of a path that are named `column=value`, from the innermost on.
+/// The folders of a path that are named `column=value`, innermost first.
 fn folders(name: &str) -> impl Iterator<Item = (&str, &str)> {
     name.rsplit('/').skip(1).filter_map(partition)
 }
@@ -43,7 +46,8 @@ fn partition(folder: &str) -> Option<(&str, &str)> {
     folder.split_once('=').filter(|(column, _)| !column.is_empty())
 }
 
-/// The path of an input below its table: that is the last folder which the user has named, and which is no partition.
+/// The path of an input relative to its table. The table is the innermost folder that the user has named and that is
+/// not a partition.
 fn below_table<'n>(name: &'n str, named: &[String]) -> &'n str {
     let covered = |spec: &String| {
         let before_wildcard = spec.find(['*', '?', '[', '{']).map(|at| spec[..at].rfind('/').unwrap_or(0));
@@ -57,7 +61,8 @@ fn below_table<'n>(name: &'n str, named: &[String]) -> &'n str {
     &name[end.saturating_sub(partitions.map(|folder| folder.len() + 1).sum())..]
 }
 
-/// The number that a value stands for, unless it would be written in another way, as 01234 would.
+/// Parses a value as an integer. Returns `None` if printing the integer would give different text, as for 01234, unless
+/// the column is in `PADDED`.
 fn number(column: &str, value: &str) -> Option<i64> {
     let is_padded = || {
         let last_word = column.rsplit('_').next().unwrap_or(column);
@@ -67,7 +72,7 @@ fn number(column: &str, value: &str) -> Option<i64> {
     value.parse().ok().filter(|_| !is_code || is_padded())
 }
 
-/// Decodes `%XX`, with which writers escape the names of folders.
+/// Decodes `%XX`, which writers use to escape folder names.
 fn unescaped(text: &str) -> String {
     percent_encoding::percent_decode_str(text).decode_utf8().map_or_else(|_| text.into(), Into::into)
 }

@@ -1,7 +1,8 @@
 //! Samples records from all inputs. The parts and key ranges of a sorting job are fitted to the sample.
 //!
 //! The sample depends only on the lengths and bytes of the inputs, so that the parts are the same on every machine and
-//! in every run. It reads several records at each of few places, because a bucket answers each place with a delay.
+//! in every run. It reads several records at each of a few offsets, the *places*, because each request to a bucket has
+//! a high latency.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -22,7 +23,7 @@ use crate::sync::lock;
 pub(crate) const STREAM_HEAD: u64 = 256 << 10;
 /// Bytes of a stream that are read at a time.
 pub(crate) const STREAM_READ: usize = 64 << 10;
-/// Maximum number of places of a local input that are read after opening it once.
+/// Maximum number of places that are read each time a local input is opened.
 const ROW: usize = 64;
 
 /// The extent of a sample.
@@ -93,8 +94,8 @@ pub(crate) trait Sampled: Sync {
     fn stream(&self, input: u32) -> Result<Option<Box<dyn Read + '_>>, Error>;
 }
 
-/// Samples records from places all over the stretches. For a stream with such a place, returns the whole records of its
-/// first bytes.
+/// Samples records from places all over the stretches. If a place falls into a stream, samples the complete records at
+/// the start of that stream instead.
 pub(crate) fn sample(
     stretches: &[Stretch],
     reading: &ReadOptions,
@@ -153,7 +154,7 @@ impl Row<'_> {
         let Stretch { input, start, end, .. } = self.stretch;
         match self.access {
             Access::Stream => match first_records(input, reading.format, inputs) {
-                // The map skips the file.
+                // The map phase will skip this damaged file.
                 Err(Error::Read { source, .. }) if reading.skips && is_damage(&source) => Ok(Vec::new()),
                 records => Ok(records?.into_iter().collect()),
             },
@@ -204,8 +205,8 @@ fn first_records(input: u32, format: Format, inputs: &dyn Sampled) -> Result<Opt
     Ok(Some(Records { input, offset: 0, bytes: format.unmarked(&head).to_vec() }))
 }
 
-/// The first record from the start of `place` on and the next ones that begin in `place`, with their offset. `None` if
-/// the first does not fit into the extent.
+/// Reads the first record at or after the start of `place`, and the following records that begin within `place`.
+/// Returns their offset and bytes, or `None` if the first record does not fit into the extent.
 fn sample_at(format: Format, read: &ReadSome<'_>, place: Range<u64>, of: Extent) -> io::Result<Option<(u64, Vec<u8>)>> {
     let (at, size) = match format {
         Format::Fixed(n) => (place.start / n as u64 * n as u64, n * (of.bytes / n).clamp(1, of.records)),

@@ -55,8 +55,8 @@ impl Spans {
         Some(Claim { unit, fresh })
     }
 
-    /// Estimates the share of the input that has been processed, 0 to 1. The unit claimed last counts as a quarter done:
-    /// it may be a whole compressed file that has only just been opened.
+    /// Estimates the share of the input that has been processed, 0 to 1. The unit claimed last is assumed to be a
+    /// quarter done: it may be a whole compressed file that has only just been opened.
     pub(crate) fn done(&self) -> f64 {
         (self.claimed.load(Ordering::Relaxed) as f64 - 0.75).max(0.0) / self.units.max(1) as f64
     }

@@ -1,5 +1,5 @@
-//! Tables whose log says which of their files count: Delta Lake, Iceberg and Hudi. Their folders also hold files with
-//! deleted and replaced rows, so reading all of them would give a wrong result.
+//! Tables whose log says which of their files are current: Delta Lake, Iceberg and Hudi. Their folders also hold files
+//! with deleted and replaced rows, so reading all of them would give a wrong result.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -10,7 +10,8 @@ use crate::error::Error;
 
 const DELTA: &str = "Delta Lake";
 
-/// If this file or folder belongs to the log of a table: the table's folder with its last slash, and its format.
+/// If this path belongs to the log of a table, returns the table's folder with a trailing slash, and the name of its
+/// format.
 pub fn table_of_log(name: &str) -> Option<(&str, &'static str)> {
     let before = |log: &str| {
         let is_whole = |at: &usize| {
@@ -25,7 +26,7 @@ pub fn table_of_log(name: &str) -> Option<(&str, &'static str)> {
         .find_map(|(log, format)| Some((before(log)?, format)))
 }
 
-/// The message that refuses a table.
+/// The error message for an input that is such a table.
 pub fn table_refusal(folder: &str, format: &str) -> String {
     let folder = if folder.is_empty() { "." } else { folder.trim_end_matches('/') };
     let by_library = format!("let a library for {format} list the current files, and name each of them as an input");
@@ -41,7 +42,7 @@ pub fn table_refusal(folder: &str, format: &str) -> String {
     format!("{folder} is a table of {format}, whose files may hold deleted and outdated rows; {advice}")
 }
 
-/// Refuses Parquet files of this machine that lie in such a table, unless `specs` name them one by one.
+/// Rejects local Parquet files inside such a table, unless `specs` name them one by one.
 ///
 /// # Errors
 /// [`Error::Usage`] names the first table.

@@ -1,5 +1,6 @@
-//! Finds functions of an app that break the rules of [`App`]. The app runs as plain code in memory, several times, with
-//! one thing changed each time that the engine may change too. The first change of the result names the function.
+//! Finds functions of an app that break the rules of [`App`]. The audit runs the app several times as plain code in
+//! memory. Each run varies one thing that the engine may vary too. The first run with a different result identifies the
+//! faulty function.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -23,18 +24,18 @@ const HAS_STATE: &str = "returns another result when it is called again: it keep
 pub(crate) const SEES_ORDER: &str = "depends on the order of its values, which earlier shuffles and joins may change";
 const SEES_CHUNKS: &str = "depends on where a chunk ends";
 
-/// A function whose job has two results for one input.
+/// A function that makes its job give different results for the same input.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Mistake {
-    /// Name of the wrong function, such as `combine of Hashtags`.
+    /// Name of the faulty function, such as `combine of Hashtags`.
     pub function: String,
     /// What is wrong with it, such as `is not associative`.
     pub what: &'static str,
     /// The two results of the function's step, as text.
     pub results: [String; 2],
-    /// False if the job may still have one result: a later step may add up what a map has added for its own chunk, and the
-    /// order of values may be that of the input.
+    /// False if the job may still be deterministic: a later step may add up the partial sums that a map computes per
+    /// chunk, or the values may always arrive in input order.
     pub is_certain: bool,
 }
 
@@ -119,7 +120,7 @@ impl Sample<'_> {
     }
 }
 
-/// Audits an app. `format` is the app's own, and `name` that of its type.
+/// Audits an app. `format` is the app's default input format, and `name` is the name of its type.
 pub(super) fn of_app(
     (app, format, name): (&dyn Audited, Format, &str),
     inputs: &[Vec<Input>],
@@ -131,7 +132,8 @@ pub(super) fn of_app(
     Ok(Vec::from_iter(found.map(|found| Mistake { function: format!("{} of {name}", found.function), ..found })))
 }
 
-/// Maps again, and with other chunks. `result` is that of the job with chunks of a size.
+/// Audits the map function: runs it again, and then with other chunk sizes. `result` returns the job's output for a
+/// chunk size.
 fn of_map(usual: &[u8], result: &dyn Fn(usize) -> Result<Vec<u8>, Error>) -> Result<Option<Mistake>, Error> {
     let trials = [(WHOLE, HAS_STATE)].into_iter().chain(CUTS.map(|chunk| (chunk, SEES_CHUNKS)));
     let mut found = trials.map(|(chunk, what)| Ok(differs("map", what, [usual, &result(chunk)?])));
@@ -142,7 +144,7 @@ fn of_map(usual: &[u8], result: &dyn Fn(usize) -> Result<Vec<u8>, Error>) -> Res
 type Groups = BTreeMap<Vec<u8>, Encoded>;
 type Encoded = Vec<Vec<u8>>;
 
-/// The same keys with changed values.
+/// A copy of `groups` with `change` applied to the values of each key.
 fn each_key(groups: &Groups, change: &dyn Fn(&Encoded) -> Encoded) -> Groups {
     let mut changed = groups.clone();
     changed.values_mut().for_each(|values| *values = change(values));
@@ -153,7 +155,7 @@ fn each_key(groups: &Groups, change: &dyn Fn(&Encoded) -> Encoded) -> Groups {
 pub(super) trait Audited {
     fn folds(&self) -> bool;
     fn map(&self, chunk: &Chunk<'_>, groups: &mut Groups);
-    /// What is left of the values of a key when each is combined with its neighbour.
+    /// Combines adjacent values of a key in this order, and returns the values that remain.
     fn combined(&self, values: &[Vec<u8>], order: Order) -> Encoded;
     fn reduce(&self, key: &[u8], values: &[Vec<u8>], out: &mut Output<'_>);
 }

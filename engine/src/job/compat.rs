@@ -1,7 +1,7 @@
-//! What earlier releases had in this module, for programs that use it.
+//! Items that earlier releases had in this module, kept for the programs that use them.
 //!
-//! The methods of [`Tasks`] were those of `Job`, which still has them, hidden, and forwards them. Nodes call these, so
-//! that a job which implements them itself still runs on a cluster.
+//! In earlier releases, the methods of [`Tasks`] belonged to `Job`. `Job` keeps them as hidden methods that forward to
+//! `Tasks`. Nodes call the methods of `Job`, so that a job which overrides them still runs on a cluster.
 
 use super::tasks::Tasks;
 use super::{LiveCounters, Options};
@@ -17,7 +17,7 @@ impl LiveCounters {
     }
 }
 
-/// The tasks of a job with steps. Only its passes have some.
+/// Placeholder for a job with steps, which has no tasks of its own. Only its passes have tasks.
 pub(super) struct NoTasks;
 
 impl Tasks for NoTasks {

@@ -95,7 +95,7 @@ pub(crate) fn run(
         Target::Folder { .. } => check_limit(parts)?,
     }
     let scratch: Arc<dyn Scratch> = Arc::new(Folder::new(&options.scratch));
-    // No memory limit: parts wait only if all data fits in memory.
+    // Buffered parts need no memory limit: parts finish out of order only if all data fits in memory.
     let output = Output::begin(target, options, &scratch, usize::MAX)?;
     let done = Pipeline::new(app, options, context, &sources, parts, scratch).with_rows(rows).run(&output)?;
     sources.release_pinned_on(context.exec);

@@ -20,9 +20,9 @@ use crate::task::{self, MapTask, Object, Objects, PartOutput, TaskInput, TaskPla
 
 /// Maximum number of parts on one machine.
 const MAX_LOCAL_PARTS: u64 = 256;
-/// Minimum number of parts that no user sees, if the input has as many units and threads cannot share parts.
+/// Minimum number of parts of an intermediate dataset, if the input has that many units and threads cannot share parts.
 const MIN_HIDDEN_PARTS: u64 = 8;
-/// Number of chunks that a small input is cut into, and their least size in bytes.
+/// Number of chunks that a small input is cut into, and their minimum size in bytes.
 const SMALL_CHUNKS: u64 = 16;
 const MIN_CHUNK: u64 = 32 << 10;
 
@@ -30,7 +30,8 @@ pub(crate) struct MapJob {
     /// Format of the input's records, unless the options set one.
     pub(crate) format: Format,
     pub(crate) map: Box<MapChunk>,
-    /// Whether no user sees the parts, so that even a small input may be divided among threads.
+    /// Whether the parts are intermediate results that users never see, so that even a small input may be divided among
+    /// threads.
     pub(crate) is_hidden: bool,
     /// See [`App::takes_batches`](crate::app::App::takes_batches).
     pub(crate) takes_batches: bool,
@@ -45,9 +46,10 @@ impl MapJob {
         ReadOptions::new(self.format(options), options).taking_batches(self.takes_batches)
     }
 
-    /// The inputs on one machine, and their number of parts.
+    /// Lays out the inputs for a local run, and chooses the number of parts.
     fn sources(&self, inputs: Vec<Input>, options: &Options) -> Result<(Sources, u32), Error> {
-        // Parts are runs of whole chunks, and must not depend on an option that only affects the run.
+        // Ignore the chunk size in the options: parts consist of whole chunks, and must not depend on an option that
+        // only tunes performance.
         let bytes: u64 = inputs.iter().map(|input| input.len).sum();
         let chunk = even_chunk(bytes);
         let mut sources = Sources::new(inputs, self.reading(&Options { chunk, ..options.clone() }))?;
@@ -58,7 +60,7 @@ impl MapJob {
     }
 }
 
-/// Bytes of a chunk, so that even a small input keeps all threads busy.
+/// A chunk size in bytes with which even a small input keeps all threads busy.
 pub(crate) fn even_chunk(input_bytes: u64) -> usize {
     (input_bytes / SMALL_CHUNKS).max(MIN_CHUNK).min(Options::default().chunk as u64) as usize
 }

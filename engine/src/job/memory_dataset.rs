@@ -1,7 +1,8 @@
-//! A dataset that stays in memory on one machine. For a small one, files would cost more than the pass that writes them.
-//! The system would write a large one to disk, however soon it is deleted.
+//! A dataset that stays in memory on one machine. For a small dataset, creating files would cost more than the pass
+//! that writes them. For a large one, the OS would write the files to disk, however soon they are deleted.
 //!
-//! Its parts have the names and bytes that they would have in a folder. A part that does not fit becomes a file there.
+//! Its parts have the names and bytes that they would have in a folder. A part that does not fit is written to that
+//! folder as a file.
 
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "parts are written here")]
 
@@ -21,9 +22,9 @@ use crate::sync::lock;
 /// The parts of a dataset while a pass writes them.
 pub struct MemoryDataset {
     pub(crate) folder: PathBuf,
-    /// Bytes that may still be held.
+    /// Remaining memory budget in bytes.
     room: AtomicU64,
-    /// Bytes of address space that a part begins with, so that it seldom moves.
+    /// Initial capacity of a part in bytes, so that it is seldom reallocated.
     expected: usize,
     closed: Mutex<Vec<Input>>,
 }
@@ -37,7 +38,7 @@ impl MemoryDataset {
         MemoryPart { of: self, path: self.folder.join(part_name(number, None)), bytes: Vec::new(), file: None }
     }
 
-    /// Takes the complete parts, in no order.
+    /// Takes the complete parts, in no particular order.
     pub(crate) fn take(&self) -> Vec<Input> {
         std::mem::take(&mut *lock(&self.closed))
     }
@@ -46,7 +47,7 @@ impl MemoryDataset {
 struct MemoryPart<'h> {
     of: &'h MemoryDataset,
     path: PathBuf,
-    /// Empty once there is a file.
+    /// Empty once the part has moved to `file`.
     bytes: Vec<u8>,
     file: Option<File>,
 }

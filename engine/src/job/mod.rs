@@ -1,5 +1,5 @@
-//! Jobs as callers run them: the trait [`Job`], which hides the type of the app. [`tasks`] is what a cluster
-//! needs of a job. `local` runs an app on this machine, and `map_only` is the job of native code without a shuffle.
+//! Jobs as callers run them: the trait [`Job`], which hides the type of the app. [`tasks`] has the interface that a
+//! cluster needs. `local` runs an app on this machine, and `map_only` is the job of native code without a shuffle.
 //! `audit` finds mistakes in the functions of an app, and `results` compares two outputs.
 
 pub(crate) mod audit;
@@ -82,8 +82,9 @@ pub trait Job: Send + Sync {
         context: &Context<'_>,
     ) -> Result<Report, Error>;
 
-    /// Looks for functions in Rust that break the rules of [`App`], so that the job has two results. Ends at the first
-    /// certain mistake. `inputs` has the files of each input of the job. All pairs are held in memory, and mapped several times.
+    /// Looks for functions in Rust that break the rules of [`App`], and so make the job's result nondeterministic.
+    /// Stops at the first mistake that is certain. `inputs` has the files of each input of the job. All pairs are held
+    /// in memory, and mapped several times.
     ///
     /// # Errors
     /// Fails if an input cannot be read, or a step fails.
@@ -105,7 +106,7 @@ pub trait Job: Send + Sync {
     }
 
     /// The file to read in place of an input, if the job's code writes that input itself when it is loaded. The file
-    /// lasts as long as the job. May run user code.
+    /// exists as long as the job does. May run user code.
     ///
     /// # Errors
     /// Fails if the code cannot be loaded.
@@ -123,7 +124,7 @@ pub trait Job: Send + Sync {
         false
     }
 
-    /// Makes [`Job::run`] and [`Job::steps`] write the columns of a table, to which the output is added.
+    /// Makes [`Job::run`] and [`Job::steps`] keep the columns of an existing table, to which the output is appended.
     fn keep_schema(&mut self, _: &crate::output::table::Schema) {}
 
     /// Maximum number of attempts per task, if the job sets it.
@@ -146,7 +147,8 @@ pub trait Job: Send + Sync {
         None
     }
 
-    /// The same job of an app with these settings, and the names of the app's columns. `None` for other jobs.
+    /// Applies these row settings to the job of an app. Returns the new job and the names of the app's columns, or
+    /// `None` for other kinds of jobs.
     #[doc(hidden)]
     fn with_rows(self: Box<Self>, _: Rows) -> Option<(Box<dyn Job>, &'static [&'static str])> {
         None
@@ -163,7 +165,7 @@ pub trait Job: Send + Sync {
 /// The [`Job`] of an app.
 pub struct AppJob<A>(pub A);
 
-/// The job of an app with flags about rows.
+/// The job of an app, with settings for reading and writing rows.
 struct RowsJob<A>(A, Rows);
 
 /// A job that runs an app.

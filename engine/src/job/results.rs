@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-/// Two floats are equal within this share of their size, or of 1 if they are smaller: a sum near zero keeps the rounding
-/// errors of its terms.
+/// Relative tolerance for comparing floats. Below a magnitude of 1 it is absolute, because a sum near zero keeps the
+/// rounding errors of its terms.
 const TOLERANCE: f64 = 1e-9;
-/// A float of at least this many digits may have been rounded either way in its last one.
+/// A float of at least this many digits may have been rounded up or down in its last digit.
 const ROUNDED_DIGITS: usize = 3;
 
 /// Whether two outputs have the same lines.
@@ -20,7 +20,7 @@ pub fn only_in<'o>(own: &'o str, other: &str) -> impl Iterator<Item = &'o str> +
     other.lines().for_each(|line| *counts.entry(line).or_default() += 1);
     let mut is_matched = |line: &str| counts.get_mut(line).filter(|n| **n > 0).map(|n| *n -= 1).is_some();
     let mut left: Vec<&str> = own.lines().filter(|line| !is_matched(line)).collect();
-    // Both sides are sorted, so a counterpart is mostly the first candidate.
+    // Both sides are sorted, so a counterpart is usually the first candidate.
     left.sort_unstable();
     let mut candidates = BTreeMap::<Vec<String>, VecDeque<Vec<Number>>>::new();
     for line in counts.into_iter().flat_map(|(line, n)| std::iter::repeat_n(line, n)) {
@@ -62,9 +62,9 @@ fn with_sorted_fields(text: &str) -> String {
 
 struct Number {
     text: String,
-    /// NaN for digits that are no number, such as an IP address.
+    /// NaN if the text is not a valid number, such as an IP address.
     value: f64,
-    /// The worth of a float's last digit; `None` for an integer.
+    /// The place value of a float's last digit; `None` for an integer.
     unit: Option<f64>,
     digits: usize,
 }

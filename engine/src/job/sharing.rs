@@ -1,8 +1,8 @@
-//! Shares slow work with idle threads, or on a cluster with idle slots: the helpers.
+//! Shares slow work with *helpers*: idle threads on one machine, or idle slots on a cluster.
 //!
-//! An attempt whose code is slow [offers](Offers) pieces of its records. Helpers compute them, and the attempt takes the
-//! results in order. It computes those pieces itself that no helper takes, so no result depends on a helper. Only the code
-//! knows what a piece holds, and when to offer one.
+//! An attempt whose code is slow [offers](Offers) pieces of its records. Helpers compute them, and the attempt takes
+//! the results in order. If no helper takes a piece, the attempt computes it itself, so no result depends on a helper.
+//! Only the user code knows what a piece holds, and when to offer one.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
@@ -21,15 +21,15 @@ pub trait Sharing: Sync {
     /// The pieces of the job's attempts in this process.
     fn offers(&self) -> &Offers;
 
-    /// Starts what [`Sharing::compute`] needs, so that no piece waits for that. Returns whether it has succeeded. It may use
-    /// `folder` as [`Runner::prepare`](crate::runner::Runner::prepare) does.
+    /// Sets up everything that [`Sharing::compute`] needs, so that no piece waits for the setup. Returns whether it
+    /// succeeded. It may use `folder` as [`Runner::prepare`](crate::runner::Runner::prepare) does.
     fn prepare_helper(&self, folder: &Path, context: &Context<'_>) -> bool;
 
-    /// The result of a piece. It is empty if the code has failed, and the attempt then finds the error itself.
+    /// Computes a piece. Returns an empty result if the code fails; the attempt then reproduces the error itself.
     fn compute(&self, piece: &[u8], context: &Context<'_>) -> Vec<u8>;
 }
 
-/// Pieces of work between attempts and helpers, each with a ticket.
+/// The queue through which attempts hand pieces of work to helpers. A ticket identifies each piece.
 #[derive(Default)]
 pub struct Offers {
     state: Mutex<State>,
@@ -49,17 +49,17 @@ struct State {
 /// What an attempt should do about its pieces.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Pass on this result of the oldest.
+    /// Pass on this result, which belongs to the oldest piece.
     Result(Vec<u8>),
-    /// Compute the one that had this position.
+    /// Compute a piece locally: the piece whose ticket was at this position.
     Own(usize),
     /// Offer more, or ask again.
     Nothing,
 }
 
-/// The side of an attempt. Its tickets are in the order of its input.
+/// Methods for attempts. An attempt's tickets are in the order of its input.
 impl Offers {
-    /// Offers a piece, and adds its ticket.
+    /// Offers a piece, and appends its ticket to `tickets`.
     pub fn offer(&self, piece: Arc<[u8]>, tickets: &mut VecDeque<u64>) {
         let state = &mut *lock(&self.state);
         state.last_ticket += 1;
@@ -68,8 +68,9 @@ impl Offers {
         self.changed.notify_all();
     }
 
-    /// Takes the result of the oldest piece, or else takes back a piece if at least `least` wait for helpers. With a `least`
-    /// of 0 it blocks briefly until either is possible. Also returns the number of helpers, and that of the pieces that still wait.
+    /// Takes the result of the oldest piece if it is ready. Otherwise takes back a piece, if at least `least` pieces
+    /// are waiting for helpers. If `least` is 0, blocks briefly until either is possible. Also returns the number of
+    /// helpers, and the number of pieces that are still waiting.
     pub fn next(&self, tickets: &mut VecDeque<u64>, least: usize) -> (Next, usize, usize) {
         let mut state = lock(&self.state);
         state.is_wanted = true;
@@ -108,14 +109,14 @@ impl Offers {
     }
 }
 
-/// The side of helpers.
+/// Methods for helpers.
 impl Offers {
     /// Whether an attempt has asked for helpers since the last call.
     pub fn take_wanted(&self) -> bool {
         std::mem::take(&mut lock(&self.state).is_wanted)
     }
 
-    /// Sets the number of helpers, by which attempts decide whether to offer pieces, and how many.
+    /// Sets the number of helpers. Attempts use it to decide whether to offer pieces, and how many.
     pub fn set_helpers(&self, helpers: usize) {
         if std::mem::replace(&mut lock(&self.state).helpers, helpers) < helpers {
             self.changed.notify_all();
@@ -130,7 +131,7 @@ impl Offers {
         Some((ticket, piece))
     }
 
-    /// Ends the work on a piece. Without a result it waits again.
+    /// Ends the work on a piece. If `result` is `None`, the piece is queued again.
     pub fn finish(&self, ticket: u64, result: Option<Vec<u8>>) {
         let state = &mut *lock(&self.state);
         match (state.taken.remove(&ticket), result) {
@@ -151,10 +152,10 @@ impl Offers {
     }
 }
 
-/// Runs a job of this machine beside a helper for each of its threads but one. These only wait for user code, and work only
-/// as far as [`Offers::set_helpers`] has found threads without a task.
+/// Runs a local job, with one helper thread fewer than the job has threads. Helper threads only wait for user code.
+/// Only as many are active as [`Offers::set_helpers`] allows: one for each thread that has no task.
 pub(crate) fn with_helpers<T>(code: &dyn Sharing, folder: &Path, context: &Context<'_>, run: impl FnOnce() -> T) -> T {
-    /// Ends the helpers, also after a panic.
+    /// Stops the helpers when dropped, even after a panic.
     struct End<'e>(&'e Offers, &'e AtomicBool);
     impl Drop for End<'_> {
         fn drop(&mut self) {
@@ -176,7 +177,7 @@ pub(crate) fn with_helpers<T>(code: &dyn Sharing, folder: &Path, context: &Conte
     std::thread::scope(|scope| {
         let _end = End(offers, is_over);
         for helper in 0..context.exec.threads().saturating_sub(1) {
-            // If the system refuses a thread, there is one helper less.
+            // If a thread cannot be started, the job runs with one helper fewer.
             let _ = std::thread::Builder::new().spawn_scoped(scope, move || help(helper));
         }
         run()

@@ -9,7 +9,8 @@ use crate::report::Context;
 use crate::scratch::Scratch;
 use crate::task::{MapOutput, MapTask, Object, Objects, PartOutput, ReduceTask, TaskPlan};
 
-/// The tasks of a job. Implement the kinds that the plan of [`Tasks::divide`] has; no other kind is called.
+/// The tasks of a job. Implement the methods for the kinds of task that [`Tasks::divide`] plans; the others are never
+/// called.
 #[expect(unused_variables, reason = "the names document the parameters")]
 pub trait Tasks {
     /// Divides the job over these objects into tasks of about `target` bytes.
@@ -28,7 +29,7 @@ pub trait Tasks {
         None
     }
 
-    /// Whether the job folds its input into few keys, so that large map tasks pay.
+    /// Whether the job folds its input into few keys, so that large map tasks pay off.
     #[doc(hidden)]
     fn folds_to_few_keys(&self) -> bool {
         false

@@ -33,7 +33,7 @@ impl Span {
         Self { start: bytes.as_ptr(), len: bytes.len() as u32 }
     }
 
-    /// Asks for the first cache line of the bytes.
+    /// Prefetches the first cache line of the bytes.
     #[inline(always)]
     pub(crate) fn prefetch(self) {
         super::prefetch::prefetch(self.start.addr());
@@ -60,15 +60,16 @@ pub struct Arena {
     held: usize,
 }
 
-/// Where a key is: its address in 48 bits, which is enough on all known systems, and above them its length in 8.
+/// A packed pointer to a key. The low 48 bits are its address, which is enough on all known systems. The next 8 bits
+/// are its length.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct KeyPtr(pub(crate) u64);
 
 impl KeyPtr {
-    /// Stands for this length and all greater ones. Such a key is in an arena, with its length before it.
+    /// The stored length of all keys of this length or more. Such a key is in an arena, preceded by its real length.
     pub(crate) const VERY_LONG: usize = 255;
 
-    /// Refers to a key where it is, unless it is very long.
+    /// Points to a key without copying it. `None` if the key is very long.
     #[inline(always)]
     pub(crate) fn in_place(key: &[u8]) -> Option<Self> {
         (key.len() < Self::VERY_LONG).then(|| Self::new(key.as_ptr(), key.len()))
@@ -114,7 +115,7 @@ impl Arena {
     /// Copies `bytes` into the arena.
     pub(crate) fn put(&mut self, bytes: &[u8]) -> Span {
         let start = self.room(bytes.len());
-        // SAFETY: `room` gave that many bytes to us alone.
+        // SAFETY: `room` allocated that many bytes, and nothing else refers to them.
         unsafe { std::ptr::copy_nonoverlapping(bytes.as_ptr(), start, bytes.len()) };
         // SAFETY: the bytes were just written and live as long as the arena.
         Span::of(unsafe { std::slice::from_raw_parts(start, bytes.len()) })
@@ -124,7 +125,7 @@ impl Arena {
     #[inline]
     pub(crate) fn put_key(&mut self, key: &[u8]) -> KeyPtr {
         assert!(u32::try_from(key.len()).is_ok(), "keys have less than 4 GiB");
-        // SAFETY: `aligned` gave that many bytes.
+        // SAFETY: `aligned` allocated that many bytes.
         unsafe {
             let start = if key.len() < KeyPtr::VERY_LONG {
                 self.aligned(key.len(), 1)

@@ -111,7 +111,7 @@ fn range_start(i: usize, ranges: usize) -> u64 {
     ((i as u128) << HASH_BITS).div_ceil(ranges as u128) as u64
 }
 
-/// The first hash of a part, and that of the next.
+/// The first hash of a part, and the first hash of the next part.
 pub(crate) fn hash_range(part: usize, parts: usize) -> (u64, u64) {
     (range_start(part, parts), range_start(part + 1, parts))
 }

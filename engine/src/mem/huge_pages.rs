@@ -18,7 +18,8 @@ pub(crate) fn prefer_huge_pages(bytes: &mut Vec<u8>) {
     if cfg!(miri) || bytes.capacity() < 4 * HUGE {
         return;
     }
-    // From the start of the page: advice for less would split the allocator's mapping, which `mremap` cannot grow then.
+    // Advise from the start of the page. Advice for only a part of the allocator's mapping would split it, and `mremap`
+    // could then not grow it.
     let before = bytes.as_ptr().addr() % super::pages::size();
     #[cfg(target_os = "linux")]
     // SAFETY: the advice changes no contents, and the kernel checks the range. If it is ignored, only speed suffers.
@@ -48,7 +49,8 @@ unsafe impl<T: Send> Send for Pages<T> {}
 unsafe impl<T: Sync> Sync for Pages<T> {}
 
 impl<T> Pages<T> {
-    /// Allocates `len` values of zero bytes. Aborts the process if memory is exhausted, as any failed allocation does.
+    /// Allocates `len` values, filled with zero bytes. Aborts the process if memory is exhausted, as any failed
+    /// allocation does.
     pub(crate) fn zeroed(len: usize) -> Self {
         let layout = Self::layout(len);
         if layout.size() < HUGE + LINE || cfg!(miri) {
@@ -67,7 +69,8 @@ impl<T> Pages<T> {
         Self { start: start.cast(), len, ground: Ground::Mapped(map), owns: PhantomData }
     }
 
-    /// Allocates `len` values from the heap, and does not clear them. For memory that may be used only briefly and in part.
+    /// Allocates `len` values from the heap, and does not clear them. For memory that may be used only briefly, and
+    /// only partly.
     pub(crate) fn uncleared(len: usize) -> Self {
         Self::from_heap(len, alloc)
     }
@@ -90,12 +93,12 @@ impl<T> Pages<T> {
         Layout::from_size_align(len * size_of::<T>() + LINE, 1).unwrap_or(Layout::new::<[u8; LINE]>())
     }
 
-    /// Writes to every page, for users that read all pages before they write. Otherwise the kernel would first map a
-    /// shared page of zeros, replace it at the first write, and interrupt all threads for that.
+    /// Writes to every huge page, for callers that read all pages before they write. Otherwise the kernel would first
+    /// map a shared page of zeros, replace it at the first write, and interrupt all threads for that.
     pub(crate) fn touch(&mut self) {
         if let Ground::Mapped(_) = self.ground {
             for at in (0..self.bytes()).step_by(HUGE) {
-                // SAFETY: within the memory, whose bytes are zero already.
+                // SAFETY: `at` is within the allocation, whose bytes are already zero.
                 unsafe { self.start.cast::<u8>().add(at).write_volatile(0) }
             }
         }
@@ -113,7 +116,7 @@ impl<T> Pages<T> {
     /// The same memory as bytes, not cleared.
     pub(crate) fn into_bytes(self) -> Pages<u8> {
         let whole = std::mem::ManuallyDrop::new(self);
-        // SAFETY: `whole` is not dropped, so the ground has one owner.
+        // SAFETY: `whole` is not dropped, so the allocation keeps a single owner.
         let ground = unsafe { std::ptr::read(&whole.ground) };
         Pages { start: whole.start.cast(), len: whole.bytes(), ground, owns: PhantomData }
     }
@@ -127,14 +130,14 @@ impl<T> Pages<T> {
 impl<T> Deref for Pages<T> {
     type Target = [MaybeUninit<T>];
     fn deref(&self) -> &[MaybeUninit<T>] {
-        // SAFETY: `start` is good for `len` values for as long as `self` lives.
+        // SAFETY: `start` is valid for `len` values for as long as `self` lives.
         unsafe { std::slice::from_raw_parts(self.start.cast(), self.len) }
     }
 }
 
 impl<T> DerefMut for Pages<T> {
     fn deref_mut(&mut self) -> &mut [MaybeUninit<T>] {
-        // SAFETY: as above, and `self` is borrowed alone.
+        // SAFETY: as above, and `self` is borrowed exclusively.
         unsafe { std::slice::from_raw_parts_mut(self.start.cast(), self.len) }
     }
 }

@@ -1,4 +1,4 @@
-//! The memory that this process may use, and its peak use. Both are read from files in `/proc` and of the control
+//! The memory that this process may use, and its peak use. Both are read from the files of `/proc` and of the control
 //! groups.
 
 #![expect(clippy::disallowed_methods, reason = "the kernel reports memory in files")]
@@ -32,8 +32,8 @@ fn limit(root: &Path) -> Option<u64> {
 }
 
 /// The files with the limits of this process's control group and all groups above it, for both versions of control
-/// groups. In a container, the group may have its path on the host, which does not exist here; its limit is then in the
-/// topmost folder.
+/// groups. In a container, the group's path may be the one on the host, which does not exist inside the container; the
+/// limit is then in the topmost folder.
 fn groups(root: &Path) -> Vec<PathBuf> {
     let base = root.join("sys/fs/cgroup");
     let mut all = vec![base.join("memory.max"), base.join("memory/memory.limit_in_bytes")];
@@ -52,7 +52,7 @@ fn groups(root: &Path) -> Vec<PathBuf> {
     all
 }
 
-/// The number behind `label` in a file of /proc, converted from KiB to bytes.
+/// The number after `label` in a file of /proc, converted from KiB to bytes.
 fn kibibytes(text: &str, label: &str) -> Option<u64> {
     let rest = text.lines().find_map(|line| line.strip_prefix(label))?;
     rest.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)

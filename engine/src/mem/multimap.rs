@@ -1,5 +1,5 @@
-//! Pairs of byte strings in memory, by their keys: a hash table with chaining, for broadcast joins. Pairs stay in the order
-//! in which they were added, so that lookups in that order read them from start to end.
+//! An in-memory multimap of byte strings, for broadcast joins: a hash table with chaining. Pairs are stored in
+//! insertion order, so that lookups in that order read memory sequentially.
 
 use super::hash::{Seed, seeded_hash};
 use super::prefetch::{TOUCHED, touch};
@@ -8,7 +8,7 @@ use super::prefixed;
 /// The end of a bucket's list.
 const NONE: u32 = u32::MAX;
 
-/// Pairs by their keys. A key may have several values. All pairs together have less than 4 GiB.
+/// A map in which a key may have several values. The total size of all pairs is less than 4 GiB.
 pub struct Multimap {
     /// The pairs: each key with its length before it, and then its value.
     bytes: Vec<u8>,
@@ -30,7 +30,7 @@ struct Entry {
 pub struct Builder(Multimap);
 
 impl Builder {
-    /// Has room for this many pairs, of this many bytes together.
+    /// Creates a builder with capacity for `pairs` pairs that have `bytes` bytes in total.
     pub fn with_capacity(pairs: usize, bytes: usize) -> Self {
         let (bytes, entries) = (Vec::with_capacity(bytes), Vec::with_capacity(pairs));
         Self(Multimap { bytes, entries, buckets: Vec::new(), seed: Seed::random() })
@@ -51,7 +51,7 @@ impl Builder {
     pub fn finish(mut self) -> Multimap {
         let mut buckets = vec![NONE; self.0.entries.len().next_power_of_two()];
         let mask = buckets.len() - 1;
-        // From the last to the first, so that each list is in order.
+        // Insert in reverse, so that each bucket's list is in insertion order.
         for (n, entry) in self.0.entries.iter_mut().enumerate().rev() {
             entry.next = std::mem::replace(&mut buckets[entry.hash as usize & mask], n as u32);
         }
@@ -63,7 +63,8 @@ impl Multimap {
     pub(crate) const EMPTY: Self =
         Self { bytes: Vec::new(), entries: Vec::new(), buckets: Vec::new(), seed: Seed::STABLE };
 
-    /// Upper bound of the memory for pairs of this number and total size. Each pair has up to two buckets.
+    /// Upper bound of the memory in bytes for `pairs` pairs that have `bytes` bytes in total. There are at most two
+    /// buckets per pair.
     pub(crate) fn size(pairs: u64, bytes: u64) -> u64 {
         pairs.saturating_mul((size_of::<Entry>() + 2 * size_of::<u32>()) as u64).saturating_add(bytes)
     }

@@ -9,7 +9,8 @@ pub(crate) fn size() -> usize {
     rustix::param::page_size()
 }
 
-/// Drops the pages of a range from memory. The page of its end stays, because the next range begins there.
+/// Drops the pages of a range from memory. The page that contains the range's end is kept, because the next range
+/// begins there.
 ///
 /// # Safety
 ///
@@ -17,7 +18,7 @@ pub(crate) fn size() -> usize {
 pub(crate) unsafe fn release(map: &Mmap, range: Range<usize>) {
     let pages = aligned(range.start..range.end.min(map.len()), size());
     if !pages.is_empty() {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller guarantees that the mapping is backed by a file.
         let _ = unsafe { map.unchecked_advise_range(UncheckedAdvice::DontNeed, pages.start, pages.len()) };
     }
 }

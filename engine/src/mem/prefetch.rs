@@ -1,9 +1,9 @@
 //! Brings memory into the cache before it is needed.
 //!
-//! Random addresses in a large table or input also miss the TLB, and an access holds up the instructions after it until
-//! its address is translated. Accesses with other work between them therefore wait one after the other, while those of a
-//! tight loop wait together. If nearly all of them miss the cache, the loop uses [`touch`], because a processor that
-//! has no buffer left for a miss may drop a [`prefetch`].
+//! Random addresses in a large table or input also miss the TLB, and an access stalls the instructions after it until
+//! its address is translated. So the latencies add up if there is other work between the accesses, but overlap in a
+//! tight loop. If nearly all accesses miss the cache, the loop uses [`touch`], because a processor may drop a
+//! [`prefetch`] when all its buffers for misses are in use.
 
 /// Bytes in a cache line.
 pub(crate) const LINE: usize = 64;
@@ -12,7 +12,7 @@ pub(crate) const AHEAD: usize = 2048;
 /// Number of items that are touched in one loop. Their cache lines fit the L1 cache.
 pub(crate) const TOUCHED: usize = 128;
 
-/// Asks for the cache line of an address, which need not be valid.
+/// Prefetches the cache line of an address, which need not be valid.
 #[inline(always)]
 pub(crate) fn prefetch(address: usize) {
     #[cfg(target_arch = "x86_64")]
@@ -32,7 +32,8 @@ pub(crate) fn touch<T: Copy>(value: &T) {
     unsafe { std::ptr::read_volatile(value) };
 }
 
-/// Touches the first cache lines of at most [`TOUCHED`] records. The hardware's own prefetcher takes over in the rest.
+/// Touches the first cache lines of at most [`TOUCHED`] records. The hardware's own prefetcher handles the rest of each
+/// record.
 #[inline(always)]
 pub(crate) fn touch_starts<'r>(records: impl Iterator<Item = &'r [u8]>) {
     touch_bytes(records.map(|record| match &record[..record.len().min(3 * LINE)] {
@@ -44,7 +45,8 @@ pub(crate) fn touch_starts<'r>(records: impl Iterator<Item = &'r [u8]>) {
 /// Touches `N` bytes of each of at most [`TOUCHED`] items.
 #[inline(always)]
 pub(crate) fn touch_bytes<'b, const N: usize>(items: impl Iterator<Item = [&'b u8; N]>) {
-    // The bytes are found first: each instruction in the loop that waits for them lowers the number of misses that overlap.
+    // Compute all addresses first: each extra instruction in the loop that loads the bytes reduces the number of cache
+    // misses that overlap.
     let (mut bytes, mut n) = ([[&0; N]; TOUCHED], 0);
     for (bytes, item) in bytes.iter_mut().zip(items) {
         (*bytes, n) = (item, n + 1);
@@ -57,7 +59,7 @@ fn touch_all<const N: usize>(bytes: &[[&u8; N]]) {
     bytes.iter().for_each(|some| some.iter().copied().for_each(touch));
 }
 
-/// Tells a loop over a slice which items to touch.
+/// Tracks which items a loop over a slice must touch next.
 #[derive(Default)]
 pub(crate) struct Untouched {
     /// Index of the first item that was not touched.
@@ -65,7 +67,7 @@ pub(crate) struct Untouched {
 }
 
 impl Untouched {
-    /// The items to touch before the item `at` is read; mostly `None`.
+    /// The items to touch before the item `at` is read; usually `None`.
     #[inline(always)]
     pub(crate) fn at<'i, T>(&mut self, items: &'i [T], at: usize) -> Option<&'i [T]> {
         if at < self.from {

@@ -1,8 +1,9 @@
-//! Byte strings with their length before them: one byte if it is below 255, else that byte and 32 bits, little-endian.
+//! Length-prefixed byte strings. A length below 255 takes one byte. Any other is written as the byte 255, followed by
+//! the length in 32 bits, little-endian.
 
 use super::hash::pack;
 
-/// Stands for this length and all greater ones.
+/// The first byte of the prefix for this length and all greater ones.
 pub(crate) const LONG: u8 = u8::MAX;
 
 /// Appends a string of less than 4 GiB.
@@ -28,7 +29,7 @@ pub(crate) fn append(bytes: &[u8], out: &mut Vec<u8>) {
     out.truncate(len);
 }
 
-/// Appends the string that `write` appends.
+/// Calls `write` to append a string, and prefixes that string with its length.
 #[inline(always)]
 pub(crate) fn put_with(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     out.push(LONG);

@@ -130,7 +130,7 @@ mod tests {
         file.set_len(1 << 16).unwrap();
         let _others: Vec<Guard> =
             (0..2 * SLOTS).map(|_| Guard::new(std::ptr::without_provenance(1 << 20), 0)).collect();
-        // SAFETY: a file of this test alone.
+        // SAFETY: only this test uses the file.
         let map = unsafe { memmap2::Mmap::map(&file) }.unwrap();
         let guard = Guard::new(map.as_ptr(), map.len());
         assert_eq!(map[60_000], 0);

@@ -53,7 +53,7 @@ pub struct Output<'o> {
     pub(crate) failed: Option<Error>,
     /// Buffers that the reducers of chains reuse from key to key.
     pub(crate) buffers: Vec<Vec<u8>>,
-    /// Takes the values of a key that exceed those buffers.
+    /// Spill space for the values of a key that do not fit into `buffers`.
     pub(crate) scratch: &'o dyn Scratch,
     /// Set if the app must write rows.
     pub(crate) columns: Option<Box<rows::Columns>>,
@@ -117,7 +117,8 @@ impl<'o> Output<'o> {
         if n >= 100_000_000 {
             return self.long_number(n);
         }
-        // All eight digits at once, the first in the low byte: halves of four digits, quarters of two, single digits.
+        // Compute all eight digits at once, with the first in the low byte: split the number into two groups of four
+        // digits, then four groups of two, then single digits.
         let fours = (n / 10_000) | ((n % 10_000) << 32);
         let hundreds = ((fours * 10_486) >> 20) & 0x7f_0000_007f;
         let twos = hundreds | ((fours - hundreds * 100) << 16);
@@ -243,7 +244,8 @@ impl<'o> Output<'o> {
     }
 }
 
-/// Copies bytes. For 16 to 128 bytes it avoids a call: it copies the first and the last ones, which may overlap.
+/// Copies bytes. For 16 to 128 bytes it avoids a call of `memcpy`: it copies a block of fixed size from each end, and
+/// the two blocks may overlap.
 ///
 /// # Safety
 /// As for [`std::ptr::copy_nonoverlapping`].

@@ -19,7 +19,7 @@ use super::write_behind::WriteBehind;
 use crate::codec::Encoder;
 use crate::sync::lock;
 
-/// File size in bytes from which space is preallocated.
+/// Space is preallocated once a file exceeds this many bytes.
 const ROOM_FROM: u64 = 1 << 20;
 /// Maximum number of bytes that are preallocated at a time.
 const MAX_ROOM: u64 = 16 << 20;

@@ -40,7 +40,7 @@ impl Pieces {
                 }
                 let open = (*first..parts.len()).filter(|p| parts[*p].next < parts[*p].end);
                 *first = open.clone().next()?;
-                // Looking for an idle part first spares a job with thousands of parts a search of all.
+                // Look for an idle part first, so that a job with thousands of parts need not scan all of them.
                 let idle = open.clone().find(|p| parts[*p].threads == 0);
                 let part = idle.or_else(|| open.min_by_key(|p| (parts[*p].threads, *p)))?;
                 parts[part].threads += 1;

@@ -33,8 +33,8 @@ impl Output<'_> {
         self.store(&Value::Struct(names.zip(cells).collect()));
     }
 
-    /// Writes a record of the input as a row. Records of JSON have columns of their own, and so have those of CSV, which
-    /// the app must have encoded as rows.
+    /// Writes a record of the input as a row. JSON and CSV records bring their own columns. The app must already have
+    /// encoded a CSV record as a row.
     #[cold]
     pub(super) fn record_as_row(&mut self, record: &[u8]) {
         let row = match self.columns.as_ref().map(|columns| columns.format) {

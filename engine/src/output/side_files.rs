@@ -1,6 +1,6 @@
-//! Files that user code adds to a job's output: those that a task leaves, and the parts of an output that is split by
-//! key or has an output format. On one machine they go straight into the output. A task of a cluster keeps them on scratch, and its worker
-//! uploads them.
+//! Files that user code adds to a job's output: extra files that a task writes, and the parts of an output that is
+//! split by key or has an output format. On one machine they go straight into the output. On a cluster, a task keeps
+//! them on scratch, and its worker uploads them.
 
 use std::io::{self, Write};
 use std::sync::{Arc, Mutex};
@@ -19,7 +19,7 @@ pub(crate) type Content<'c> = dyn FnMut(&mut (dyn Write + Send)) -> io::Result<O
 
 /// The destination of side files.
 pub(crate) trait SideFiles: Sync {
-    /// Adds the file that has this path in the output.
+    /// Adds a file. `name` is its path in the output.
     fn add(&self, name: &str, content: &mut Content<'_>) -> Result<(), Error>;
 }
 
@@ -54,7 +54,7 @@ pub fn too_many() -> Error {
 /// The side files of one task, on scratch.
 pub(crate) struct OnScratch<'s> {
     scratch: &'s Arc<dyn Scratch>,
-    /// Name of the task's own file, with which the names of these files begin.
+    /// Name of the task's own file, which is the prefix of the side files' names.
     prefix: &'s str,
     written: Mutex<Vec<SideFile>>,
 }

@@ -1,8 +1,9 @@
-//! Keeps a very large output out of the system's cache. There it would displace the input that the job still reads, and
-//! take fresh memory for every byte, which is slow in virtual machines.
+//! Keeps a very large output out of the page cache. There it would evict the input that the job still reads, and take
+//! fresh memory for every byte, which is slow in virtual machines.
 //!
 //! On Linux, `POSIX_FADV_DONTNEED` starts to write dirty pages and drops those that are clean (`mm/fadvise.c`). So each
-//! round drops what the rounds before have written. A thread of its own gives the advice, because it waits for the disk.
+//! round drops the pages that earlier rounds have written back. The call waits for the disk, so it runs on a separate
+//! thread.
 
 #![expect(clippy::disallowed_types, reason = "parts are written here")]
 
@@ -27,7 +28,7 @@ pub(crate) struct WriteBehind {
 }
 
 impl WriteBehind {
-    /// Starts the thread; `None` if the system refuses it.
+    /// Starts the thread; `None` if it cannot be started.
     pub(crate) fn start() -> Option<Self> {
         let (files, (wake, rounds)) = (Arc::<Mutex<Vec<Arc<File>>>>::default(), sync_channel(1));
         let all = files.clone();
@@ -49,7 +50,7 @@ impl WriteBehind {
     /// Counts bytes that were written to one of the files.
     pub(crate) fn wrote(&self, bytes: u64) {
         if self.written.fetch_add(bytes, Ordering::Relaxed) % ROUND + bytes >= ROUND {
-            // A round may be due already.
+            // If the channel is full, a round is already pending.
             let _ = self.wake.try_send(());
         }
     }

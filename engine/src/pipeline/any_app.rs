@@ -1,5 +1,5 @@
-//! An app whose type is hidden. Only the loops over records and keys are compiled for each app; the code that plans a job
-//! and drives these loops is compiled once. These traits are never called for a single record, so their calls cost little.
+//! Type-erased apps. Only the loops over records and keys are compiled for each app; the code that plans a job and
+//! drives these loops is compiled once. These traits are never called for a single record, so their calls cost little.
 
 use super::Pipeline;
 use super::outputs::Outputs;
@@ -16,7 +16,7 @@ use crate::spill::runs::Merged;
 use crate::stats::Tally;
 use crate::value::Value;
 
-/// Any [`App`]. Methods without a comment are those of `App`.
+/// Any [`App`]. Methods without a comment forward to `App`.
 pub(crate) trait AnyApp: Sync {
     fn shuffle(&self) -> Shuffle;
     fn format(&self) -> Format;

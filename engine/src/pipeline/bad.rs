@@ -39,7 +39,7 @@ pub(super) struct BadRecords {
     most: u64,
     /// The first `most + 1` bad records in input order.
     first: Mutex<BTreeSet<BadRecord>>,
-    /// Unit of record `most + 1`, or the highest number if there is none.
+    /// Unit of record `most + 1`, or `u64::MAX` if there is none.
     last_unit: AtomicU64,
     /// Whether record `most + 1` fails the run. It does not fail a task of a cluster: the job decides, as it knows the
     /// bad records of all tasks.
@@ -78,12 +78,12 @@ impl BadRecords {
         (first.len() as u64 > self.most).then(|| first.last()).flatten()
     }
 
-    /// Whether the job fails for a record of an earlier unit.
+    /// Whether the bad record that fails the job lies in a unit before `unit`.
     pub(super) fn are_before(&self, unit: u64) -> bool {
         self.last_unit.load(Ordering::Relaxed) < unit
     }
 
-    /// Whether the job fails for a record before the end of a chunk.
+    /// Whether the bad record that fails the job lies before the end of `chunk`.
     pub(super) fn are_before_end(&self, unit: u64, chunk: &Chunk<'_>) -> bool {
         let end = (unit, chunk.input(), chunk.offset() + chunk.bytes().len() as u64, 0);
         self.last_unit.load(Ordering::Relaxed) <= unit

@@ -24,8 +24,9 @@ type WritePiece<'w> = dyn FnMut(Vec<u8>, Option<u64>) -> Result<(), Error> + 'w;
 pub(crate) type MapChunk = dyn Fn(&Chunk<'_>, &mut Output<'_>) + Send + Sync;
 
 impl Shared<'_> {
-    /// Maps all input into parts. With `shares_parts`, each unit is a piece, whose output waits for those before it: in
-    /// its share of a quarter of the memory, and beyond that on scratch. Otherwise a part is one piece.
+    /// Maps all input into parts. With `shares_parts`, each unit is a piece, and its output is buffered until the
+    /// earlier pieces are written. The buffers share a quarter of the memory equally, and overflow to scratch. Without
+    /// `shares_parts`, each part is a single piece.
     pub(crate) fn map_only(&self, store: &dyn Store, map: &MapChunk, shares_parts: bool) -> Result<Finished, Error> {
         let outputs = &Outputs::open(store, self.parts)?;
         self.context.observer.phase(Phase::Map, self.source.known_bytes());

@@ -50,11 +50,11 @@ const PART_BYTES: u64 = 128 << 20;
 /// Bytes above which data is spilled even if memory is left: grouping in memory numbers items in 32 bits, and the
 /// smallest item takes 16 bytes.
 const MAX_IN_MEMORY: u64 = 60 << 30;
-/// Number of parts from which they grow, up to [`LARGE_PART_BYTES`], before there are more.
+/// Once a job has this many parts, they grow up to [`LARGE_PART_BYTES`] before more are added.
 const MANY_PARTS: u64 = 256;
 const LARGE_PART_BYTES: u64 = 256 << 20;
-/// Upper limit for the number of parts that the engine chooses itself. A local job keeps all open, and some systems allow
-/// a process only 4,096 files.
+/// Upper limit for the number of parts that the engine chooses itself. A local job keeps all parts open, and some
+/// systems allow a process only 4,096 files.
 const MAX_CHOSEN_PARTS: u64 = 3_800;
 
 /// One run of an app over its input.
@@ -133,7 +133,7 @@ impl<'r> Pipeline<'r> {
     }
 
     /// Turns this into a map task of a cluster's job. `splitters` replace the sample that divides the keys of a sorting
-    /// app, keys are written without reducing them, and the limit of bad records is left to the job.
+    /// app, keys are written without reducing them, and the job enforces the limit on bad records.
     pub(crate) fn of_map_task(mut self, splitters: &'r [Vec<u8>]) -> Self {
         self.combines_only = true;
         self.shared.splitters = Some(splitters);
@@ -141,7 +141,7 @@ impl<'r> Pipeline<'r> {
         self.of_task()
     }
 
-    /// Leaves the limit of bad records to the job.
+    /// Makes this a task of a cluster's job. The job then enforces the limit on bad records, not the task.
     pub(crate) fn of_task(self) -> Self {
         Self { shared: self.shared.of_task(), ..self }
     }

@@ -8,7 +8,7 @@ use crate::output::PartSummary;
 use crate::output::part::{Part, Spare};
 
 /// The destination of parts. A folder and standard output are in [`crate::job::local`], the files of tasks in
-/// [`crate::task`]. User code that reduces is a store in front of another (`runner::code`).
+/// [`crate::task`]. A reducer in user code is a store that wraps another store (`runner::code`).
 pub(crate) trait Store: Sync {
     /// Opens a part. Each is opened once.
     fn open(&self, part: usize) -> Result<Part<'_>, Error>;
@@ -16,7 +16,8 @@ pub(crate) trait Store: Sync {
     /// The error for a failed write to a part.
     fn error(&self, part: usize, e: io::Error) -> Error;
 
-    /// Whether parts that are not written in order have to wait.
+    /// Whether the store writes parts strictly in order, so that a later part is buffered until the earlier ones are
+    /// complete.
     fn in_order(&self) -> bool {
         false
     }
@@ -74,7 +75,7 @@ impl<'o> Outputs<'o> {
     }
 }
 
-/// The error for a failed write to a part. An error of the engine that went through a writer comes out unchanged.
+/// The error for a failed write to a part. If `e` wraps an error of the engine, returns that error unchanged.
 pub(crate) fn write_error(store: &dyn Store, part: usize, e: io::Error) -> Error {
     e.downcast().unwrap_or_else(|e| store.error(part, e))
 }

@@ -27,7 +27,7 @@ impl Pipeline<'_> {
     }
 }
 
-/// Called between keys; fails if the part should be given up.
+/// Called between keys; fails if reducing the part should be aborted.
 pub(super) type Check<'f> = dyn FnMut() -> Result<(), Error> + 'f;
 /// Reduces the keys of a group into a piece of a part.
 pub(super) type ReduceGroup<'f, T> = dyn Fn(&mut Group<'_, T>, &mut Output<'_>) + Sync + 'f;
@@ -128,7 +128,8 @@ impl Shared<'_> {
         outputs.submit((0, 0), bytes, Some(best.len() as u64), &self.spare)
     }
 
-    /// Begins the phase, with this many pieces for each part. `total` measures its progress.
+    /// Begins the reduce phase. `pieces` has the number of pieces of each part, and `total` is the amount of work for
+    /// progress reports.
     pub(super) fn begin_reduce(&self, outputs: &Outputs<'_>, pieces: &[usize], total: usize) -> Result<(), Error> {
         self.context.observer.phase(Phase::Reduce, total as u64);
         pieces.iter().enumerate().try_for_each(|(part, pieces)| outputs.expect(part, *pieces))

@@ -86,7 +86,7 @@ impl<'r> Shared<'r> {
         (all / self.context.exec.threads() as u64) as usize
     }
 
-    /// Whether the input fits the system's cache, so that pairs can stay in it at no cost of the job's memory.
+    /// Whether the input fits into the page cache, so that pairs can refer to it without using the job's memory.
     pub(super) fn is_cached(&self) -> bool {
         self.source.known_bytes() <= self.options.page_cache
     }
@@ -188,7 +188,8 @@ impl<'r> Shared<'r> {
         });
         self.take_bad_records(unit);
         match loaded {
-            // The job fails for a bad record before the rest of this unit. Earlier units must still be mapped.
+            // The rest of this unit was skipped, because an earlier bad record fails the job. Do not stop the other
+            // threads: earlier units must still be mapped.
             Err(Error::Interrupted) if !self.stopped() => Ok(()),
             loaded => loaded.map(|_| ()),
         }
@@ -204,7 +205,7 @@ impl<'r> Shared<'r> {
         }
     }
 
-    /// Leaves the limit of bad records to the job that this task is a part of.
+    /// Makes this a task of a cluster's job. The job then enforces the limit on bad records, not the task.
     pub(crate) fn of_task(self) -> Self {
         Self { bad: self.bad.of_task(), ..self }
     }

@@ -134,8 +134,8 @@ impl Pipeline<'_> {
                 let budget = self.shared.share().saturating_sub(held).max(self.shared.share() / 4);
                 // Counted twice, because sorting a heavy range copies its entries.
                 if 2 * log.bytes() + referred > budget {
-                    // Once there are runs, everything is spilled in the end. While the sort buffer is small, releasing
-                    // the input frees enough memory.
+                    // Once a run exists, all buffers are spilled after the map phase anyway. So a small buffer can
+                    // wait: releasing the input frees enough memory.
                     if self.shared.runs.is_empty() || 2 * log.bytes() > budget / 4 {
                         self.spill_log(log, survey, &shapes.known(), (*start, spills))?;
                         spills += 1;

@@ -27,14 +27,15 @@ const RANGE_BYTES: u64 = 2 << 20;
 const RANGE_ENTRIES: u64 = 20_000;
 /// Maximum number of ranges. A sort buffer writes to all of them at once, and each takes at least 4 KiB.
 const MAX_RANGES: u64 = 4096;
-/// Number of records to sample: at least for dividing a job into parts, at most for its ranges.
+/// Number of records to sample: the minimum for dividing a job into parts, and the maximum for fitting its ranges.
 const SAMPLED_RECORDS: usize = 4096;
-/// Number of places to sample for each part, and in all at least.
+/// Number of places to sample per part, and the minimum number of places in total.
 const PART_PLACES: usize = 8;
 const MIN_PLACES: usize = 128;
-/// Number of records to sample at each of these places, at least.
+/// Minimum number of records to sample at each place.
 const PLACE_RECORDS: usize = 16;
-/// If a sample has fewer keys for each part, because records are long or few are emitted, it is taken again at more places.
+/// Minimum number of sampled keys per part. A sample with fewer, because records are long or few keys are emitted, is
+/// taken again at more places.
 const MIN_PART_KEYS: usize = 32;
 /// Number of records to sample for each [`RANGE_BYTES`].
 const RANGE_SAMPLE: u64 = 16;
@@ -68,7 +69,7 @@ impl Pipeline<'_> {
             Some(given) => given.into(),
             None => of_parts.as_ref().map_or(Vec::new(), |sample| sample.splitters(parts)).into(),
         };
-        // Single records from many places fit the ranges better, and a local file gives them quickly.
+        // Single records from many places give better ranges, and are quick to read from a local file.
         let places = SAMPLED_RECORDS.min((by_bytes * RANGE_SAMPLE) as usize);
         let sample = match of_parts.filter(|_| source.samples_remotely() || places <= MIN_PLACES) {
             Some(sample) => sample,
@@ -146,7 +147,7 @@ impl Sample {
             sampled += bytes.len() as u64;
         }
         let known = shapes.known();
-        // SAFETY: no sample was stable, so the sort buffer holds copies of all keys.
+        // SAFETY: the samples were mapped with `Stable::NONE`, so the sort buffer holds copies of all keys.
         let mut keys = Vec::from_iter(log.entries().map(|e| unsafe { known.key(e) }.to_vec()));
         keys.sort_unstable();
         Ok(Self { keys, bytes: sampled })

@@ -106,7 +106,7 @@ impl Pipeline<'_> {
         let mut loader = Loader::default();
         let mut current: Option<(u64, Mapper<'j, A, M>)> = None;
         let (mut held, is_cached) = (0, self.shared.is_cached());
-        // Once all units are claimed, threads help with the shared ones. Each begins at another.
+        // Once all units are claimed, threads help with the shared ones. Each thread starts at a different unit.
         let mut shared = self.shared.source.shared_units();
         let first = shared.len() * thread / self.shared.context.exec.threads();
         shared.rotate_left(first);
@@ -135,7 +135,7 @@ impl Pipeline<'_> {
                 )
             });
             mapper.done = self.shared.spans.done();
-            // If most keys are new, their copies would take nearly as much memory as the input.
+            // Pin the input if most keys are new: copies of these keys would take nearly as much memory as the input.
             loader.pin = is_cached && mapper.drained.len() > 0;
             self.shared.map_unit(claim.unit, &mut loader, &mut |loaded| {
                 mapper.map(&loaded.chunk, loaded.stable);

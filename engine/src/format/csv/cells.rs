@@ -13,7 +13,8 @@ pub struct Cells<'r> {
 }
 
 impl<'r> Cells<'r> {
-    /// The next cell as it is in the file, after any spaces, and how many of its first bytes are in quotes.
+    /// The next cell as it is in the file, without the spaces that follow a separator. Also returns the length of its
+    /// quoted prefix.
     fn next_raw(&mut self) -> Option<(&'r [u8], usize)> {
         let (csv, rest) = (self.csv, self.left?);
         let rest = &rest[rest.iter().take_while(|byte| csv.spaced && **byte == b' ').count()..];
@@ -45,7 +46,7 @@ impl Csv {
         std::iter::from_fn(|| cells.next_raw()).count()
     }
 
-    /// The dialect with spaces after each separator, if this header has them.
+    /// This dialect, with `spaced` set if a space follows each separator in `header`.
     pub(crate) fn spaced_as(self, header: &[u8]) -> Self {
         let mut cells = Self { spaced: true, ..self }.cells(header);
         let mut after_separators = std::iter::from_fn(|| cells.next_raw().and(cells.left)).peekable();
@@ -93,7 +94,7 @@ pub struct Table {
 }
 
 impl Table {
-    /// The table of a task's first record: the separator, then the header.
+    /// Parses the first record of a task, which has the separator as one byte, followed by the header row.
     pub fn new(csv: Csv, record: &[u8]) -> Self {
         let header = without_end(record.get(1..).unwrap_or_default());
         let csv = Csv { separator: record.first().copied(), ..csv }.spaced_as(header);
@@ -105,7 +106,7 @@ impl Table {
         self.names.as_deref()
     }
 
-    /// The rows of a block, each with its offset there.
+    /// The rows of a block, each with its offset in the block.
     pub fn rows<'b>(&self, block: &'b [u8]) -> impl Iterator<Item = (usize, Cells<'b>)> + use<'b> {
         let (csv, mut rest) = (self.csv, block);
         let rows = std::iter::from_fn(move || csv.next(&mut rest)).filter(move |row| !csv.is_blank(row));
@@ -114,7 +115,7 @@ impl Table {
 }
 
 impl Csv {
-    /// The cells of a header without spaces around them, unless files have no header.
+    /// The column names in a header, trimmed of whitespace. `None` if the dialect has no header.
     pub(crate) fn names(self, header: &[u8]) -> Option<Vec<Vec<u8>>> {
         let trimmed = |name: Cow<'_, [u8]>| match str::from_utf8(&name) {
             Ok(text) => text.trim().into(),

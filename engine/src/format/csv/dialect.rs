@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// Highest number of a row that can be the header.
+/// Highest row number that `header=N` accepts.
 const LAST_HEADER: u16 = 1000;
 
 /// The dialect of CSV files.
@@ -24,7 +24,7 @@ pub struct Csv {
 pub(super) enum HeaderRow {
     Guessed,
     None,
-    /// Counted from 1, with empty lines.
+    /// The row's number, from 1. Empty lines are counted too.
     Number(u16),
 }
 
@@ -35,7 +35,7 @@ impl Default for Csv {
 }
 
 impl Csv {
-    /// Cells with this separator, an ASCII character other than a quote or a line end.
+    /// The dialect with this separator, which must be an ASCII character other than a quote or a line end.
     ///
     /// # Errors
     /// Fails for other bytes.
@@ -50,7 +50,7 @@ impl Csv {
         }
     }
 
-    /// The separator. `None`: each file's header shows whether it is a comma, a semicolon or a TAB.
+    /// The separator. If `None`, a comma, a semicolon or a TAB is detected from each file's header.
     pub fn separator(self) -> Option<u8> {
         self.separator
     }
@@ -83,7 +83,7 @@ impl Csv {
 impl FromStr for Csv {
     type Err = String;
 
-    /// Parses the text after `csv`: perhaps a colon and the separator, then options, each after a comma.
+    /// Parses the text after `csv`: an optional colon with the separator, then options, each after a comma.
     fn from_str(text: &str) -> Result<Self, String> {
         let (csv, len) = match text.as_bytes() {
             [b':', b'\\', b't', ..] => (Self::separated_by(b'\t')?, 3),

@@ -1,4 +1,4 @@
-//! Finds the header of a CSV file, and what it shows of the file's dialect: the separator, and whether spaces follow it.
+//! Finds the header of a CSV file, and detects the file's dialect from it: the separator, and whether spaces follow it.
 
 use std::ops::Range;
 
@@ -6,9 +6,9 @@ use super::dialect::HeaderRow;
 use super::{Csv, MARK, ONE_COLUMN, SEPARATORS};
 use crate::format::warnings::InputWarning;
 
-/// Bytes at the start of a file in which a guessed header begins.
+/// A guessed header must begin within this many bytes of the file's start.
 const START: usize = 64 << 10;
-/// Rows at the start of a file among which the header is searched. Bounds the time for tables of one column.
+/// Maximum number of rows that are searched for the header. Bounds the time for tables of one column.
 const FIRST_ROWS: usize = 50;
 
 /// The header of a file.
@@ -46,8 +46,9 @@ impl Csv {
         at..self.end(text, at, None).unwrap_or(text.len())
     }
 
-    /// The first row with text in a cell after the first. Rows before it are titles, but only if most of the first rows
-    /// have as many cells as it. Without such a row, the first row is the header.
+    /// Guesses the header: the first row that has text outside of its first cell. Rows before it are skipped as titles,
+    /// but only if most of the file's first rows have as many cells as this row. If no row qualifies, the first row is
+    /// the header.
     fn guess(self, start: &[u8], mut at: usize) -> Header {
         let text = &start[..start.len().min(START)];
         let mut first: Option<Header> = None;
@@ -75,19 +76,21 @@ impl Csv {
         first.unwrap_or(Header { csv: self.detect(b""), row: at..at })
     }
 
-    /// Whether a row is a comment. One with as many cells as the row after it names them, as NumPy's `savetxt` does.
+    /// Whether a row is a comment. A row with a comment mark is a header instead if it has as many cells as the data
+    /// row after it; NumPy's `savetxt` writes such headers.
     fn is_comment(self, row: &[u8], mut after: &[u8]) -> bool {
         is_marked(row)
             && self.next(&mut after).is_some_and(|next| is_marked(next) || self.width(next) != self.width(row))
     }
 
-    /// Number of the first `rows` rows that have `n` cells, minus the number of those that do not. Comments do not count.
+    /// Number of the first `rows` rows that have `n` cells, minus the number of those that do not. Comments are
+    /// ignored.
     fn balance(self, mut text: &[u8], rows: usize, n: usize) -> isize {
         let first = std::iter::from_fn(|| self.next(&mut text)).take(rows).filter(|row| !is_marked(row));
         first.map(|row| if self.width(row) == n { 1 } else { -1 }).sum()
     }
 
-    /// As much of a file's start as [`Csv::header`] needs to find the same header.
+    /// A prefix of the file that is long enough for [`Csv::header`] to find the same header as in the whole file.
     pub(crate) fn start(self, file: &[u8]) -> &[u8] {
         &file[..self.header(file).row.end.max(START).min(file.len())]
     }
@@ -97,7 +100,8 @@ impl Csv {
         start.len() >= START && self.header(start).row.end < start.len()
     }
 
-    /// The dialect whose separator gives a row the most cells, or has [`ONE_COLUMN`].
+    /// Picks the separator that splits `row` into the most cells, unless one is already set. Falls back to
+    /// [`ONE_COLUMN`] if no separator splits it.
     fn detect(self, row: &[u8]) -> Self {
         let row = without_end(row);
         let with = |separator: &u8| Self { separator: Some(*separator), ..self }.spaced_as(row);
@@ -107,7 +111,7 @@ impl Csv {
         best.unwrap_or(Self { separator: Some(ONE_COLUMN), ..self })
     }
 
-    /// A sign that `header` does not name the cells of `row`, the row after it.
+    /// Returns a warning if `header` does not look like the header for `row`, the row after it.
     pub(crate) fn warning(self, header: &[u8], row: &[u8]) -> Option<InputWarning> {
         let header = without_end(header);
         if self.separator == Some(ONE_COLUMN) && header.contains(&b'|') {
@@ -131,7 +135,7 @@ impl Csv {
     }
 }
 
-/// Whether a row begins as comments do.
+/// Whether a row begins with a comment mark.
 fn is_marked(row: &[u8]) -> bool {
     row.starts_with(b"# ") || row.starts_with(b"##")
 }
@@ -169,7 +173,7 @@ mod tests {
             ("id;\n1;\n", "id;\n", ';'),
             ("name;town, country\n", "name;town, country\n", ';'),
             ("", "", '\x1f'),
-            // Comments, a comment that names the columns, and numbers, which name none.
+            // Comments, a comment that names the columns, and rows of numbers, which are not taken as the header.
             ("# Mill 2, east\n# in kg\nday,rye,oats\n1,2,3\n", "day,rye,oats\n", ','),
             ("# x,y\n1,2\n", "# x,y\n", ','),
             ("n,,\n1,2,3\n4,5,6\n", "n,,\n", ','),

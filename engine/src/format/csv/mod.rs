@@ -1,12 +1,13 @@
 //! Rows of CSV files (RFC 4180): lines, except that quoted cells may contain line ends.
 //!
 //! As in Python's module csv, a quote opens a cell only where a cell begins, and is an ordinary character elsewhere.
-//! Rows end with LF, CR LF or CR. Empty lines are not rows. `dialect` has the variants of the format, `header` guesses
-//! those of a file, and `cells` splits rows.
+//! Rows end with LF, CR LF or CR. Empty lines are not rows. `dialect` has the variants of the format, `header` detects
+//! the variant of a file, and `cells` splits rows.
 //!
 //! Whether a line end in the middle of a file ends a row depends on the quotes before it. So the text before it is
 //! scanned twice from one offset: as if a quoted cell were open there, and as if none were. Both scans usually agree
-//! after a few cells. If not, a scan with an overlong cell is wrong, or both start again further back.
+//! after a few cells. If they do not, a scan that finds an overlong cell is discarded. If neither finds one, both
+//! restart further back.
 
 mod cells;
 mod dialect;
@@ -23,9 +24,10 @@ pub(crate) use header::Header;
 pub(crate) const LONGEST_CELL: usize = 16 << 20;
 /// Bytes before a chunk that are scanned first. Each further scan covers four times as many.
 const NEAR: usize = 64 << 10;
-/// Detected separators. If several give a header equally many cells, the last one wins: names may contain commas.
+/// The separators that can be detected. If several split a header into equally many cells, the last one wins, because
+/// column names may contain commas.
 const SEPARATORS: &[u8] = b",;\t";
-/// Separator of a table with one column, whose cells may contain all of the others: the unit separator of ASCII.
+/// ASCII's unit separator. It is used for a table with one column, whose cells may contain any of the usual separators.
 const ONE_COLUMN: u8 = 0x1f;
 
 /// Why a quote cannot begin a cell.
@@ -33,7 +35,7 @@ const ONE_COLUMN: u8 = 0x1f;
 pub(crate) enum BadQuote {
     /// No other quote closes the cell.
     Unclosed,
-    /// Text follows the closing quote, which no writer of CSV does.
+    /// Text follows the closing quote, which no CSV writer produces.
     TextAfter,
 }
 
@@ -48,8 +50,8 @@ impl Csv {
         }
     }
 
-    /// Follows the quotes of a range. `open` is the offset of the quote that is open at its start; returns that of the
-    /// quote that is open at its end. The range must not end within an escape.
+    /// Scans a range for quoted cells. `open` is the offset of the quote that is open at its start, if any. Returns the
+    /// offset of the quote that is open at its end. The range must not end within an escape.
     ///
     /// # Errors
     /// Returns the offset of a quote whose cell is longer than [`LONGEST_CELL`].
@@ -57,7 +59,8 @@ impl Csv {
         self.follow_cells(text, range, open, |_| {})
     }
 
-    /// Like [`Csv::follow`], and calls `closed` with each cell that ends, from quote to quote.
+    /// Like [`Csv::follow`], but also calls `closed` with the range of each quoted cell that ends, including its
+    /// quotes.
     #[inline(always)]
     fn follow_cells(
         self,
@@ -92,7 +95,8 @@ impl Csv {
         }
     }
 
-    /// The last offset up to `at` that follows no quote and no backslash, and so lies within no escape.
+    /// The last offset up to `at` that does not directly follow a quote or an escaping backslash, and so is not inside
+    /// an escape sequence.
     fn between_escapes(self, text: &[u8], at: usize) -> usize {
         let escapes = |byte: &u8| Some(*byte) == self.quote || (self.backslash && *byte == b'\\');
         text[..at].iter().rposition(|byte| !escapes(byte)).map_or(0, |last| last + 1)
@@ -171,7 +175,8 @@ impl Csv {
         self.end(bytes, 0, None).unwrap_or(0)
     }
 
-    /// Length of the fewest whole rows that have at least `least` bytes together, or of all rows.
+    /// Length of the shortest prefix of whole rows that has at least `least` bytes. If there is none, the length of all
+    /// rows.
     pub(crate) fn rows(self, bytes: &[u8], least: usize) -> usize {
         self.row_from(bytes, least.min(bytes.len()), Some(0))
     }
@@ -191,10 +196,10 @@ impl Csv {
         None
     }
 
-    /// The first quote in whole rows that begins no valid cell, with its offset.
+    /// Finds the first quote that opens an invalid cell, and returns its offset and fault. `rows` must be whole rows.
     pub(crate) fn bad_quote(self, rows: &[u8]) -> Option<(usize, BadQuote)> {
         let is_separator = |byte: u8| match self.separator {
-            // The note about the header names the separator.
+            // The file may be separated by `|`. That gets a warning about its header instead of an error.
             Some(ONE_COLUMN) => byte == b'|',
             separator => separator == Some(byte),
         };
@@ -247,7 +252,7 @@ mod tests {
         let cell = |len: usize| [b"x\n\"", &b"y\n".repeat(len / 2)[..], b"\"\nz\n"].concat();
         let (longest, longer) = (cell(LONGEST_CELL - 2), cell(LONGEST_CELL));
         assert_eq!((comma.bad_quote(&longest), comma.bad_quote(&longer)), (None, Some((2, BadQuote::Unclosed))));
-        // No chunk within the cell has a row.
+        // A chunk that lies inside the cell has no rows.
         let border = LONGEST_CELL - 100;
         assert_eq!(comma.cut(&longest, border, border + 50, None).len(), 0);
         assert_eq!(&longest[comma.cut(&longest, border, longest.len(), None)], b"z\n");

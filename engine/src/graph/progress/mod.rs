@@ -1,9 +1,9 @@
-//! How far the steps of a job have come, and which pass is next. It decides which passes there are, when a repeated step
-//! ends, and when a dataset is no longer needed, for one machine and for clusters alike.
+//! Tracks a job's progress through its steps, and chooses the next pass. This module decides which passes run, when a
+//! repeated step ends, and when a dataset is no longer needed, for one machine and for clusters alike.
 //!
-//! A step with one source is one pass, also if it looks up keys in a second. A join maps each source into a dataset, and
-//! joins these in another pass: without a shuffle if it can broadcast one. A repeated join maps all sources but the last
-//! only once.
+//! A step with one source is one pass, even if it looks up keys in a second source. A join maps each source into a
+//! dataset, and joins the datasets in another pass. That pass needs no shuffle if one dataset can be broadcast. A
+//! repeated join maps all sources but the last only once.
 //!
 //! Clusters store a [`Progress`] between passes, and later releases continue from it.
 
@@ -22,7 +22,7 @@ use crate::stats::Counters;
 pub struct Call {
     /// The pass.
     pub pass: Pass,
-    /// Its step and round, for people.
+    /// A human-readable name with its step and round.
     pub label: String,
     /// The number of the job's input that it reads, if it reads no datasets.
     pub input: Option<usize>,
@@ -31,7 +31,8 @@ pub struct Call {
 }
 
 impl Call {
-    /// Whether it writes the job's output. A pass before a conversion shapes the output, but writes to its folder.
+    /// Whether it writes the job's output. The pass before a conversion has `Writes::Output` too, but writes a dataset
+    /// for the conversion to read.
     pub fn is_last(&self) -> bool {
         self.pass.writes == Writes::Output && self.folder != ROWS
     }
@@ -61,7 +62,7 @@ pub struct StepReport {
     pub records: u64,
     /// Number of bytes.
     pub bytes: u64,
-    /// The source of a join that was in memory in the last round, so that nothing was sorted.
+    /// The source that a join broadcast in its last round, instead of sorting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub broadcast: Option<String>,
 }
@@ -77,10 +78,11 @@ pub struct Progress {
     pub input_bytes: BTreeMap<String, u64>,
     /// Messages for the user, by the number of their step.
     pub notes: BTreeMap<usize, String>,
-    /// Number of bad records that the passes have skipped. Their runner adds to it.
+    /// Number of bad records that the passes have skipped. The code that runs the passes updates it.
     #[serde(default)]
     pub bad_records: u64,
-    /// Milliseconds that the passes of each step have taken, by its number, if their runner measures them.
+    /// Milliseconds that the passes of each step have taken, by step number, if the code that runs the passes measures
+    /// it.
     #[serde(default)]
     pub step_ms: BTreeMap<usize, u64>,
     /// Whether the result of each step but the last is also written as text.
@@ -96,7 +98,7 @@ pub struct Progress {
     /// Bytes that each stored dataset would take as a lookup table. Empty unless the job has a [`Step::join`].
     #[serde(default)]
     sizes: BTreeMap<String, u64>,
-    /// The datasets that an earlier run of the job has written, each with the folder that has it.
+    /// The datasets that an earlier run of the job has written, each with the folder that contains it.
     #[serde(default)]
     inherited: BTreeMap<String, String>,
 }
@@ -104,13 +106,13 @@ pub struct Progress {
 /// The current round of a step.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Round {
-    /// Rounds that ended before it.
+    /// Number of earlier rounds.
     before: u64,
-    /// Its passes that have ended.
+    /// Number of its passes that have finished.
     passes: usize,
     /// Records and bytes of its result.
     result: (u64, u64),
-    /// What it has changed, by the measure of [`Until`]. `None` if nothing has measured it.
+    /// The amount of change in this round, as [`Until`] measures it. `None` if no pass has reported any.
     changes: Option<i64>,
     /// See [`StepReport::broadcast`].
     #[serde(default)]
@@ -144,13 +146,13 @@ impl Progress {
         Some(call)
     }
 
-    /// Rounds of a step that have ended.
+    /// Number of finished rounds of a step.
     pub fn rounds(&self, step: usize) -> u64 {
         let running = if step == self.step { self.round.before } else { 0 };
         self.steps.get(step).map_or(running, |report| report.rounds)
     }
 
-    /// Adds the time of [`Progress::next`] to that of its step.
+    /// Adds `ms` milliseconds to the time of the step whose pass [`Progress::next`] returns.
     pub fn add_time(&mut self, graph: &Graph, ms: u64) {
         if let Some(call) = self.next(graph) {
             let sum = self.step_ms.entry(call.pass.step).or_default();
@@ -158,22 +160,22 @@ impl Progress {
         }
     }
 
-    /// Leaves this run's datasets, which are in `folder`, to a later run that goes on from here.
+    /// Hands over this run's datasets, which are in `folder`, to a later run that resumes from this state.
     pub fn bequeath(&mut self, folder: &str) {
         self.inherited.extend(std::mem::take(&mut self.stored).into_iter().map(|name| (name, folder.into())));
     }
 
-    /// The folder of each dataset that an earlier run has left.
+    /// The folder of each dataset inherited from an earlier run.
     pub fn inherited(&self) -> impl Iterator<Item = &str> {
         self.inherited.values().map(String::as_str)
     }
 
-    /// The folder that has a dataset, if an earlier run has left it.
+    /// The folder that contains a dataset, if it was inherited from an earlier run.
     pub fn folder_of(&self, dataset: &str) -> Option<&str> {
         self.inherited.get(dataset).map(String::as_str)
     }
 
-    /// Moves past [`Progress::next`], which has ended with this outcome.
+    /// Records the outcome of the pass that [`Progress::next`] returned, and moves on to the following pass.
     pub fn advance(&mut self, graph: &Graph, outcome: &Outcome) {
         let calls = self.calls(graph);
         let Some(Call { pass, input, folder, .. }) = calls.get(self.round.passes) else { return };
@@ -210,14 +212,15 @@ impl Progress {
         round.passes += 1;
         if round.passes == calls.len() {
             self.end_round(step, pass.writes, pass.step + 1 == graph.own_steps().len());
-            // A stored record of the step before may have many rows.
+            // One stored record of the previous step may hold many rows, so report the conversion's count instead.
             if let ([.., own, converted], true) = (&mut self.steps[..], pass.converts()) {
                 own.records = converted.records;
             }
         }
     }
 
-    /// `writes`: what the last pass has written. `is_last`: whether no step follows.
+    /// Ends the current round. `writes` is the output kind of its last pass. `is_last` is true for the job's last step,
+    /// not counting a conversion.
     fn end_round(&mut self, step: &Step, writes: Writes, is_last: bool) {
         let Round { before, result: (records, bytes), changes, broadcast, .. } = std::mem::take(&mut self.round);
         if self.step < self.steps.len() {
@@ -249,9 +252,9 @@ impl Progress {
         round < *most && !has_converged
     }
 
-    /// Takes the names of the datasets that no further pass reads.
+    /// Removes the datasets that no further pass reads from the state, and returns their names.
     pub fn take_obsolete(&mut self, graph: &Graph) -> Vec<String> {
-        // The round's own datasets stay until its end. Those that all rounds read are read by this one too.
+        // Keep the datasets of the current round until it ends. They include the datasets that every round reads.
         let of_round = self.calls(graph).into_iter().flat_map(|call| call.pass.reads.into_iter().chain([call.folder]));
         let later = graph.steps.iter().skip(self.step.saturating_add(1)).flat_map(|step| &step.sources);
         let mut ended =
@@ -264,8 +267,8 @@ impl Progress {
         self.stored.extract_if(.., |name| !needed.contains(name)).collect()
     }
 
-    /// The passes of the current round, or the one that writes a step's result as text. They lack the checksum, whose time
-    /// grows with the graph.
+    /// The passes of the current round, or the one that writes a step's result as text. Their checksum is left unset,
+    /// because its cost grows with the size of the graph.
     fn calls(&self, graph: &Graph) -> Vec<Call> {
         let Some(step) = graph.steps.get(self.step) else { return Vec::new() };
         let is_last = self.step + 1 == graph.own_steps().len();

@@ -3,8 +3,9 @@
 use super::*;
 use crate::graph::tests::graph;
 
-/// The passes and removals of a job, and its end. Each pass counts `left` and writes a record, up to pass number
-/// `last_change`. The progress is stored and read again before each pass.
+/// Runs a job to its end. Returns a log of its passes and deleted datasets, and its final progress. Each pass up to
+/// number `last_change` increments the counter `left` and writes a record. The progress is serialised and parsed again
+/// before each pass.
 fn driven(text: &str, until: Option<Until>, last_change: u64, keep: bool) -> (String, Progress) {
     let mut graph = graph(text);
     graph.steps.iter_mut().flat_map(|step| &mut step.repeat).for_each(|repeat| repeat.until = until.clone());

@@ -110,7 +110,7 @@ impl Glob {
         Ok((self.enters(&name, level) && walk::is_folder(&path, entry)).then_some(path))
     }
 
-    /// Whether the pattern has the first character of a hidden name.
+    /// Whether a name in the pattern begins with the same literal `.` or `_` as this hidden name.
     fn spells_out(&self, name: &OsStr) -> bool {
         if name.as_bytes().starts_with(b".") { self.dots } else { self.underscores }
     }
@@ -161,8 +161,8 @@ fn folder_patterns(pattern: &str) -> (Vec<&str>, bool) {
     (levels, false)
 }
 
-/// Whether all braces and brackets that the component opens are closed within it. A component with escapes counts as
-/// unbalanced: the walk then only skips fewer folders.
+/// Whether all braces and brackets that the component opens are closed within it. A component with escapes is treated
+/// as unbalanced. That is safe: the walk just prunes fewer folders.
 fn is_balanced(component: &str) -> bool {
     let count = |c: char| component.matches(c).count();
     count('{') == count('}') && count('[') == count(']') && !component.contains('\\')

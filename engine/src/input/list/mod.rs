@@ -34,9 +34,9 @@ pub use remote::{ReadRemote, Remote};
 const STDIN: &str = "-";
 /// Name of standard input in messages and results.
 pub const STDIN_NAME: &str = "standard input";
-/// File size in bytes from which the codec is detected by content, whatever the extension is.
+/// Files of at least this many bytes have their codec detected by content, whatever their extension.
 const LARGE: u64 = 1 << 20;
-/// Number of specs from which a second thread looks up half of them.
+/// With at least this many specs, a second thread lists half of them.
 const MANY_SPECS: usize = 1000;
 
 /// One input of a job.
@@ -130,7 +130,7 @@ impl Input {
         }
     }
 
-    /// The first bytes, which show the codec and the encoding.
+    /// The first bytes, for detecting the codec and the encoding.
     pub(crate) fn head(&self) -> io::Result<Vec<u8>> {
         read_at(&self.peek()?, 0, HEAD)
     }
@@ -145,7 +145,8 @@ impl Input {
 
     /// Opens a file or a remote input for reads of exact ranges, with nothing read ahead.
     pub(crate) fn read_exactly(&self) -> io::Result<ReadAt> {
-        // Errors have another kind than those of damage: a file that has shrunk is not damaged.
+        // Wrap errors as `ErrorKind::Other`. Otherwise the `UnexpectedEof` of a file that has shrunk would be mistaken
+        // for damage.
         Ok(match self.source.clone() {
             Source::Remote(Remote(bytes)) => Arc::new(move |buf, start| {
                 let from_start = Box::new(|buf: &mut [u8], at| bytes.peek_at(buf, start + at));
@@ -193,15 +194,16 @@ fn spelt_out(path: &[u8]) -> String {
 /// The names that are skipped below a folder, and that a wildcard does not match.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Hidden {
-    /// Those that begin with `.` or `_`, as in Hadoop's `FileInputFormat`. Like Spark, it keeps partitions such as `_batch=7`.
+    /// Names that begin with `.` or `_`, as in Hadoop's `FileInputFormat`. As in Spark, partitions such as `_batch=7`
+    /// are not hidden.
     #[default]
     Hadoop,
-    /// Those that begin with `.`, as in a shell.
+    /// Names that begin with `.`, as in a shell.
     Shell,
 }
 
 impl Hidden {
-    /// The rule for the input of a job with this name. `read_files` of a Dataset gives it this prefix.
+    /// The rule for the job input called `name`. A Dataset's `read_files` gives its inputs the prefix `raw-files-`.
     pub fn of_input(name: &str) -> Self {
         if name.starts_with("raw-files-") { Self::Shell } else { Self::Hadoop }
     }
@@ -248,8 +250,8 @@ impl Listing {
 ///   begin with `_` or `.` match only if the pattern spells out this first character.
 ///
 /// Symbolic links are followed, unless the same spec lists their target without them. A spec lists each input once. An
-/// input that several specs name is listed, and read, once for each of them. Paths need not be UTF-8.
-/// Of a [table](crate::output::table), only the parts of one committed version are listed.
+/// input that several specs name is listed, and read, once for each of them. Paths need not be UTF-8. For a
+/// [table](crate::output::table), only the parts of one committed version are listed.
 ///
 /// # Errors
 ///

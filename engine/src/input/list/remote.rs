@@ -24,7 +24,7 @@ pub trait ReadRemote: Send + Sync {
         self.read_at(buf, offset)
     }
 
-    /// A text that changes with the bytes, such as an ETag.
+    /// A version string that changes whenever the content does, such as an ETag.
     fn version(&self) -> Option<String> {
         None
     }

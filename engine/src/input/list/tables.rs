@@ -1,6 +1,7 @@
-//! Lists one committed version of each [table](crate::output::table), even while a job adds to it or has died doing so.
+//! Lists one committed version of each [table](crate::output::table), even while a job appends to it, or after a job
+//! has crashed while appending.
 //!
-//! Manifests are read only if a part was added to a table, so other listings cost nothing more.
+//! Manifests are read only if the listing contains an appended part, so other listings have no extra cost.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,10 +11,10 @@ use super::{Error, Input, Listing};
 use crate::output::commit::{Manifest, SUCCESS};
 use crate::output::table::{Listed, is_versioned};
 
-/// Maximum listings of one spec.
+/// Maximum number of attempts to list one spec.
 const TRIES: usize = 10;
 
-/// The listing that `list` makes of a spec, without the parts that their tables do not list.
+/// Lists a spec by calling `list`, and removes the parts that are not in the manifest of their table.
 pub(super) fn committed(spec: &Path, list: impl Fn() -> Result<Listing, Error>) -> Result<Listing, Error> {
     let mut before: Option<Tables> = None;
     for n in 1..=TRIES {
@@ -30,7 +31,7 @@ pub(super) fn committed(spec: &Path, list: impl Fn() -> Result<Listing, Error>) 
             return Ok(listing);
         }
         let (now, places) = Tables::of(&listing.inputs);
-        // A listing has all parts that were committed before it began and are not replaced at its end.
+        // A listing is sure to contain each part that was committed before it began, and not replaced before it ended.
         let tables = match before.take().filter(|before| before.are_within(&now)) {
             Some(before) => before,
             None if now.are_complete(&places) => now,
@@ -52,10 +53,10 @@ fn file_name(input: &Input) -> std::borrow::Cow<'_, str> {
     input.path.file_name().unwrap_or_default().to_string_lossy()
 }
 
-/// The output that a file is in, and its path below that.
+/// The output folder that contains a file, and the file's path relative to that folder.
 type Place = Option<(PathBuf, String)>;
 
-/// The parts of some outputs, by their folders.
+/// The parts that each output's manifest lists, keyed by the output's folder.
 struct Tables(BTreeMap<PathBuf, Listed>);
 
 impl Tables {
@@ -71,7 +72,7 @@ impl Tables {
         (tables, places)
     }
 
-    /// The place of a folder. Its path is empty, or ends with a slash.
+    /// The `Place` of a folder. The relative path in it is empty, or ends with a slash.
     fn place_of(&mut self, folder: &Path) -> Place {
         let folder = Path::new(".").join(folder).canonicalize().ok()?;
         let table = folder.ancestors().find(|above| above.join(SUCCESS).is_file())?;
@@ -82,7 +83,7 @@ impl Tables {
         Some((table.into(), below.collect()))
     }
 
-    /// Whether all their parts are among these files.
+    /// Whether `places` contains every part that these manifests list.
     fn are_complete(&self, places: &[Place]) -> bool {
         let found = places.iter().flatten().filter(|(table, name)| self.0[table].parts().contains(name));
         found.count() == self.0.values().map(|listed| listed.parts().len()).sum::<usize>()

@@ -1,8 +1,8 @@
 //! Walks folders: finds the input files and follows symbolic links. Each file and folder is read once, however many
 //! links lead to it.
 //!
-//! The folder itself gives the kind of each entry, so that an entry costs one lookup (a file's length) or none (a
-//! folder). The walk does not recurse: only the system's limit on paths bounds its depth.
+//! Reading a folder also yields the kind of each entry. So a file costs one lookup, for its length, and a subfolder
+//! costs none. The walk does not recurse: only the system's limit on paths bounds its depth.
 
 use std::collections::HashSet;
 use std::ffi::OsStr;

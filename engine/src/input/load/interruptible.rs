@@ -1,4 +1,4 @@
-//! Reads from pipes so that a silent writer cannot keep a job from stopping.
+//! Reads from pipes so that an idle writer cannot keep a job from stopping.
 //!
 //! A blocked read cannot be cancelled. Reads here wait for bytes only briefly and then check the stop flag. Once it is
 //! set, the stream reports its end; the job checks the same flag and ends as interrupted.

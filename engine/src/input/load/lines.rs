@@ -1,4 +1,4 @@
-//! Splits of a fixed number of lines, for jobs that run a process for each few lines.
+//! Splits of a fixed number of lines, for jobs that run a process for every few lines.
 
 use std::io::{ErrorKind, Read};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -78,7 +78,8 @@ impl Sources {
         }
     }
 
-    /// The same on all threads, for the end of a job. Unmapping would do it on one.
+    /// Like `release_pinned`, but in parallel, for the end of a job. Unmapping would release all pages on a single
+    /// thread.
     pub(crate) fn release_pinned_on(&self, exec: &dyn Exec) {
         let (pinned, step) = (lock(&self.pinned), RELEASED as usize);
         let starts = pinned.values().flat_map(|mapped| (0..mapped.map.len()).step_by(step).map(move |at| (mapped, at)));

@@ -65,7 +65,7 @@ pub(crate) struct Sources {
     pub(crate) release: bool,
     /// Whether splits begin and end with records.
     exact: bool,
-    /// The streams that threads take turns at, by their units.
+    /// The streams that several threads read in turns, keyed by unit.
     turns: BTreeMap<u64, Turns>,
     footer: LastFooter,
 }
@@ -95,11 +95,11 @@ pub(crate) struct Loaded<'l> {
     pub(crate) content: Content<'l>,
 }
 
-/// What a loaded chunk stands for.
+/// The kind of content in a loaded chunk.
 #[derive(Clone, Copy)]
 pub(crate) enum Content<'l> {
     Records,
-    /// Rows of a Parquet file. The chunk's offset is the number of the first.
+    /// Rows of a Parquet file. The chunk's offset is the number of the first row.
     Batch(&'l Batch),
     /// A file or a row group that is skipped, with the reason. It counts as one bad record.
     Damage(&'l str),
@@ -145,7 +145,8 @@ pub(crate) struct Loader {
 }
 
 impl Loader {
-    /// Input number `i`, a Parquet file. Its footer is read once for consecutive units.
+    /// Returns input `i`, a Parquet file. Calls `open` only if the input has changed, so that consecutive units read
+    /// the footer once.
     pub(crate) fn parquet(
         &mut self,
         i: u32,
@@ -241,10 +242,11 @@ impl Sources {
         }
     }
 
-    /// Lets several threads load each compressed file at once. Their chunks are then in no order.
+    /// Lets several threads load each compressed file at once. Its chunks are then processed in no particular order.
     pub(crate) fn share_streams(&mut self) {
         if self.reading.skips {
-            // A file is checked for damage before its first chunk.
+            // Each file must be checked for damage before its first chunk is mapped, and shared streams skip that
+            // check.
             return;
         }
         let is_file = |p: &&Piece| matches!(p.kind, Kind::Stream(i) if self.inputs[i as usize].source == Source::File);
@@ -336,7 +338,7 @@ impl Sources {
         match input.len {
             _ if self.reading.excludes_folders(i, &self.names) => self.load_parquet(i, start..end, loader, visit),
             _ if self.is_stream(i) => self.load_stream(i, stop, visit),
-            // Not even a small file is read whole.
+            // A selective scan reads only the data that it needs, even from a small file.
             _ if self.reading.scan.is_selective() && self.is_parquet(i) => {
                 self.load_parquet(i, start..end, loader, visit)
             }
@@ -422,14 +424,14 @@ impl Sources {
         if self.exact { start..end } else { self.reading.cut(i, all, (start, end), &mut loader.last) }
     }
 
-    /// Reads chunks into memory instead of mapping them. For remote inputs, and when no more mappings can be guarded.
+    /// Reads chunks into memory, for remote inputs, which cannot be mapped.
     fn read_chunks(&self, i: u32, range: Range<u64>, loader: &mut Loader, visit: &mut Visit<'_>) -> Result<u64, Error> {
         let chunk = if self.exact || self.reading.format == Format::Whole { usize::MAX } else { self.reading.chunk };
         for start in range.clone().step_by(chunk) {
             let end = range.end.min(start.saturating_add(chunk as u64));
             let (records, offset) = self.read_records(i, start..end, loader)?;
             if !records.is_empty() {
-                // Formats that need the start of the input were read from there.
+                // If the format needs the start of the input, the buffer was read from offset 0.
                 let start = &loader.buffer[..loader.buffer.len().min(self.inputs[i as usize].len as usize)];
                 self.reading.give(self.named(i), (&loader.buffer[records], offset, Stable::NONE), start, visit)?;
             }
@@ -461,7 +463,7 @@ impl Sources {
         }
     }
 
-    /// Passes the records of a whole input that is in memory to `visit`. Returns their bytes.
+    /// Passes the records of a whole input that is in memory to `visit`. Returns their size in bytes.
     fn give_whole(&self, i: u32, bytes: &[u8], visit: &mut Visit<'_>) -> Result<u64, Error> {
         let len = bytes.len() as u64;
         match self.reading.access(&self.names[i as usize], bytes)? {
@@ -506,7 +508,7 @@ impl Sources {
             start: 0,
             end: input.len,
             // The sample determines where parts begin. Tasks of a cluster know only the file extension here, so a local
-            // job uses nothing else either: its parts must be the same.
+            // job must also decide by the extension alone to get the same parts.
             stream: !input.source.lasts() || ReadOptions::is_packed_by_name(&self.names[i]),
         };
         let stretches: Vec<Stretch> = self.inputs.iter().enumerate().map(stretch).collect();

@@ -16,7 +16,7 @@ use crate::input::decode::{Chunks, ReadOptions, Stream};
 pub(super) const LONGEST_RECORD: usize = 1 << 30;
 /// Maximum number of buffers that the reading thread may be ahead of the mapping thread.
 const AHEAD: usize = 3;
-/// Bytes by which a buffer grows at a time, so that a short stream needs no whole chunk.
+/// Bytes by which a buffer grows at a time, so that a short stream does not allocate a whole chunk.
 const GROWTH: usize = 64 << 10;
 
 impl Sources {
@@ -65,7 +65,7 @@ impl Sources {
         }
     }
 
-    /// Opens an input that is no pipe, so that reading it never waits for long.
+    /// Opens an input that is not a pipe. Its reads never block for long, so they need no stop flag.
     pub(super) fn open_file(&self, i: u32) -> Result<Stream<'static>, Error> {
         static NEVER: AtomicBool = AtomicBool::new(false);
         self.open_stream(i, &NEVER)
@@ -81,8 +81,8 @@ impl Sources {
         self.reading.open(self.named(i), raw.map_err(|e| self.open_error(i, e))?)
     }
 
-    /// Reads a file that reports a length of 0. Files in /proc report 0 but have content. From 256 KiB on, it is read
-    /// as a stream.
+    /// Reads a file that reports a length of 0. Files in /proc report 0 but have content. A file with 256 KiB or more
+    /// is read as a stream.
     pub(super) fn load_unsized(
         &self,
         i: u32,
@@ -129,8 +129,8 @@ impl Cutter {
         Self { format: reading.format, chunk: reading.chunk.max(64 << 10), offset: 0, rest: Some(Vec::new()) }
     }
 
-    /// Reads the next whole records, about a chunk of them, to the start of `buffer`. Returns their bytes, or 0 at the
-    /// end. `name` is the stream's name in errors.
+    /// Reads the next whole records, about a chunk of them, to the start of `buffer`. Returns their length in bytes, or
+    /// 0 at the end. `name` is the stream's name in errors.
     pub(crate) fn next(&mut self, stream: &mut dyn Read, buffer: &mut Vec<u8>, name: &str) -> Result<usize, Error> {
         let Some(mut rest) = self.rest.take() else { return Ok(0) };
         let failed = |offset, source| Error::Read { name: name.into(), offset, source };
@@ -142,7 +142,7 @@ impl Cutter {
             match fill(stream, buffer, &mut len, before.saturating_add(self.chunk.max(before))) {
                 Ok(()) if len == before => break,
                 Ok(()) => {}
-                // The pipe is silent for now: process the records that have arrived.
+                // The pipe has no more data yet: process the records that have arrived.
                 Err(e) if e.kind() == std::io::ErrorKind::WouldBlock => {}
                 Err(e) => return Err(failed(self.offset + before as u64, e)),
             }
@@ -174,8 +174,9 @@ impl Cutter {
     }
 }
 
-/// Reads until the first `len` bytes of `buffer` have become `want`, or the stream ends. Unlike `read_to_end`, it does
-/// not clear the bytes of a used buffer first, which would slow down the thread that sets the pace.
+/// Reads into `buffer` from offset `len` on, and advances `len` until it reaches `want` or the stream ends. Unlike
+/// `read_to_end`, it does not zero a reused buffer first. That would slow down the reading thread, which is the
+/// bottleneck.
 fn fill(stream: &mut (dyn Read + '_), buffer: &mut Vec<u8>, len: &mut usize, want: usize) -> std::io::Result<()> {
     while *len < want {
         if *len == buffer.len() {

@@ -1,7 +1,7 @@
 //! Compressed files that several threads map at once, for jobs in which the order of records does not matter.
 //!
-//! Only one thread can decompress a file at a time, so threads take turns: each decompresses the next chunk, and maps it
-//! while another decompresses. A stream that `stream` reads ahead is mapped by one thread only.
+//! Only one thread can decompress a file at a time, so threads take turns: each decompresses the next chunk, and maps
+//! it while another decompresses. In contrast, the module `stream` maps each stream on a single thread.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError, RwLock};
@@ -13,7 +13,7 @@ use crate::input::decode::{Chunks, Stream};
 use crate::sync::lock;
 use crate::value::Stable;
 
-/// A file that threads take turns at.
+/// The shared state of a file that threads read in turns.
 #[derive(Default)]
 pub(super) struct Turns {
     state: Mutex<State>,
@@ -32,7 +32,7 @@ enum State {
 }
 
 impl Sources {
-    /// Passes chunks of a file to `visit` until none is left. Returns their bytes.
+    /// Passes chunks of a file to `visit` until none is left. Returns their total size in bytes.
     pub(super) fn load_in_turns(
         &self,
         i: u32,
@@ -53,7 +53,7 @@ impl Sources {
                 Ok(0) => return Ok(bytes),
                 Ok(len) => bytes += len as u64,
                 Err(error) => {
-                    // A fault in an earlier chunk comes first, however long its map takes.
+                    // An error in an earlier chunk takes precedence, so wait for the maps that are still running.
                     drop(turns.mapping.write());
                     return if turns.is_stopped.load(Ordering::Relaxed) { Ok(bytes) } else { Err(error) };
                 }
@@ -61,11 +61,11 @@ impl Sources {
         }
     }
 
-    /// Reads and checks the next chunk, and then lets the next thread in while it calls `visit`. Returns the chunk's
-    /// length, or 0 if there is none.
+    /// Reads and checks the next chunk, then unlocks the file for the next thread and calls `visit`. Returns the
+    /// chunk's length, or 0 if there is none.
     fn take_turn(&self, i: u32, turns: &Turns, buffer: &mut Vec<u8>, visit: &mut Visit<'_>) -> Result<usize, Error> {
         let (reading, named, mut state) = (&self.reading, self.named(i), lock(&turns.state));
-        // Unless a chunk is passed on, the file has ended.
+        // Mark the file as ended. It is set back to open only if a chunk is passed to `visit`.
         let mut open = match std::mem::replace(&mut *state, State::Ended) {
             State::Unopened => Box::new((self.open_file(i)?, Cutter::new(reading), Chunks::new(reading))),
             State::Open(open) if !turns.is_stopped.load(Ordering::Relaxed) => open,

@@ -103,7 +103,7 @@ impl Pending {
         self.hidden.join(".inner")
     }
 
-    /// Publishes the output at [`Pending::inner`], with these lines of bad records before its own.
+    /// Publishes the output at [`Pending::inner`]. The lines of `earlier` are put before the output's own bad records.
     pub(crate) fn publish_inner(self, earlier: &[u8], sync: bool) -> Result<(), Error> {
         let inner = self.inner();
         let move_up = || {
@@ -157,7 +157,7 @@ impl Pending {
         let _held = crate::output::table::folder::lock(&self.target);
         let swap = || renameat_with(CWD, &self.hidden, CWD, &self.target, RenameFlags::EXCHANGE);
         swap().map_err(|e| Error::write("publish", &self.target)(e.into()))?;
-        // Check it only now: until the exchange, others could still put files there.
+        // Check the old output only after the exchange: until then, other processes could still add files to it.
         if fs::symlink_metadata(&self.hidden).is_ok_and(|meta| is_replaceable(&self.hidden, &meta)) {
             // The new output is already published, so ignore a failure. `leftover` finds the old output later.
             let _ = fs::remove_dir_all(&self.hidden);

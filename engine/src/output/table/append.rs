@@ -1,4 +1,5 @@
-//! What a job takes from its table before it lists its inputs, and the input files that the table is to record.
+//! The state that a job reads from its table before it lists its inputs, and the input files that its commit will
+//! record.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ pub struct Append {
     /// The table's version and schema when the job began.
     pub(super) version: u64,
     schema: Schema,
-    /// The stamps of the new input files, if the job reads only those.
+    /// The stamp (length and version) of each new input file, if the job reads only new files.
     pub(super) inputs: Option<BTreeMap<String, String>>,
 }
 
@@ -30,11 +31,11 @@ impl Append {
         &self.schema
     }
 
-    /// Whether the job must read this file, which the commit then records. `name` is its absolute path, its URL, or its name in a
-    /// cluster's folder. `version` differs whenever its content does.
+    /// Returns whether this file is new, so that the job must read it. The commit records each new file. `name` is its
+    /// absolute path, its URL, or its name in a cluster's folder. `version` must change whenever its content does.
     ///
     /// # Errors
-    /// Fails if the table has had another version of the file, or cannot tell whether it has had the file.
+    /// Fails if the table has recorded another version of the file, or may have recorded the file under another name.
     pub fn admit(&mut self, table: Option<&Table>, name: &str, (len, version): (u64, &str)) -> Result<bool, String> {
         let (new, stamp) = (self.inputs.get_or_insert_default(), format!("{len} {version}"));
         let had = table.map(|table| &table.log.inputs);
@@ -66,7 +67,8 @@ impl Append {
     }
 }
 
-/// Whether one is a path of a machine and the other a name in a cluster's folder, so that both may name the same file.
+/// Whether one name is a local path and the other is a name in a cluster's folder, so that both may refer to the same
+/// file.
 fn may_be_alias(a: &str, b: &str) -> bool {
     a.starts_with('/') != b.starts_with('/') && !a.contains("://") && !b.contains("://")
 }

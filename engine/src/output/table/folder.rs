@@ -1,5 +1,5 @@
-//! Adds to a table in a folder of this machine. Writers take turns by a lock on `_SUCCESS`, and sync all that they commit, because a
-//! manifest that a power loss has cut would lose the earlier parts too.
+//! Appends to a table in a local folder. A lock on `_SUCCESS` serialises the writers. They sync everything that they
+//! commit, because a manifest truncated by a power loss would lose the earlier parts too.
 
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "this module writes outputs")]
 
@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::output::commit::{BAD_RECORDS, Manifest, Pending, SUCCESS};
 use crate::scratch::{Folder, Scratch as _};
 
-/// Why nothing is added to a folder of other files.
+/// The error message for appending to a folder that is not the output of a job.
 pub const FOREIGN: &str = "it is not the output of a job, since it has no _SUCCESS; choose another folder";
 
 fn refused(table: &Path) -> impl Fn(String) -> Error {
@@ -25,7 +25,7 @@ fn refused(table: &Path) -> impl Fn(String) -> Error {
 /// # Errors
 /// Fails if it holds something else, or cannot be read.
 pub fn read(folder: &Path) -> Result<Option<Table>, Error> {
-    // In this order, because another job may be creating the table.
+    // Check for an empty folder before reading the manifest, because another job may be creating the table.
     if fs::read_dir(folder).map_or_else(|e| e.kind() == io::ErrorKind::NotFound, |mut all| all.next().is_none()) {
         return Ok(None);
     }
@@ -68,7 +68,7 @@ pub(crate) fn lock(output: &Path) -> io::Result<File> {
         // NFS locks only files that are open for writing (flock(2)).
         let file = File::options().read(true).write(true).open(&path).or_else(|_| File::open(&path))?;
         file.lock()?;
-        // Otherwise the holder before has replaced the file.
+        // If the inode differs, the previous holder of the lock has replaced the file, so lock the new one.
         if file.metadata()?.ino() == fs::metadata(&path)?.ino() {
             return Ok(file);
         }
@@ -98,10 +98,10 @@ impl Staging {
         self.pending.inner()
     }
 
-    /// Adds that output to the table. `job` is a unique id.
+    /// Adds the staged output to the table. `job` is the job's unique id.
     ///
     /// # Errors
-    /// Fails if the table refuses it, or cannot be written.
+    /// Fails if the table rejects the output, or cannot be written.
     pub fn commit(&self, append: &Append, job: &str) -> Result<(), Error> {
         let (own, folder) = (self.folder(), self.pending.target());
         let (refused, failed) = (refused(&self.shown), || Error::write("add to", &self.shown));
@@ -125,7 +125,7 @@ impl Staging {
         let commit = parsed(&folder, &bytes)?.commit(&addition).map_err(&refused)?;
         self.carry_out(&commit, &manifest, job).map_err(failed())?;
         intents.push(folder.join(&commit.intent.0));
-        // The commit stands. The next one deletes what this one cannot.
+        // The commit has succeeded, so ignore errors here. The next commit deletes any garbage that is left.
         intents.iter().for_each(|intent| drop(sweep(&folder, &commit.table, intent)));
         Ok(())
     }
@@ -144,7 +144,8 @@ impl Staging {
 
     fn carry_out(&self, commit: &Commit, manifest: &Manifest, job: &str) -> io::Result<()> {
         let (own, folder) = (self.folder(), self.pending.target());
-        // All is written first, so that other tools see uncommitted parts only while files are renamed and folders synced.
+        // Write all files first, so that other tools see uncommitted parts only while files are renamed and folders
+        // synced.
         let next = self.written("manifest", &commit.manifest)?;
         let mut moves = vec![(self.written("intent", &commit.intent.1)?, folder.join(&commit.intent.0))];
         moves.extend((manifest.bad_records > 0).then(|| (own.join(BAD_RECORDS), folder.join(bad_records_of(job)))));
@@ -170,7 +171,7 @@ impl Staging {
     }
 }
 
-/// Syncs a folder, and those above it up to `last`.
+/// Syncs a folder, and its ancestors up to `last`.
 fn sync_folders(folder: &Path, last: &Path) -> io::Result<()> {
     let mut all = folder.ancestors().take_while(|one| one.starts_with(last));
     all.try_for_each(|one| File::open(Path::new(".").join(one))?.sync_all())

@@ -1,5 +1,6 @@
-//! The files that a commit is about to add and remove. Any later writer deletes those that the table does not list, so neither a
-//! crash nor a lost race leaves parts behind, and no writer lists the whole table.
+//! An *intent* records the files that a commit is about to add and remove. Any later writer deletes those of them that
+//! the manifest does not list. So neither a crash nor a lost race leaves parts behind, and no writer has to list the
+//! whole table's folder.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,7 @@ use crate::knob;
 
 /// Folder of a table that holds the intents.
 pub const INTENTS: &str = "_commits";
-/// Number of versions for which the intent of a failed try stays. Its writer may still be copying parts.
+/// The intent of a failed commit is kept for this many versions, because its writer may still be copying parts.
 const KEPT_VERSIONS: u64 = 8;
 
 #[derive(Default, Serialize, Deserialize)]
@@ -30,7 +31,7 @@ impl Intent {
     }
 }
 
-/// What a finished or failed commit has left.
+/// The files that a finished or failed commit has left behind.
 #[derive(Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Garbage {
@@ -41,7 +42,9 @@ pub struct Garbage {
 }
 
 impl Table {
-    /// The garbage of an intent. It must have been stored before this table was read, or before the read that this commit began with.
+    /// The files to delete for an intent. The intent must have been stored before this table was read. If this table is
+    /// the result of a commit, the intent must be that commit's own, or have been stored before the commit read its
+    /// base table.
     pub fn garbage(&self, intent: &[u8]) -> Garbage {
         // Nothing is known about a damaged intent, so it deletes nothing.
         let Ok(Intent { base, version, adds, removes }) = serde_json::from_slice(intent) else {

@@ -1,4 +1,4 @@
-//! The names of parts, and which of the files below an output its readers take.
+//! The names of parts, and the rule for which files below an output a reader includes.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,8 @@ use percent_encoding::percent_decode_str;
 use crate::output::commit::Manifest;
 use crate::row::NO_VALUE;
 
-/// The name of a part in a table: its version and the tag of the try come first, so that later parts sort later.
+/// The name of a part in a table: the version and the tag of the commit attempt come first, so that later parts sort
+/// later.
 pub(super) fn versioned(name: &str, version: u64, tag: &str) -> String {
     let (folder, file) = name.split_at(name.len() - file_of(name).len());
     format!("{folder}part-v{version:06}-{tag}{}", file.trim_start_matches("part"))
@@ -25,7 +26,7 @@ pub fn is_versioned(name: &str) -> bool {
     version_of(name).is_some()
 }
 
-/// Whether this path below an output can be that of a part.
+/// Whether this path, relative to an output, is a valid name of a part.
 pub fn is_part(name: &str) -> bool {
     file_of(name).starts_with("part-") && !name.split('/').any(|one| matches!(one, "" | "." | ".."))
 }
@@ -38,8 +39,9 @@ pub(super) fn folder_of(name: &str) -> &str {
     name.rsplit_once('/').map_or("", |(folder, _)| folder)
 }
 
-/// Identifies the partition in a folder, however its values are written. Release 0.1.0 escaped more characters, and gave empty text
-/// a folder of its own, which it now shares with missing values.
+/// A canonical key for the partition in a folder, whichever way its values are escaped. Release 0.1.0 escaped more
+/// characters, and gave empty text a folder of its own. Later releases put empty text into the folder of missing
+/// values.
 pub(super) fn partition_in(folder: &str) -> Vec<Vec<u8>> {
     let without_null = |name| str::strip_suffix(name, NO_VALUE).filter(|start| start.ends_with('=')).unwrap_or(name);
     folder.split('/').map(|name| percent_decode_str(without_null(name)).collect()).collect()

@@ -1,9 +1,10 @@
 //! Outputs that grow. A *table* is an output to which later jobs add parts; replacing its `_SUCCESS` commits them.
 //!
-//! A commit stores an `intent`, puts the new parts in place, and then replaces the manifest unless that has changed. The names of
-//! the parts belong to this one try, so they count only once the manifest lists them (`listed`). An [`Append`] is what a job takes
-//! from the table when it begins, and a [`Schema`] has the table's columns. Only [`folder`] does I/O. Buckets and the stores of
-//! clusters are written by `cluster/src/publish/append.rs`.
+//! A commit stores an `intent`, puts the new parts in place, and then replaces the manifest unless another job has
+//! changed it. Each commit attempt gives its parts unique names, and readers ignore them until the manifest lists them
+//! (`listed`). An [`Append`] is the state that a job reads from the table when it begins, and a [`Schema`] has the
+//! table's columns. Only [`folder`] does I/O. Buckets and the stores of clusters are written by
+//! `cluster/src/publish/append.rs`.
 
 mod append;
 pub mod folder;
@@ -53,7 +54,7 @@ struct Log {
     schema: Schema,
     /// The jobs of the latest commits, oldest first.
     jobs: Vec<String>,
-    /// The stamp of each file that a job with `--only-new` has read.
+    /// The stamp (length and version) of each file that a job with `--only-new` has read.
     inputs: BTreeMap<String, String>,
 }
 
@@ -66,7 +67,7 @@ pub struct Addition<'a> {
     schema: Schema,
 }
 
-/// One try to commit an [`Addition`].
+/// One attempt to commit an [`Addition`].
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Commit {
@@ -76,16 +77,16 @@ pub struct Commit {
     pub parts: Vec<(usize, String)>,
     /// The new content of `_SUCCESS`.
     pub manifest: Vec<u8>,
-    /// The table once that is in place.
+    /// The table after the commit.
     pub table: Table,
 }
 
-/// The file of a table that lists the bad records which this job has skipped.
+/// The path, within a table, of the file that lists the bad records skipped by this job.
 pub fn bad_records_of(job: &str) -> String {
     format!("_bad/{job}.jsonl")
 }
 
-/// The part whose file shows the schema of an output, if its format has one.
+/// The part from which the schema of an output can be read, if its format has a schema.
 pub fn sample(manifest: &Manifest) -> Option<&PartEntry> {
     let has_schema = |format| matches!(format, OutputFormat::Parquet | OutputFormat::Csv);
     with_records(&manifest.parts).next().filter(|part| OutputFormat::of_part(&part.name).is_some_and(has_schema))
@@ -100,10 +101,11 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 impl<'a> Addition<'a> {
-    /// The output of the job with the id `job`. `schema` is that of its [`sample`], and `files` are its files besides the parts.
+    /// The output of the job with the id `job`. `schema` is the schema of its [`sample`], and `files` are its files
+    /// other than the parts.
     ///
     /// # Errors
-    /// Says why no table can take this output.
+    /// Fails, with the reason, if this output cannot be added to any table.
     pub fn new<'f>(
         (append, job): (&'a Append, &'a str),
         manifest: &'a Manifest,
@@ -127,13 +129,15 @@ impl<'a> Addition<'a> {
     }
 }
 
-/// The refusal of a partition that has a manifest of its own. The table could neither list nor replace its parts.
+/// The error message for a partition that has a manifest of its own. The table could neither list nor replace its
+/// parts.
 pub fn separate_output(partition: &str) -> String {
     format!("its folder {partition} is the output of another job; move that folder out of the table")
 }
 
 impl Table {
-    /// The content of `_SUCCESS` of a table without parts. A new table begins so, because only a manifest hides uncommitted parts.
+    /// The content of `_SUCCESS` of a table without parts. A new table starts with this manifest, because readers need
+    /// a manifest to ignore uncommitted parts.
     pub fn empty() -> Vec<u8> {
         encoded(&Manifest::new("", Vec::new(), BTreeMap::new(), 0), &Log::default())
     }
@@ -170,7 +174,7 @@ impl Table {
         sample(&self.manifest).filter(|_| self.log.schema.is_empty())
     }
 
-    /// Sets the schema that [`Table::sample`] has.
+    /// Sets the schema that was read from the part that [`Table::sample`] returns.
     pub fn set_schema(&mut self, schema: Schema) {
         self.log.schema = schema;
     }
@@ -199,7 +203,8 @@ impl Table {
         let version = self.log.version.saturating_add(1);
         let tag = &hex(format!("{job} {}", self.digest).as_bytes())[..16];
 
-        // Parts without records have no columns or partitions to go by. One stays only while there is no other, for readers to find.
+        // Drop parts without records: they have no columns or partitions to check. Keep one only while the table has no
+        // other part, so that readers find a file.
         let has_records = |part: &PartEntry| part.summary.records > 0;
         let mut new = Vec::from_iter(added.parts.iter().enumerate().filter(|(_, part)| has_records(part)));
         let was_empty = !self.manifest.parts.iter().any(has_records);
@@ -237,7 +242,7 @@ impl Table {
         Ok(Commit { intent: intent.stored(tag), parts, manifest: bytes, table })
     }
 
-    /// Refuses parts of another format, or in partitions by other columns.
+    /// Rejects parts that have another format than the table, or are partitioned by other columns.
     fn check_layout(&self, added: &Manifest) -> Result<(), String> {
         let layout = |manifest: &Manifest| {
             let name = &with_records(&manifest.parts).next()?.name;
@@ -257,7 +262,7 @@ impl Table {
         }
     }
 
-    /// Refuses a commit that would repeat or drop what another job has committed meanwhile.
+    /// Rejects a commit that would duplicate or drop data that another job has committed meanwhile.
     fn check_conflicts(&self, append: &Append, is_replaced: impl Fn(&str) -> bool) -> Result<(), String> {
         let mut inputs = append.inputs.iter().flat_map(BTreeMap::keys);
         if let Some(input) = inputs.find(|input| self.log.inputs.contains_key(*input)) {

@@ -1,4 +1,4 @@
-//! The columns of a table. They come from the footer of a Parquet part, or from the header of a part of CSV.
+//! The columns of a table. They come from the footer of a Parquet part, or from the header of a CSV part.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read as _};
@@ -50,7 +50,7 @@ impl Schema {
         }
     }
 
-    /// The message for a part in which [`Schema::of_part`] finds none.
+    /// The error message for a part in which [`Schema::of_part`] finds no schema.
     pub fn missing_in(name: &str) -> String {
         format!("the columns of its part {name} cannot be read")
     }
@@ -66,18 +66,18 @@ impl Schema {
 
     fn of_header(name: &str, head: Vec<u8>) -> Option<Self> {
         let mut text = Vec::new();
-        // A window of compressed bytes ends with an error.
+        // Ignore the error: decompressing a truncated window always ends with one.
         let _ = decompressed(Path::new(name), Box::new(io::Cursor::new(head)))
             .ok()?
             .take(WINDOWS[2])
             .read_to_end(&mut text);
         let mut rows = csv::Reader::from_reader(&text[..]);
-        // Without the mark of `--escape-formulas`.
+        // Strip the quote that `--escape-formulas` adds.
         let plain = |name: &'_ str| {
             name.strip_prefix('\'').filter(|rest| rest.starts_with(['=', '+', '-', '@'])).unwrap_or(name).into()
         };
         let columns = rows.headers().ok()?.iter().map(plain).collect();
-        // A row follows the header, unless the window has cut that.
+        // The header is known to be complete only if more text follows it. Otherwise the window may have truncated it.
         (rows.position().byte() < text.len() as u64).then_some(Self { columns, arrow: None })
     }
 
@@ -92,7 +92,7 @@ impl Schema {
         self.arrow.as_ref().map(decoded).transpose().map_err(|e| format!("its schema cannot be read: {e}"))
     }
 
-    /// These columns, and then those that only `later` has.
+    /// Merges two schemas: the columns of `self`, followed by the columns that only `later` has.
     pub(super) fn with(&self, later: &Self) -> Result<Self, String> {
         if self.is_empty() || self == later {
             return Ok(later.clone());
@@ -105,7 +105,8 @@ impl Schema {
         Ok(Self { columns: columns.cloned().collect(), arrow: self.arrow.clone() })
     }
 
-    /// The columns with which the conversion of new rows begins. The commit refuses a schema that cannot be read.
+    /// The initial columns for converting new rows. An unreadable Arrow schema is ignored here, because the commit
+    /// rejects it.
     pub(crate) fn to_columns(&self) -> Columns {
         if let Ok(Some(batch)) = self.batch() {
             return batch.typed_columns();
@@ -118,7 +119,8 @@ impl Schema {
         Columns::of_rows(fields)
     }
 
-    /// The same as a part of the dataset that has a conversion's columns. A cluster passes them to its tasks so.
+    /// Encodes these columns as a part of the conversion's `columns` dataset. A cluster passes the schema to its tasks
+    /// in this form.
     pub fn to_part(&self) -> Vec<u8> {
         let (mut record, mut part) = (Vec::new(), Vec::new());
         self.to_columns().to_value().encode(&mut record);

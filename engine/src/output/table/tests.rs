@@ -1,4 +1,4 @@
-//! Commits that race, or stop at any step. `python/tests/test_append.py` has whole jobs.
+//! Commits that race, or stop at any step. `python/tests/test_append.py` tests whole jobs.
 
 use proptest::prelude::*;
 
