@@ -16,7 +16,7 @@ pub use crate::value::{Bytes, Fixed, Value};
 /// How the engine groups the values of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shuffle {
-    /// One accumulator per key: [`App::combine`] takes in every value and always returns `true`. It must be
+    /// One accumulator per key: [`App::combine`] merges every value into it and always returns `true`. It must be
     /// associative and commutative: threads fold in the order in which they find values.
     Fold,
     /// All values of a key, in input order. [`App::combine`] may absorb a value into the one before it (as in a list of
@@ -78,16 +78,16 @@ pub trait App: Send + Sync + 'static {
         false
     }
 
-    /// Whether the number of distinct keys grows much more slowly than the input, as that of words does. On a cluster
-    /// an app with [`Shuffle::Fold`] then gets larger map tasks and no compression of their output, which is slower if most
-    /// keys are new.
+    /// Whether the number of distinct keys grows much more slowly than the input, as with words. On a cluster, an app
+    /// with [`Shuffle::Fold`] then gets larger map tasks, whose output is not compressed. Those settings slow a job
+    /// down if most keys are new.
     #[doc(hidden)]
     fn has_few_keys(&self) -> bool {
         false
     }
 
-    /// False if [`App::partition`] only repeats the choice of the stable hash. Tables order a part's keys by that hash, so
-    /// they would crowd into a fraction of the part's range.
+    /// False if [`App::partition`] picks the same parts as the stable hash. Tables must then skip their own mapping of
+    /// hashes into a part's range, which would crowd the keys into a fraction of that range.
     #[doc(hidden)]
     fn has_own_parts(&self) -> bool {
         Self::PARTITIONS
@@ -101,17 +101,17 @@ pub trait App: Send + Sync + 'static {
     }
 
     /// Writes the result for a key and its values. Within a part, keys arrive in the order of their raw bytes. The
-    /// result must not depend on which values were combined before.
+    /// result must not depend on which values have already been combined.
     fn reduce<V: Values<Self::Value>>(&self, key: &[u8], values: &mut V, out: &mut Output<'_>);
 
-    /// Whether [`App::reduce`] only passes each value to [`Output::record`], or the key in place of an empty value. With
-    /// [`Shuffle::Sort`] the engine may then copy records of one length without calling it, which is quicker.
+    /// Whether [`App::reduce`] only passes each value to [`Output::record`], or the key in place of an empty value.
+    /// With [`Shuffle::Sort`] the engine may then copy fixed-length records without calling `reduce`, which is faster.
     #[doc(hidden)]
     fn is_identity(&self) -> bool {
         false
     }
 
-    /// Whether the chunks of Parquet files have typed rows in place of lines of JSON.
+    /// Whether the app gets Parquet input as typed rows instead of JSON lines.
     #[doc(hidden)]
     fn takes_batches(&self) -> bool {
         false
@@ -146,14 +146,14 @@ pub trait Emit<V: Value> {
     /// Emits a pair. The key may have up to 1 GiB and any lifetime: the engine copies the bytes that it must keep.
     fn emit(&mut self, key: &[u8], value: V::Ref<'_>);
 
-    /// Emits each of [`Chunk::words`] with the same value. Quicker than a call of [`Emit::emit`] for each.
+    /// Emits each of [`Chunk::words`] with the same value. Faster than calling [`Emit::emit`] in a loop.
     #[doc(hidden)]
     #[inline(always)]
     fn emit_words(&mut self, chunk: &Chunk<'_>, value: V::Ref<'_>) {
         chunk.words(|word| self.emit(word, value));
     }
 
-    /// Emits each of [`Chunk::tokens`] with the same value. Quicker than a call of [`Emit::emit`] for each.
+    /// Emits each of [`Chunk::tokens`] with the same value. Faster than calling [`Emit::emit`] in a loop.
     #[doc(hidden)]
     #[inline(always)]
     fn emit_tokens(&mut self, chunk: &Chunk<'_>, set: &ByteSet, value: V::Ref<'_>) {

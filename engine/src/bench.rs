@@ -27,14 +27,14 @@ use crate::spill::reduce::reduce_entries;
 use crate::stats::Tally;
 use crate::value::Stable;
 
-/// Size of a chunk in bytes, as a job has it by default.
+/// Chunk size in bytes; the same as a job's default.
 const CHUNK: usize = 1 << 20;
 /// Memory for the lists of a grouping table, in bytes. It is address space, used only as lists grow.
 const LISTS: usize = 1 << 30;
 /// Number of keys that are reduced at a time.
 const PIECE: usize = 1 << 14;
 
-/// The ranges of the chunks of `size` bytes of an input, as a job cuts it.
+/// Cuts `input` into chunks of about `size` bytes, as a job does, and returns their ranges.
 fn cuts(format: Format, input: &[u8], size: usize) -> impl Iterator<Item = std::ops::Range<usize>> {
     let starts = (0..input.len()).step_by(size);
     starts.map(move |start| format.cut(input, start, start.saturating_add(size))).filter(|r| !r.is_empty())
@@ -59,7 +59,7 @@ enum Kind<'j, A: App> {
 }
 
 impl<'j, A: App> Tables<'j, A> {
-    /// Maps lines with `isa`, each of `inputs` into its own table.
+    /// Maps the lines of each input into a separate table, using the instruction set `isa`.
     pub fn map(app: &'j A, inputs: &[&[u8]], isa: Isa) -> Self {
         match A::SHUFFLE {
             Shuffle::Fold => Self(Kind::Fold(map(app, inputs, isa, || Fold(app)))),

@@ -1,4 +1,5 @@
-//! Paths of earlier releases, for programs that use them. `tests/it/released_api.rs` of the root crate compiles them.
+//! Re-exports that keep the paths of earlier releases working. `tests/it/released_api.rs` of the root crate checks that
+//! they compile.
 
 pub use crate::mem::limit as memory;
 pub use crate::output::side_files;

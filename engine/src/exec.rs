@@ -1,5 +1,5 @@
 //! Where CPU work runs: on rayon's threads in production, on one thread in a seeded order in a simulator. The caller of
-//! a job chooses one by its [`Exec`].
+//! a job decides by passing an [`Exec`].
 
 #![expect(clippy::disallowed_types, reason = "the only adapter of rayon")]
 
@@ -31,7 +31,8 @@ impl Threads {
             .map_err(std::io::Error::other)
     }
 
-    /// Runs `work` on a thread of the pool. Slices that it runs there then need no change of threads.
+    /// Runs `work` on a thread of the pool. Slices that `work` starts then need no handoff from a thread outside the
+    /// pool.
     pub fn install<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         self.0.install(work)
     }
@@ -63,8 +64,8 @@ impl Exec for Inline {
     }
 }
 
-/// Runs `f(0)` to `f(n - 1)` on all threads, started in this order, so that results which must be written in order
-/// do not pile up.
+/// Runs `f(0)` to `f(n - 1)` on all threads. The calls start in ascending order, so that results which must be written
+/// in order do not pile up.
 pub(crate) fn in_order(exec: &dyn Exec, n: usize, f: &(dyn Fn(usize) + Sync)) {
     let next = std::sync::atomic::AtomicUsize::new(0);
     exec.run(exec.threads().min(n), &|_| {

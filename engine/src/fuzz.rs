@@ -38,8 +38,8 @@ pub fn chunk(bytes: &[u8], format: Format, isa: Isa) -> Chunk<'_> {
     Chunk::new_with(bytes, format, 0, "fuzz", isa)
 }
 
-/// The pairs of a chain's dataset whose values are a number and bytes, and the values that a lookup finds for each key.
-/// `None` if the dataset is damaged.
+/// Reads a chain's dataset whose values are a number and bytes. Returns each pair, with the values that a lookup of its
+/// key finds. `None` if the dataset is damaged.
 pub fn dataset(bytes: &[u8]) -> Option<Vec<(Pair, Vec<Numbered>)>> {
     let table = Table::read(&slices(&[bytes]), |value| <(u8, Bytes)>::decode(value).is_some(), &Inline)?;
     let (lookup, owned) = (table.typed::<(u8, Bytes)>(), |(n, bytes): (u8, &[u8])| (n, bytes.to_vec()));
@@ -47,28 +47,29 @@ pub fn dataset(bytes: &[u8]) -> Option<Vec<(Pair, Vec<Numbered>)>> {
     Some(lookup.iter().map(found).collect())
 }
 
-/// Decodes the bytes as a typed record with every kind of value, and encodes it again; `None` if they are no such record.
+/// Decodes the bytes as a typed record with every kind of value, and encodes it again; `None` if decoding or encoding
+/// fails.
 pub fn record(bytes: &[u8]) -> Option<Vec<u8>> {
     type Record = Vec<Result<(String, Option<char>, bool, i16), (f32, std::ffi::CString, Vec<u128>)>>;
     let (record, mut again): (Record, _) = (binary::decode(bytes).ok()?, Vec::new());
     binary::encode(&record, &mut again).ok().map(|()| again)
 }
 
-/// JSON of any layout as JSON Lines; `None` if its strings or brackets do not end.
+/// Converts JSON of any layout to JSON Lines; `None` if a string or bracket is not closed.
 pub fn json_lines(text: &[u8]) -> Option<Vec<u8>> {
     let mut lines = Vec::new();
     Relined::new("fuzz.json", text).and_then(|mut text| text.read_to_end(&mut lines)).ok().map(|_| lines)
 }
 
-/// A stored row as JSON; `None` if it is damaged or has no such form.
+/// Converts a stored row to JSON; `None` if the row is damaged or JSON cannot represent it.
 pub fn row_as_json(stored: &[u8]) -> Option<Vec<u8>> {
     let (row, mut json) = (row::Value::decode(stored)?, Vec::new());
     row::schema::Fields::default().add(&row, true);
     row.json(&mut json).ok().map(|()| json)
 }
 
-/// A segment of these blocks with valid checksums and these totals in its footer: number of records, number of
-/// different keys, bytes of keys and values.
+/// Builds a segment from `blocks`, with valid checksums. `totals` goes into the footer: the number of records, the
+/// number of distinct keys, and the bytes of keys and values.
 pub fn segment_of(blocks: &[Block<'_>], totals: [u64; 3]) -> Vec<u8> {
     sealed::segment_of(blocks, totals)
 }

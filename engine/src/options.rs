@@ -28,8 +28,8 @@ pub struct Options {
     pub format: Option<Format>,
     /// Encoding of text without a byte order mark; UTF-8 when `None`.
     pub encoding: Option<Encoding>,
-    /// The files, folders and globs by which the user has named the inputs. Folders above them add no columns to Parquet
-    /// files.
+    /// The files, folders and globs that the user gave as inputs. Folders above these paths add no partition columns to
+    /// Parquet rows.
     pub named: Arc<[String]>,
     /// Codec of the parts: gzip, zstd, bzip2 or zlib.
     pub compress: Option<Compression>,
@@ -37,9 +37,9 @@ pub struct Options {
     /// (at most 1 GiB), one group's piece of output, and at most 64 MiB each for the order of equal keys in small jobs of
     /// scripts and for the small side of a join.
     pub memory: u64,
-    /// Bytes of memory beside `memory` that the system can spare for its cache of files. If the whole input fits, a
-    /// sorting job leaves its records there, a folding job with many keys its keys, and only their references count as
-    /// its memory.
+    /// Bytes of memory, in addition to `memory`, that the system can spare for its page cache. If the whole input fits,
+    /// a sorting job leaves its records in the page cache, and a folding job with many keys leaves its keys there. Only
+    /// the references to them count against `memory`.
     pub page_cache: u64,
     /// Drop the parts of an output folder from the system's cache as soon as they are on disk. For outputs that are large
     /// compared to the machine's memory.
@@ -50,7 +50,8 @@ pub struct Options {
     pub skip_bad_records: u64,
     /// Make the output durable before it is published.
     pub sync: bool,
-    /// Compress the segments of a map task. That pays only if they cross a network. All tasks of a job must agree on it.
+    /// Compress the segments of a map task. This pays off only if they cross a network. All tasks of a job must agree
+    /// on it.
     pub compress_segments: bool,
     /// Folder for spilled runs.
     pub scratch: PathBuf,

@@ -69,6 +69,6 @@ impl<A: App> Reduce<A> for CombineOnly<'_, A> {
 }
 
 fn write<A: App>(key: &[u8], stored: &Stored<A>, out: &mut Output<'_>) {
-    // SAFETY: only types that hold all of their bytes themselves can be read back for combining.
+    // SAFETY: `decode_stored` succeeds only for self-contained types, so `stored` refers to no other memory.
     out.framed(key, |buf| A::Value::encode(unsafe { A::Value::load(stored) }, buf));
 }

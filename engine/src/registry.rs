@@ -56,7 +56,8 @@ impl Entry {
         Self::made::<F>(name, move |flags, _| build(flags), None)
     }
 
-    /// An app of several steps, which `build` adds to a [`Chain`]. `F` has its flags and its help, as for [`Entry::new`].
+    /// An app of several steps, which `build` adds to a [`Chain`]. `F` provides the flags and the help, as for
+    /// [`Entry::new`].
     pub fn chain<F: Args + 'static>(name: &'static str, build: impl Fn(F, &mut Chain) + Send + Sync + 'static) -> Self {
         Self::with(name, move |flags: ChainFlags<F>| {
             let mut chain = Chain::default();
@@ -65,8 +66,9 @@ impl Entry {
         })
     }
 
-    /// An app whose result is the [`Dataset`] that `build` returns. `F` has its flags and its help, as for [`Entry::new`], or
-    /// is `()`. What the dataset reads are names of inputs, whose files users give with `--input NAME=INPUT`.
+    /// An app whose result is the [`Dataset`] that `build` returns. `F` provides the flags and the help, as for
+    /// [`Entry::new`], or is `()`. The paths that the dataset reads are treated as input names. Users supply their
+    /// files with `--input NAME=INPUT`.
     pub fn dataset<F: Args + 'static, T: Item + ?Sized>(
         name: &'static str,
         build: impl Fn(F) -> Dataset<T> + Send + Sync + 'static,
@@ -169,7 +171,7 @@ impl Entry {
     }
 }
 
-/// The app `dataset`, without flags.
+/// Creates an app named `dataset` that has no flags of its own.
 impl<T: Item + ?Sized> From<Dataset<T>> for Entry {
     fn from(dataset: Dataset<T>) -> Self {
         Self { paths: dataset.paths(), ..Self::dataset("dataset", move |()| dataset.clone()) }

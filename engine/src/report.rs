@@ -51,14 +51,15 @@ impl LiveCounters {
     }
 }
 
-/// Keeps what the attempts at one task have computed so far, for a later attempt. Only the task's code knows the format.
+/// Stores the partial results of a task's attempts, so that a later attempt can reuse them. Only the task's code knows
+/// the format.
 pub trait Journal: Send + Sync {
     /// The file with the entries of earlier attempts. It may be missing.
     fn earlier(&self) -> &Path;
     /// Adds an entry.
     ///
     /// # Errors
-    /// Fails if it cannot be kept.
+    /// Fails if the entry cannot be stored.
     fn append(&self, entry: &[u8]) -> std::io::Result<()>;
 }
 
@@ -98,8 +99,8 @@ pub trait Observer: Sync {
     fn exception(&self, task: &str, earlier: u32, data: &str) {
         let _ = (task, earlier, data);
     }
-    /// The user code of a task has got through this many records so far. They are this `share` of the input of all tasks, if that
-    /// is known.
+    /// The user code of a task has processed `records` records so far. `share` is the fraction of the input of all
+    /// tasks that they represent, if known.
     fn records(&self, task: &str, records: u64, share: Option<f64>) {
         let _ = (task, records, share);
     }
@@ -111,7 +112,8 @@ pub trait Observer: Sync {
     fn journal(&self) -> Option<Arc<dyn Journal>> {
         None
     }
-    /// For a map task of a cluster's job with `concurrency`: the units that it holds, and those of the whole job.
+    /// The share of the job's `concurrency` that a map task on a cluster holds, as (units of this task, units of the
+    /// whole job).
     fn share(&self) -> Option<(u32, u32)> {
         None
     }

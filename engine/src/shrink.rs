@@ -1,7 +1,7 @@
-//! Shrinks an input that shows a mistake, by delta debugging (Zeller and Hildebrandt, IEEE TSE 2002).
+//! Shrinks a failing input by delta debugging (Zeller and Hildebrandt, IEEE TSE 2002).
 
-/// Removes items as long as the rest `fails`, which is called at most `most_runs` times. Unless these are used up, no single
-/// item of the result can be removed.
+/// Removes items as long as `fails` returns true for the remaining ones. Calls `fails` at most `most_runs` times.
+/// Unless that limit is reached, the result is minimal: no single item can be removed from it.
 pub fn smallest<T: Clone>(mut items: Vec<T>, most_runs: usize, mut fails: impl FnMut(&[T]) -> bool) -> Vec<T> {
     let (mut size, mut runs) = (items.len().div_ceil(2), 0);
     while size > 0 {

@@ -1,5 +1,5 @@
-//! Sizes in bytes, as people write and read them. Parses `512MiB` or `2g`, and shows sizes in few digits and counts in
-//! groups of three.
+//! Sizes in bytes, as people write and read them. Parses `512MiB` or `2g`, and formats rounded sizes and counts with
+//! thousands separators.
 
 use std::fmt;
 use std::str::FromStr;
@@ -70,7 +70,7 @@ pub fn signed(n: i64) -> String {
     format!("{}{}", if n < 0 { "-" } else { "" }, grouped(n.unsigned_abs()))
 }
 
-/// `1 part`, `2 parts`.
+/// A count followed by its noun in singular or plural: `1 part`, `2 parts`.
 pub fn counted(n: u64, thing: &str) -> String {
     format!("{} {thing}{}", grouped(n), if n == 1 { "" } else { "s" })
 }

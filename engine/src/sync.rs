@@ -1,4 +1,4 @@
-//! Locking that ignores poison, for this crate and those above it.
+//! Locking that ignores poison, for this crate and its dependents.
 
 use std::sync::Mutex;
 

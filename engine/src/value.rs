@@ -1,6 +1,7 @@
 //! Types of values that apps emit, and how each is stored in tables and encoded in runs.
 //!
-//! Implement [`Fixed`] for a plain type of your own; [`Value`] follows. [`Bytes`] is for values of any length.
+//! Implement [`Fixed`] for a plain type of your own; it then implements [`Value`] automatically. [`Bytes`] is for
+//! values of any length.
 
 #![warn(missing_docs)]
 
@@ -25,7 +26,7 @@ pub trait Value: Send + Sync + 'static {
     #[doc(hidden)]
     unsafe fn load<'a>(stored: &Self::Stored) -> Self::Ref<'a>;
 
-    /// Asks for the memory that a stored value refers to, which will be read soon.
+    /// Prefetches the memory that a stored value refers to.
     #[doc(hidden)]
     #[inline(always)]
     fn prefetch(_stored: &Self::Stored) {}
@@ -33,7 +34,7 @@ pub trait Value: Send + Sync + 'static {
     /// Appends the value's bytes.
     fn encode(value: Self::Ref<'_>, out: &mut Vec<u8>);
 
-    /// Calls `f` with the value's bytes, which it may write to `buffer` first.
+    /// Calls `f` with the value's bytes. May use `buffer` as scratch space to encode them.
     #[doc(hidden)]
     #[inline(always)]
     fn with_encoded(value: Self::Ref<'_>, buffer: &mut Vec<u8>, f: impl FnOnce(&[u8])) {

@@ -61,7 +61,8 @@ impl App for Distinct {
 /// [`Distinct`] without counts, which would take a quarter of the memory of its tables.
 struct Uncounted;
 
-/// Takes no memory, but is written as a count, because a job's tasks may run on releases that count in any case.
+/// A zero-sized value that is encoded as a count of 1. Other tasks of the job may run on a release that always counts
+/// records.
 #[derive(Clone, Copy)]
 struct Seen;
 

@@ -52,7 +52,8 @@ impl Grep {
 struct Search {
     /// Searches one record, which may contain line feeds.
     record: Regex,
-    /// Finds the same matches in a whole chunk of lines as in each line. `None` if the expression does not allow that.
+    /// Finds the same matches in a whole chunk of lines as in each line. `None` if the expression cannot be rewritten
+    /// that way.
     lines: Option<Regex>,
 }
 
@@ -200,8 +201,8 @@ impl App for Lines {
                 let end = memchr::memchr(b'\n', &text[found.start()..]).map_or(text.len(), |n| found.start() + n);
                 let line = &text[start..end];
                 let line = line.strip_suffix(b"\r").filter(|_| end < text.len()).unwrap_or(line);
-                // An empty match after the last line feed belongs to no line. One after a CR need not match the line
-                // without it.
+                // An empty match after the last line feed belongs to no line. An empty match after a CR may disappear
+                // once the CR is stripped, so the line is checked again.
                 if start < text.len() && (!found.is_empty() || regex.is_match(line)) {
                     put(line);
                 }

@@ -1,6 +1,5 @@
 //! The built-in apps. Apart from their rows for `--output-format`, they use only the public interface [`crate::app`].
-//! `text` holds
-//! what several of them share.
+//! `text` holds their shared helpers.
 
 mod distinct;
 mod grep;

@@ -73,7 +73,7 @@ impl Links {
     }
 }
 
-/// The character that a reference such as `&amp;` or `&#38;` stands for.
+/// Decodes a character reference such as `&amp;` or `&#38;`.
 fn character(reference: &Captures<'_>) -> Vec<u8> {
     let name = String::from_utf8_lossy(&reference[1]);
     let code = match &*name {

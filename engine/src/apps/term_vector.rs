@@ -39,8 +39,8 @@ impl App for TermVector {
         });
         let mut counts: Vec<_> = counts.into_iter().collect();
         counts.sort_unstable();
-        // The input's number, not its name, as two inputs may share a name. It also sorts documents in the order of
-        // the inputs.
+        // The key is the input's number, because two inputs may share a name. The number also sorts documents in input
+        // order.
         out.emit(&chunk.input().to_be_bytes(), &encode(&counts));
     }
 

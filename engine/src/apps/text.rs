@@ -54,7 +54,7 @@ fn unicode_bytes() -> ByteSet {
 
 /// Calls `f` with each word in a run of [`unicode_bytes`]. Bytes that are not UTF-8 end a word.
 fn unicode(token: &[u8], ignore_case: bool, f: &mut dyn FnMut(&[u8])) {
-    // Most words need no tables.
+    // Fast path: most words are plain ASCII and need no Unicode tables.
     if token.iter().all(u8::is_ascii_alphanumeric) {
         return if ignore_case { f(&token.to_ascii_lowercase()) } else { f(token) };
     }
@@ -65,8 +65,9 @@ fn unicode(token: &[u8], ignore_case: bool, f: &mut dyn FnMut(&[u8])) {
     }
 }
 
-/// Divides text at the word boundaries of Unicode (UAX #29), except between two letters or digits. There the standard
-/// has boundaries only in scripts without spaces between words, such as Thai, whose words only a dictionary can find.
+/// Divides text at the word boundaries of Unicode (UAX #29), except between two letters or digits. The standard puts
+/// boundaries between letters only in scripts without spaces between words, such as Thai, whose words only a dictionary
+/// can find.
 fn segment(text: &str, f: &mut dyn FnMut(&str)) {
     if !text.is_empty() && text.chars().all(char::is_alphanumeric) {
         return f(text);
@@ -77,7 +78,8 @@ fn segment(text: &str, f: &mut dyn FnMut(&str)) {
             word.end += part.len();
             continue;
         }
-        // Invisible characters, such as the direction marks of Arabic and Hebrew, belong to the character before them.
+        // The standard attaches invisible characters, such as the direction marks of Arabic and Hebrew, to the
+        // preceding character, so trim them off the word.
         let seen = text[word].trim_end_matches(is_invisible);
         if !seen.is_empty() {
             f(seen);

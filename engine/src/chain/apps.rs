@@ -1,5 +1,5 @@
-//! The apps that run the passes of a chain with a shuffle: one groups what it maps, one sorts datasets as they are, and
-//! one folds.
+//! The apps for the passes of a chain that shuffle. `Grouping` groups mapped pairs, `Sorting` sorts datasets without
+//! mapping them, and `Folding` folds values.
 
 use std::fmt::Display;
 use std::marker::PhantomData;
@@ -15,9 +15,9 @@ use crate::format::records::{self, DAMAGED};
 use crate::mem::hash::{Seed, partition_of, seeded_hash};
 use crate::steps::{Pass, Writes};
 
-/// A map function, with the table that it may look into.
+/// A map function. It also gets a table in which it may look up keys.
 pub(super) type Map = Arc<dyn Fn(&Chunk<'_>, &Table, Out<'_>) + Send + Sync>;
-/// A reduce function, with the values of both sides. Without a join, the second has none.
+/// A reduce function. It gets the values of both sides of a join; in other steps the second group is empty.
 pub(super) type Reduce = Arc<dyn Fn(&[u8], [Group<'_, Bytes>; 2], Out<'_>) + Send + Sync>;
 /// The reduce function of a step that folds.
 pub(super) type Finish<V> = Arc<dyn Fn(&[u8], V, Out<'_>) + Send + Sync>;
@@ -48,8 +48,8 @@ impl Mapper {
         if self.pass.reads.is_empty() { Format::Lines } else { records::FORMAT }
     }
 
-    /// The part of a key. Each pass divides a dataset by another hash: if its reader used the same, all keys of a part
-    /// would crowd into one range of its table.
+    /// The part of a key. Each pass partitions its dataset with a different hash seed. If the pass that reads the
+    /// dataset used the same seed, all keys of a part would crowd into one range of its hash table.
     #[inline(always)]
     fn partition(&self, key: &[u8], parts: u32) -> u32 {
         if parts == 1 { 0 } else { partition_of(seeded_hash(key, self.seed), parts) }
@@ -164,7 +164,8 @@ impl App for Grouping {
     }
 }
 
-/// Sorts the pairs of a dataset, or of the two sides of a join. They stay in their files, and take 16 bytes each.
+/// Sorts the pairs of a dataset, or of the two sides of a join. The pairs stay in their files; each takes 16 bytes of
+/// memory.
 pub(super) struct Sorting(pub(super) Functions);
 
 impl App for Sorting {

@@ -19,7 +19,8 @@ impl Chain {
         options: &Options,
         context: &Context<'_>,
     ) -> Result<Vec<Mistake>, Error> {
-        // That fails if the chain has too many steps, or records that cannot be stored.
+        // Prefer the unfused chain. Its audit fails if it has too many steps, or records that cannot be stored; then
+        // fall back to this chain.
         if let Some(Ok(found)) = self.unfused.as_ref().map(|unfused| unfused.audit(inputs, options, context)) {
             return Ok(found);
         }
@@ -72,7 +73,7 @@ impl Job for Audited {
                 mistake.is_certain = true;
             }
             let (mut found, is_certain) = (lock(&self.found), mistake.is_certain);
-            // The rounds of a step have the same functions.
+            // All rounds of a step run the same functions, so report each function only once.
             found.retain(|other| other.function != mistake.function);
             found.push(mistake);
             if is_certain {

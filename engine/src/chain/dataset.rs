@@ -24,14 +24,14 @@ impl<'p> Pair<'p> {
         &self.marked[SIDES.len()..]
     }
 
-    /// The value, marked as one of side 0 or 1.
+    /// The value with a prefix that identifies its side of a join, 0 or 1.
     #[inline(always)]
     pub(super) fn marked(self, side: usize) -> &'p [u8] {
         &self.marked[side..]
     }
 }
 
-/// The side and the value in the result of [`Pair::marked`].
+/// Splits the result of [`Pair::marked`] into side and value.
 #[inline(always)]
 pub(super) fn unmarked(marked: &[u8]) -> (usize, &[u8]) {
     match marked {
@@ -56,7 +56,8 @@ fn write_with_long_key(key: &[u8], value: &[u8], part: &mut Vec<u8>) {
     records::write_fields([&with_length, &SIDES, value, &[]], part);
 }
 
-/// Calls `f` with each pair in whole records of a part. `None` if they are damaged, or `f` says so.
+/// Calls `f` with each pair in `bytes`, which must hold whole records. Returns `None` if a record is damaged or `f`
+/// returns `None`.
 #[inline(always)]
 pub(super) fn read(bytes: &[u8], mut f: impl FnMut(Pair<'_>) -> Option<()>) -> Option<()> {
     records::read(
@@ -69,7 +70,7 @@ pub(super) fn read(bytes: &[u8], mut f: impl FnMut(Pair<'_>) -> Option<()>) -> O
     )
 }
 
-/// What `f` makes of the first pair of a part. `None` if it has none, or is damaged.
+/// Applies `f` to the first pair of a part. `None` if the part is empty or its first record is damaged.
 pub(super) fn first<T>(bytes: &[u8], f: impl Fn(Pair<'_>) -> T) -> Option<T> {
     let mut first = None;
     read(bytes, |pair| {
@@ -85,7 +86,7 @@ pub(crate) struct Slice<'s> {
     pub(super) pairs: usize,
 }
 
-/// Cuts parts into slices that threads can read at once.
+/// Cuts parts into slices that threads can read in parallel.
 pub(crate) fn slices<'p>(parts: &[&'p [u8]]) -> Vec<Slice<'p>> {
     let size = even_chunk(parts.iter().map(|part| part.len() as u64).sum());
     let cut =

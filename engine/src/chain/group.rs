@@ -8,7 +8,7 @@ use crate::app::{Bytes, Value, Values};
 use crate::mem::prefixed;
 use crate::scratch::{self, Mapping, Scratch};
 
-/// Bytes of a key's values that a thread holds: in its buffer, or as pages of their file.
+/// Bytes of a key's values that a thread keeps in memory, either in its buffer or as pages of the mapped file.
 const HELD: usize = 1 << 20;
 
 /// The values of a key, in input order. They can be read any number of times, and may be larger than memory.
@@ -88,8 +88,8 @@ impl<'g, V: Value> Iterator for GroupIter<'g, V> {
     }
 }
 
-/// Calls `f` with the groups of both sides. `unmarked` tells the side of a value. Values come in input order, so those of
-/// a side are consecutive.
+/// Calls `f` with the groups of both sides. `unmarked` splits a marked value into its side and its bytes. Values come
+/// in input order, so the values of each side are consecutive.
 #[inline(always)]
 pub(super) fn gather<V: for<'v> Value<Ref<'v> = &'v [u8]>>(
     values: &mut impl Values<V>,
@@ -97,7 +97,7 @@ pub(super) fn gather<V: for<'v> Value<Ref<'v> = &'v [u8]>>(
     (buffer, scratch): (&mut Vec<u8>, &dyn Scratch),
     f: impl FnOnce([Group<'_, Bytes>; 2]),
 ) -> Result<(), scratch::Error> {
-    // The bytes and the number of values of each side, and the bytes of both.
+    // The byte range and the number of values of each side, and the total bytes so far.
     let (mut sides, mut all): ([(Range<usize>, usize); 2], usize) = Default::default();
     // Fills the buffer with the next values. Returns whether there may be more.
     let mut fill = |buffer: &mut Vec<u8>| {

@@ -13,7 +13,7 @@ use crate::steps::flags::{InputFlags, PassFlags};
 use crate::steps::local::LocalJob;
 use crate::steps::{Graph, Pass, Steps};
 
-// No documentation comment: clap would take it for the help of the app.
+// Not a doc comment: clap would use that as the app's help.
 #[derive(clap::Args)]
 pub(crate) struct ChainFlags<F: clap::Args> {
     #[command(flatten)]

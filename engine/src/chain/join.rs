@@ -1,5 +1,5 @@
-//! Inner and left joins. Each has its function in two forms: for sorted groups, and for lookups in a small source. The
-//! driver of the steps chooses by size.
+//! Inner and left joins. Each is built in two forms: a reduce over sorted groups, and a map that looks up keys in the
+//! small source. The step driver picks one by the size of the sources.
 
 use std::sync::Arc;
 
@@ -9,11 +9,11 @@ use crate::app::Value;
 use crate::steps::Join;
 
 impl Chain {
-    /// Adds a step that calls `join` with each two values of the sources that have the same key.
+    /// Adds a step that calls `join` with every pair of a left and a right value that have the same key.
     ///
-    /// If a source takes at most 64 MiB in memory, the smaller one is held there and nothing is sorted: calls come in the
-    /// order of the other source. Otherwise, and in the last step of a job with `--reducers`, this is a [`Chain::join`]: they
-    /// come in the order of their keys.
+    /// If a source takes at most 64 MiB in memory, the smaller one is held there and nothing is sorted: calls come in
+    /// the order of the other source. Otherwise, and in the last step of a job with `--reducers`, the step runs as a
+    /// [`Chain::join`], and calls come in key order.
     pub fn inner_join<L: Value, R: Value, W: Show>(
         &mut self,
         name: &str,

@@ -71,7 +71,7 @@ pub struct Chain {
     steps: Vec<Code>,
     /// The first mistake that was made while building.
     mistake: Option<String>,
-    /// A chain with the same result and a step for each function, which audits prefer.
+    /// An equivalent chain with a separate step for each function. Audits use it if possible.
     pub(crate) unfused: Option<Arc<Chain>>,
 }
 
@@ -86,9 +86,9 @@ struct Code {
     probes: Vec<Map>,
     result: Type,
     repeat: Option<rounds::Repeat>,
-    /// What messages call its functions, if the user has not named the step.
+    /// Name of the step's functions in messages, if the user has not named the step.
     author: Option<String>,
-    /// Whether its reduce function has promised not to depend on the order of values.
+    /// Whether the reduce function must be independent of the order of values.
     commutes: bool,
 }
 
@@ -133,10 +133,10 @@ impl Chain {
     }
 
     /// Adds a step that combines the values of each key into one, and calls `reduce` with it. It holds one value for
-    /// each key, where [`Chain::reduce`] holds all.
+    /// each key, whereas [`Chain::reduce`] holds all values.
     ///
-    /// `combine` must be associative and commutative. Sums of floats are not quite: their last digits vary from run to
-    /// run. For the same bytes in each run, add integers.
+    /// `combine` must be associative and commutative. Float addition is not exactly associative, so the last digits of
+    /// such sums vary from run to run. Use integers if each run must give the same bytes.
     pub fn fold<V: Fixed, W: Show>(
         &mut self,
         name: &str,
@@ -155,7 +155,7 @@ impl Chain {
     /// Adds a step that calls `reduce` with each key of either source, and its values in both. One of the two groups may
     /// be empty, so this is a full join.
     ///
-    /// Both sources are sorted. [`Chain::inner_join`] and [`Chain::left_join`] spare that if one is small.
+    /// Both sources are sorted. [`Chain::inner_join`] and [`Chain::left_join`] avoid the sort if one source is small.
     pub fn join<L: Value, R: Value, W: Show>(
         &mut self,
         name: &str,
@@ -191,7 +191,7 @@ impl Chain {
         result
     }
 
-    /// Adds a step with the pairs of these datasets, one after the other. It must not be the last.
+    /// Adds a step that concatenates `datasets`. It must not be the last step of the chain.
     pub(crate) fn concat<V: Show>(&mut self, name: &str, datasets: &[Dataset<V>]) -> Dataset<V> {
         self.add(name, datasets.iter().map(|dataset| Source::from(*dataset).untyped).collect(), Reducer::Concat)
     }
@@ -211,17 +211,17 @@ impl Chain {
         Dataset::new(self.steps.len() - 1)
     }
 
-    /// Sets how a step writes its pairs where they go to no dataset.
+    /// Sets how a step writes its pairs when they go to an output instead of a dataset.
     pub(crate) fn write_as<V>(&mut self, step: Dataset<V>, write: WriteRecord) {
         self.steps[step.step].result.write = write;
     }
 
-    /// Sets what messages call the functions of a step.
+    /// Sets the name that messages use for the functions of a step.
     pub(crate) fn attribute<V>(&mut self, step: Dataset<V>, author: String) {
         self.steps[step.step].author = Some(author);
     }
 
-    /// Lets audits take it for a mistake if the result of a step depends on the order of its values.
+    /// Makes audits report a mistake if the result of a step depends on the order of its values.
     pub(crate) fn must_commute<V>(&mut self, step: Dataset<V>) {
         self.steps[step.step].commutes = true;
     }
@@ -256,7 +256,7 @@ impl Chain {
 
 impl Code {
     /// The inputs and datasets that the step reads, each with its source; `None` for a dataset that is looked up. In a
-    /// repeated step the start comes last, because the driver replaces the last source in each round.
+    /// repeated step, the start dataset comes last, because the driver replaces the last source in each round.
     fn reads(&self) -> impl Iterator<Item = (Origin, Option<&Untyped>)> {
         let lookups = self.sources.iter().filter_map(|source| Some((Origin::Step(source.lookup?), None)));
         let mut all = Vec::from_iter(self.sources.iter().map(|source| (source.origin, Some(source))).chain(lookups));

@@ -1,4 +1,4 @@
-//! The pairs that the functions of a chain emit, and their way into a shuffle, a dataset or the output.
+//! The pairs that the functions of a chain emit, and how they reach a shuffle, a dataset or the output.
 
 use std::fmt::Display;
 use std::io::Write as _;
@@ -29,7 +29,8 @@ impl<V: Value> Pairs<'_, V> {
         );
     }
 
-    /// Emits the key and the encoded value that `write` appends to an empty buffer. It returns the length of the key.
+    /// Emits the key and the encoded value that `write` appends to an empty buffer. `write` returns the length of the
+    /// key.
     #[inline(always)]
     pub(crate) fn emit_written<E>(&mut self, write: impl FnOnce(&mut Vec<u8>) -> Result<usize, E>) -> Result<(), E> {
         let Out { to, buffer } = &mut self.out;
@@ -37,7 +38,7 @@ impl<V: Value> Pairs<'_, V> {
         write(buffer).map(|len| to.emit(&buffer[..len], &buffer[len..]))
     }
 
-    /// Emits one encoded value under each of [`Chunk::tokens`].
+    /// Emits each of [`Chunk::tokens`] as a key with the same encoded value.
     pub(crate) fn emit_under_tokens(&mut self, chunk: &Chunk<'_>, set: &ByteSet, value: &[u8]) {
         match self.out.to.dataset {
             Some(_) => chunk.tokens(set, |token| self.out.to.emit(token, value)),
@@ -86,7 +87,8 @@ impl<'o> Out<'o> {
 /// Where pairs with encoded values go.
 pub(super) struct To<'t> {
     pub(super) sink: &'t mut dyn Sink,
-    /// Takes the pairs in place of `sink`, if they go to a dataset. That code is inlined, and knows the size of values.
+    /// Set if the pairs go to a dataset. They then bypass `sink`, so that the write is inlined and specialised for the
+    /// size of the values.
     pub(super) dataset: Option<&'t mut Unflushed>,
 }
 
@@ -122,8 +124,8 @@ pub(super) trait Sink {
 
 /// A type of values that a step's result can have. Results are written as lines: the key, and the fields of the value.
 ///
-/// Numbers and [`Bytes`] are one field, tuples have those of their members, and `()` has none. Bytes are written as they
-/// are, even tabs and line ends.
+/// Numbers and [`Bytes`] are one field, a tuple has the fields of its members, and `()` has none. Bytes are written as
+/// they are, even tabs and line ends.
 pub trait Show: Value {
     /// Appends the fields of a value, each after a tab.
     fn show(value: Self::Ref<'_>, line: &mut Vec<u8>);
@@ -239,7 +241,7 @@ impl Writer {
     }
 }
 
-/// Writes pairs to an output as text. Those of a dataset bypass it ([`To::dataset`]), and it only flushes them.
+/// Writes pairs to an output as text. Pairs for a dataset bypass this sink ([`To::dataset`]), which only flushes them.
 struct Written<'w, 'o> {
     writer: Writer,
     output: &'w mut Output<'o>,

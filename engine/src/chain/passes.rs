@@ -18,10 +18,11 @@ use crate::steps::{Load, LookupJob, Pass, Work, Writes};
 
 /// The dataset in which a pass looks up keys.
 struct LookedUp {
-    /// Its number among those that the pass reads.
+    /// Its index among the datasets that the pass reads.
     dataset: usize,
     is_valid: IsValid,
-    /// For `map_with`, the step whose result it is. The side that a join broadcasts is never too large.
+    /// For `map_with`, the step that produced the dataset, named in the error if it is too large. `None` for a
+    /// broadcast join, whose small side always fits.
     step: Option<String>,
 }
 
@@ -34,7 +35,8 @@ impl Chain {
         let (chain, own) = (self.clone(), pass.clone());
         let load: Load = Box::new(move |parts, options, exec| {
             let slices = dataset::slices(parts);
-            // Datasets leave a pass at least three quarters of the job's memory, so this is at least a quarter of it.
+            // Stored datasets take at most a quarter of the job's memory, and the pass gets the rest. So a third of the
+            // pass's memory is at least a quarter of the job's.
             let most = lookup::MAX_BYTES.min(options.memory / 3);
             match step.as_ref().filter(|_| Table::size(&slices) > most) {
                 Some(step) => Err(too_large(step, Size(most))),
@@ -55,7 +57,7 @@ impl Chain {
         Some(LookedUp { dataset, is_valid: result.is_valid, step: Some(name.clone()) })
     }
 
-    /// The job of a pass whose map function looks into `table`. `None` if the chain has no such pass.
+    /// The job of a pass whose map function looks up keys in `table`. `None` if the chain has no such pass.
     fn job_with(&self, pass: &Pass, table: Table) -> Option<Box<dyn Job>> {
         let code = self.steps.get(pass.step)?;
         let writer = if pass.writes == Writes::Dataset { Writer::Dataset } else { Writer::Text(code.result) };

@@ -1,4 +1,4 @@
-//! When a repeated step of a chain ends.
+//! The conditions that end a repeated step of a chain.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -6,12 +6,12 @@ use std::sync::Arc;
 use crate::app::Value;
 use crate::steps::{self, Until};
 
-/// Whether two encoded values count as the same.
+/// Whether two encoded values are close enough to count as converged.
 pub(super) type IsStable = Arc<dyn Fn(&[u8], &[u8]) -> bool + Send + Sync>;
 
 /// How often [`Chain::repeat`](super::Chain::repeat) runs a step whose result has values of type `V`.
 ///
-/// If a step has not converged in its last round, the job goes on with a note.
+/// If a step has not converged in its last round, the job reports a note and continues.
 pub struct Rounds<V> {
     limit: steps::Repeat,
     is_stable: Option<IsStable>,
@@ -24,13 +24,13 @@ impl<V: Value> Rounds<V> {
         Self::new(rounds, None, None)
     }
 
-    /// Until a round leaves this [counter](super::Pairs::count) at zero, and at most `most` rounds.
+    /// Repeats until a round leaves this [counter](super::Pairs::count) at zero, for at most `most` rounds.
     pub fn until_zero(counter: &str, most: u64) -> Self {
         Self::new(most, Some(Until::Counter(counter.into())), None)
     }
 
-    /// Until no key has appeared or gone in a round and `is_stable` holds for each value before and after it, and at
-    /// most `most` rounds. This takes another shuffle in each round, which a counter does not.
+    /// Repeats until a round neither adds nor removes a key, and `is_stable` holds for each value before and after the
+    /// round, for at most `most` rounds. Unlike a counter, this check costs an extra shuffle per round.
     pub fn until(is_stable: impl Fn(V::Ref<'_>, V::Ref<'_>) -> bool + Send + Sync + 'static, most: u64) -> Self {
         let is_stable: IsStable = Arc::new(move |before, after| {
             V::decode(before).zip(V::decode(after)).is_some_and(|(before, after)| is_stable(before, after))

@@ -1,4 +1,4 @@
-//! Byte strings as the values of a shuffle, for steps that group what they map.
+//! Byte strings as the values of a shuffle, for steps that group their mapped pairs.
 
 use std::hint::select_unpredictable;
 
@@ -16,8 +16,9 @@ const ELSEWHERE: u64 = 0xff;
 /// Like [`Bytes`], but short values are stored in place, so that reducers do not miss the cache for each of them.
 pub(super) enum ShortBytes {}
 
-/// Two little-endian words. The last byte is the length of a value in the bytes before it. If it is [`ELSEWHERE`], the
-/// words are the value's address and length. An enum would be copied in pieces, which stalls the loads after it.
+/// Two little-endian words. For an inline value, the last byte is its length, and the bytes before hold its content. If
+/// the last byte is [`ELSEWHERE`], the words are the value's address and length. An enum would be copied in pieces,
+/// which stalls the loads after it.
 #[derive(Clone, Copy)]
 pub(super) struct Stored([u64; 2]);
 

@@ -49,10 +49,11 @@ impl<V: Value> Dataset<V> {
         Source::new(Origin::Step(self.step), Some(map), None)
     }
 
-    /// Like [`Dataset::map`], and `map` can look up keys in `other`. This joins two datasets without sorting them.
+    /// Like [`Dataset::map`], but `map` can also look up keys in `other`. This joins two datasets without sorting them.
     ///
-    /// Each machine holds all of `other` in memory, with 20 bytes more for each pair. The job fails if that exceeds a
-    /// third of the memory that datasets leave to the pass, or 4 GiB. That is at least a quarter of the job's.
+    /// Each machine holds all of `other` in memory, plus 20 bytes per pair. The job fails if that exceeds 4 GiB, or a
+    /// third of the memory that stored datasets leave to the pass. That third is at least a quarter of the job's
+    /// memory.
     pub fn map_with<L: Value, W: Value>(
         self,
         other: Dataset<L>,
@@ -63,7 +64,7 @@ impl<V: Value> Dataset<V> {
 }
 
 impl Dataset<Bytes> {
-    /// Like [`Dataset::map`], and `map` gets all pairs of a chunk at once.
+    /// Like [`Dataset::map`], but `map` gets all pairs of a chunk at once.
     pub(crate) fn map_chunks(
         self,
         map: impl Fn(&[(&[u8], &[u8])], &mut Pairs<'_, Bytes>) + Send + Sync + 'static,
@@ -84,7 +85,7 @@ impl Dataset<Bytes> {
         Source::new(Origin::Step(self.step), Some(map), None)
     }
 
-    /// Like [`Dataset::map`], and in place of its key `map` gets the place of a pair: the number of its part, and its offset.
+    /// Like [`Dataset::map`], but `map` gets each pair's position instead of its key: its part number and its offset.
     pub(crate) fn map_places(
         self,
         map: impl Fn([u64; 2], &[u8], &mut Pairs<'_, Bytes>) + Send + Sync + 'static,
@@ -103,13 +104,13 @@ impl Dataset<Bytes> {
         Source::new(Origin::Step(self.step), Some(map), None)
     }
 
-    /// Like [`Dataset::map_with`], and `map` gets several values at a time, without their keys.
+    /// Like [`Dataset::map_with`], but `map` gets several values at a time, without their keys.
     pub(crate) fn map_batches_with(
         self,
         other: Self,
         map: impl Fn(&[&[u8]], Lookup<'_, Bytes>, &mut Pairs<'_, Bytes>) + Send + Sync + 'static,
     ) -> Source<Bytes> {
-        /// Values of a batch. All that is made of them should stay in the first cache.
+        /// Number of values in a batch. Small enough for everything computed from them to stay in the L1 cache.
         const BATCH: usize = 64;
         let map: Map = Arc::new(move |chunk, table, out| {
             let (mut out, mut bytes, mut ends) = (out.typed(), Vec::new(), vec![0]);
@@ -157,12 +158,12 @@ impl<V: Value> Source<V> {
         }
     }
 
-    /// The same pairs, whose values are encodings of `W`.
+    /// Reinterprets the encoded values as values of type `W`.
     pub(crate) fn retyped<W: Value>(self) -> Source<W> {
         Source { untyped: Untyped { is_valid: pairs::is_valid::<W>, ..self.untyped }, values: PhantomData }
     }
 
-    /// Says whether its map function takes the typed rows of Parquet files.
+    /// Sets whether the map function takes the typed rows of Parquet files.
     pub(crate) fn taking_batches(mut self, takes_batches: bool) -> Self {
         self.untyped.takes_batches = takes_batches;
         self

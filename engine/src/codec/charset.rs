@@ -23,7 +23,8 @@ impl Encoding {
 
     /// Detects UTF-16 without a byte order mark: every other byte at the start is NUL, as in ASCII text.
     pub(crate) fn guessed(head: &[u8]) -> Option<Self> {
-        /// Minimum and maximum number of characters to examine. Fewer may be binary data; later ones need not be ASCII.
+        /// Minimum and maximum number of characters to examine. A shorter match may be binary data, and characters
+        /// after the maximum need not be ASCII.
         const MIN_PAIRS: usize = 4;
         const MAX_PAIRS: usize = 32;
         let pairs = head.as_chunks::<2>().0;

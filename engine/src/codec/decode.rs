@@ -45,7 +45,7 @@ pub struct Decoder<'s> {
     state: State,
     /// Whether the last frame was a block of bgzip with content.
     awaits_end_mark: bool,
-    /// Is called if such a block ends the file.
+    /// Called if the file ends after such a block, without bgzip's end mark.
     unmarked_end: Box<dyn Fn() + Send + 's>,
 }
 
@@ -70,7 +70,7 @@ enum Next {
 }
 
 impl<'s> Decoder<'s> {
-    /// A decoder of `inner`. Errors call the file `name`.
+    /// Creates a decoder of `inner`. `name` identifies the file in errors.
     ///
     /// # Errors
     ///
@@ -80,8 +80,9 @@ impl<'s> Decoder<'s> {
         Ok(Self { codec, kind, name, state: State::Fresh, awaits_end_mark: false, unmarked_end })
     }
 
-    /// A decoder that also accepts the long windows of zstd, as far as they fit into `windows`. It calls `unmarked_end` for a
-    /// file of bgzip without its end mark. That is no error, because early versions of bgzip wrote none.
+    /// Creates a decoder that also accepts long zstd windows, as long as they fit into `windows`. It calls
+    /// `unmarked_end` if a bgzip file lacks its end mark. That is not an error, because early versions of bgzip wrote
+    /// no end mark.
     pub(crate) fn within(
         kind: Compression,
         inner: Box<dyn Read + Send + 's>,
@@ -272,7 +273,7 @@ fn recognise(kind: Compression, head: &[u8]) -> Next {
         Compression::Bzip2 => BZIP2_MAGIC,
         Compression::Lz4 => LZ4_MAGIC,
         Compression::Lzw => LZW_MAGIC,
-        // The method of all streams is 8; the high bits are the size of the window.
+        // The low four bits are the compression method, always 8. The high bits encode the window size.
         Compression::Deflate if head.first().is_some_and(|byte| byte & 15 == 8) => &[],
         Compression::Deflate => &[0x78],
         // Each block begins with its length.
@@ -291,7 +292,7 @@ fn recognise(kind: Compression, head: &[u8]) -> Next {
 }
 
 /// Whether a gzip member is a block of bgzip, other than the empty one of 28 bytes that ends a file (SAM specification,
-/// section 4.1). Its extra field `BC` has its size minus 1.
+/// section 4.1). The extra field `BC` holds the block's size minus 1.
 fn is_bgzip_content(head: &[u8]) -> bool {
     matches!(*head, [_, _, _, 4, .., 6, 0, b'B', b'C', 2, 0, low, high] if u16::from_le_bytes([low, high]) > 27)
 }

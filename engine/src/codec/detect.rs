@@ -25,7 +25,7 @@ pub struct Foreign {
     pub unpacker: &'static str,
 }
 
-/// Formats that are no [`Compression`], but that jobs read.
+/// Formats that jobs can read although they are not a [`Compression`].
 pub(crate) const XZ: Foreign = Foreign { format: "xz data", unpacker: "xz -d" };
 pub(crate) const PARQUET: Foreign = Foreign { format: "a Parquet file", unpacker: "parquet-tools cat" };
 
@@ -70,7 +70,8 @@ static LETTERS: [(&[u8], Foreign); 3] = [
     (b"ORC", Foreign { format: "an ORC file", unpacker: "pyarrow.orc.read_table" }),
 ];
 
-/// Unsupported formats without a magic number, or whose files may be cut before it: file extension, then the fields of `Foreign`.
+/// Unsupported formats without a magic number, or whose files may be truncated before it: file extension, then the
+/// fields of `Foreign`.
 static FOREIGN_NAMES: [(&str, &str, &str); 10] = [
     ("7z", "a 7z archive", "7z x"),
     ("tar", "a tar archive", "tar -xf"),
@@ -84,7 +85,8 @@ static FOREIGN_NAMES: [(&str, &str, &str); 10] = [
     ("xlsx", "a spreadsheet", "soffice --headless --convert-to csv"),
 ];
 
-/// Formats that lie among text files in folders of sources and documents. They cost a job a note, not its result.
+/// Binary formats that are common among text files in source and document folders. They cause a note, but do not fail
+/// the job.
 static MEDIA: [(&[u8], &str); 7] = [
     (b"%PDF-", "a PDF document"),
     (b"\x89PNG\r\n", "a PNG image"),
@@ -95,7 +97,7 @@ static MEDIA: [(&[u8], &str); 7] = [
     (b"OggS\0", "a sound file"),
 ];
 
-/// The name of the format, if `head` begins an image, a program or the like.
+/// The name of the format, if `head` is the start of an image, a program or the like.
 pub(crate) fn media(head: &[u8]) -> Option<&'static str> {
     MEDIA.iter().find(|(mark, _)| head.starts_with(mark)).map(|(_, format)| *format)
 }
@@ -127,7 +129,7 @@ pub fn detect(name: &Path, head: &[u8]) -> Result<Option<Compression>, Foreign> 
     if matches!(head, [0x78, 0x01 | 0xda, ..]) && !is_text(head) {
         return Ok(Some(Compression::Deflate));
     }
-    // An empty file is no text, nor is one that ends within a magic number: both may be truncated.
+    // Do not treat a file as text if it is empty or ends within a magic number: it may be truncated.
     let is_whole_text = !may_be_marked(head) && !matches!(head, [0x78, 0x01 | 0xda, ..]) && is_text(head);
     if extension.eq_ignore_ascii_case("xz") && !is_whole_text {
         return Err(XZ);
@@ -147,8 +149,8 @@ pub fn detect(name: &Path, head: &[u8]) -> Result<Option<Compression>, Foreign> 
     }
 }
 
-/// The codec whose magic number begins the data. Text never begins with one: they contain control characters or bytes
-/// that are not UTF-8, except that of bzip2, which has ten bytes.
+/// The codec whose magic number begins the data. Text never begins with a magic number: each contains control
+/// characters or bytes that are not UTF-8, except bzip2's, which is ten bytes long.
 fn marked(head: &[u8]) -> Option<Compression> {
     let byte = |at: usize| head.get(at).copied().unwrap_or_default();
     match head {
@@ -177,8 +179,8 @@ pub(crate) fn may_be_marked(head: &[u8]) -> bool {
         && marks.into_iter().chain([&b"PAR1"[..]]).chain(FOREIGN.iter().filter(|f| f.0 == 0).map(|f| f.1)).any(begins)
 }
 
-/// Whether these first bytes are text in UTF-8, in a legacy encoding or in marked UTF-16: without control characters
-/// except white space and escape sequences.
+/// Whether these first bytes are text in UTF-8, in a legacy encoding or in UTF-16 with a byte order mark. Other than in
+/// UTF-16, text has no control characters except white space and escape sequences.
 fn is_text(head: &[u8]) -> bool {
     let is_control = |byte: &u8| matches!(byte, 0..=8 | 14..=26 | 28..=31 | 127);
     head.starts_with(b"\xff\xfe") || head.starts_with(b"\xfe\xff") || !head.iter().any(is_control)

@@ -47,7 +47,7 @@ impl<W: Write> Encoder<W> {
                 let encoder = ZlibEncoder::new(inner, flate2::Compression::new(ZLIB_LEVEL));
                 Stream::Zlib(ZlibBlocks { encoder, block: Vec::new() })
             }
-            // The level is the size of a block, and the tool's own default.
+            // In bzip2 the level sets the block size. The highest level is the tool's own default.
             Compression::Bzip2 => Stream::Bzip2(bzip2::write::BzEncoder::new(inner, bzip2::Compression::best())),
             Compression::Zstd => {
                 let mut encoder = zstd::stream::write::Encoder::new(inner, ZSTD_LEVEL)?;

@@ -70,7 +70,7 @@ impl<'s> Codec<'s> for Zlib<'s> {
             let (taken, given) = (self.decoder.total_in(), self.decoder.total_out());
             let status = self.decoder.decompress(input, out, FlushDecompress::None);
             let status = status.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-            // Both counts are bounded by the slices lent above.
+            // Both counts are bounded by the lengths of `input` and `out`, so they fit in a `usize`.
             self.compressed.consume((self.decoder.total_in() - taken) as usize);
             self.ended = status == Status::StreamEnd;
             let given = self.decoder.total_out() - given;
@@ -90,15 +90,15 @@ struct Zstd<'s> {
     compressed: Compressed<'s>,
     ended: bool,
     windows: Windows,
-    /// Bytes of the frame's window, and those that were decoded of the frame.
+    /// The frame's window size, and the number of bytes decoded from the frame so far.
     window: u64,
     decoded: u64,
 }
 
-/// The largest window that zstd writes.
+/// Base-2 logarithm of the largest window that zstd writes.
 const LONGEST_WINDOW_LOG: u32 = 31;
 
-/// Bytes of the window of a frame with this header (RFC 8878, section 3.1.1.1). A frame of one segment has its whole
+/// Window size in bytes of a frame with this header (RFC 8878, section 3.1.1.1). A frame of one segment has its whole
 /// content in the window.
 fn zstd_window(header: &[u8]) -> u64 {
     match *header {
@@ -187,7 +187,7 @@ impl<'s> Codec<'s> for Bzip2<'s> {
             let input = self.compressed.fill_buf()?;
             let at_end = input.is_empty();
             let (taken, given, status) = Self::step(&mut self.decoder, input, out)?;
-            // Both counts are bounded by the slices lent above.
+            // Both counts are bounded by the lengths of `input` and `out`, so they fit in a `usize`.
             self.compressed.consume(taken as usize);
             self.ended = status == bzip2::Status::StreamEnd;
             if status == bzip2::Status::MemNeeded {

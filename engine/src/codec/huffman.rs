@@ -1,13 +1,13 @@
 //! Lookup tables for the Huffman codes of deflate (RFC 1951, sections 3.2.2 and 3.2.5). `inflate` uses them
 //! for the codes that the table of `phrase` lacks.
 //!
-//! The next bits of the input are an index into a table. Its entry says what the symbol stands for and how many bits it
-//! takes, its extra bits included. The rare codes that are longer than the index take a second lookup.
+//! The next bits of the input are an index into a table. The entry there holds the decoded symbol and its length in
+//! bits, including extra bits. The rare codes that are longer than the index take a second lookup.
 
 /// Longest code, in bits.
 const LONGEST: usize = 15;
 
-/// What a code stands for. From the low bits up: 8 bits for the length of the code with its extra bits, 6 for the
+/// The decoded form of a code. From the low bits up: 8 bits for the length of the code with its extra bits, 6 for the
 /// length of the code, 2 for flags, and 16 for a value, to which the extra bits are added.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Entry(u32);
@@ -16,7 +16,7 @@ impl Entry {
     const LITERAL: u32 = 1 << 14;
     /// Neither a literal nor a length or distance.
     const RARE: u32 = 1 << 15;
-    /// The value is where the entries for the remaining bits begin.
+    /// Links to the second-level table. The value is the index at which the entries for the remaining bits begin.
     const LINK: u32 = Self::RARE | Self::LITERAL;
     const INVALID: Self = Self(Self::RARE);
     const END: Self = Self(Self::RARE | 1 << 16);
@@ -49,12 +49,12 @@ impl Entry {
         }
     }
 
-    /// A symbol that stands for its own number.
+    /// A symbol that decodes to its own number.
     pub(super) fn plain(symbol: usize) -> Self {
         Self::new(Self::LITERAL, symbol, 0)
     }
 
-    /// Only for an entry that is not rare.
+    /// Valid only if the entry is not rare.
     #[inline(always)]
     pub(super) fn is_literal(self) -> bool {
         self.0 & Self::LITERAL != 0
@@ -86,14 +86,15 @@ impl Entry {
         (self.0 >> 16) as usize
     }
 
-    /// The length or distance. `bits` begin with the code; `low_bits` keeps as many as its count's low byte says.
+    /// The length or distance. `bits` must begin with the code. `low_bits(word, n)` must return the lowest bits of
+    /// `word`; the low byte of `n` is their number.
     #[inline(always)]
     pub(super) fn value(self, bits: u64, low_bits: impl Fn(u64, u32) -> u64) -> usize {
         self.base() + low_bits(bits, self.0).wrapping_shr(self.0 >> 8) as usize
     }
 }
 
-/// The symbols of a code that are not rare, by the length of their codes. Each has its bits and its entry.
+/// The symbols of a Huffman code, except the rare ones, grouped by code length. Each has its bit pattern and its entry.
 #[derive(Default)]
 pub(super) struct Code([[Vec<(usize, Entry)>; 2]; LONGEST + 1]);
 
@@ -133,11 +134,12 @@ impl<const SIZE: usize> Table<SIZE> {
     }
 
     /// Fills the table from the length of each symbol's code: 0 to 15, for at most 288 symbols. Returns false if the
-    /// lengths describe no code. As in zlib, a code may leave bit patterns unused only if no code is longer than one bit.
+    /// lengths do not form a valid Huffman code. As in zlib, a code may leave bit patterns unused only if no code is
+    /// longer than one bit.
     pub(super) fn fill(&mut self, lengths: &[u8], entry: impl Fn(usize) -> Entry) -> bool {
         let mut counts = [0usize; LONGEST + 1];
         lengths.iter().for_each(|len| counts[usize::from(*len)] += 1);
-        // The next code of each length, and the next place for its symbol, in the order of codes.
+        // For each length: its first code, and the next index for its symbols in `ordered`.
         let (mut codes, mut places) = ([0; LONGEST + 2], [0; LONGEST + 2]);
         for len in 1..=LONGEST {
             codes[len + 1] = (codes[len] + counts[len]) << 1;
@@ -158,11 +160,11 @@ impl<const SIZE: usize> Table<SIZE> {
         let mut symbols = ordered.into_iter().map(usize::from);
         for len in 1..=LONGEST {
             if len <= Self::BITS {
-                // Shorter codes are found whatever the next bit is.
+                // Double the table, so that shorter codes match for both values of the next bit.
                 self.first.copy_within(..1 << (len - 1), 1 << (len - 1));
             }
             for (code, symbol) in (codes[len]..codes[len] + counts[len]).zip(&mut symbols) {
-                // Codes are stored from their highest bit on, and bytes are read from their lowest.
+                // Reverse the code: deflate stores it highest bit first, but input is read lowest bit first.
                 let bits = usize::from((code as u16).reverse_bits() >> (16 - len));
                 let entry = Entry(entry(symbol).0 + (len << 8 | len) as u32);
                 self.put(bits, len, entry);

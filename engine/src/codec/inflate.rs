@@ -1,8 +1,8 @@
-//! Decodes a deflate stream (RFC 1951). One thread must decode all of a file, so this sets the pace of a job over one
-//! large `.gz`. `gzip` reads what surrounds the stream.
+//! Decodes a deflate stream (RFC 1951). One thread must decode all of a file, so this is the bottleneck of a job over
+//! one large `.gz`. `gzip` parses the header and trailer around the stream.
 //!
-//! Each step decodes into a buffer of fixed size, after the last 32 KiB of the step before. Both the input and the
-//! buffer have slack, so that bits are loaded and matches copied in whole words.
+//! Each step decodes into a buffer of fixed size, which begins with the last 32 KiB of earlier output. Both the input
+//! and the buffer have slack, so that bits are loaded and matches copied in whole words.
 
 use std::hint::{cold_path, select_unpredictable};
 use std::io::{self, BufRead};
@@ -19,9 +19,9 @@ const WINDOW: usize = 32 << 10;
 const FULL: usize = WINDOW + (128 << 10);
 /// Number of bytes that are copied at a time.
 const WORD: usize = 32;
-/// Has room for the last match, and for the word that is copied beyond its end.
+/// Buffer size in bytes. Leaves room for the last match, and for the word that is copied beyond its end.
 const BUFFER: usize = FULL + 512;
-/// Bytes of input that a step begins with, unless the file ends. More than the longest header of a block.
+/// Minimum bytes of input at the start of a step, except at the end of the file. Exceeds the longest block header.
 const LOOKAHEAD: usize = 1024;
 
 /// The decoder of one stream.
@@ -31,11 +31,11 @@ pub(super) struct Inflater {
     literals: Table<{ 1 << 11 }>,
     distances: Table<{ 1 << 9 }>,
     phrases: Phrases,
-    /// The code in which a header gives the lengths of the others.
+    /// The code that a block header uses for the code lengths of the other two tables.
     lengths: Table<{ 1 << 7 }>,
     /// Number of bytes that were decoded since the tables were filled.
     coded: usize,
-    /// Whether the tables hold the codes that the format defines.
+    /// Whether the tables hold deflate's fixed Huffman codes.
     has_fixed_codes: bool,
     buffer: Box<[u8; BUFFER]>,
     /// Number of bytes in the buffer.
@@ -91,7 +91,7 @@ impl Inflater {
         let start = self.len;
         while self.len == start && self.next != Next::End {
             let input = compressed.at_least(LOOKAHEAD)?;
-            // Zeros follow the end of the file, so that its last codes are decoded like all others.
+            // Pad the end of the file with zeros, so that its last codes are decoded like all others.
             let (len, last_bytes) = (input.len(), (input.len() < LOOKAHEAD).then(|| [input, &[0; 16]].concat()));
             let mut bits = Bits::at(last_bytes.as_deref().unwrap_or(input), self.used_bits);
             let step = match self.next {
@@ -102,7 +102,7 @@ impl Inflater {
                 Next::Codes => self.codes(&mut bits, low_bits),
                 Next::Header | Next::End => self.header(&mut bits),
             };
-            // These zeros may look like anything.
+            // If the step consumed padding, the file is truncated, whatever the zeros decoded to.
             let used = bits.position();
             if used > 8 * len {
                 compressed.consume(len);
@@ -116,7 +116,7 @@ impl Inflater {
         Ok(self.len - start)
     }
 
-    /// The last `n` bytes that were decoded; at most as many as the last call of [`Inflater::decode`] counted.
+    /// The last `n` bytes that were decoded; `n` must not exceed the last result of [`Inflater::decode`].
     pub(super) fn last(&self, n: usize) -> &[u8] {
         &self.buffer[self.len - n..self.len]
     }
@@ -139,7 +139,7 @@ impl Inflater {
                     Err("invalid length of a block")
                 };
             }
-            // A log that is flushed after each line has a block for each.
+            // Keep the tables: a log that is flushed after each line has one such block per line.
             1 if self.has_fixed_codes => return Ok(Next::Codes),
             1 => {
                 for (symbols, len) in [(0..288, 8), (144..256, 9), (256..280, 7), (288..320, 5)] {
@@ -157,7 +157,8 @@ impl Inflater {
         if !is_valid {
             return Err(INVALID_LENGTHS);
         }
-        // A block is likely to be as long as the one before. The first may take all input, and the fixed codes any blocks.
+        // Estimate the block's length from the previous block. Assume all buffered input for the first block, and for
+        // the fixed codes, whose tables may serve many blocks.
         let bytes = match std::mem::take(&mut self.coded) {
             before @ 1.. if !self.has_fixed_codes => before,
             _ => 4 * bits.input.len(),
@@ -177,7 +178,7 @@ impl Inflater {
     #[cfg(target_arch = "x86_64")]
     #[target_feature(enable = "avx2,bmi1,bmi2")]
     fn codes_avx2(&mut self, input: &mut Bits<'_>) -> Step {
-        // The compiler does not see that the instruction needs no mask for its count.
+        // Call `bzhi` directly: the compiler would mask the count, which the instruction does not need.
         self.codes(input, |word, n| std::arch::x86_64::_bzhi_u64(word, n))
     }
 
@@ -193,10 +194,11 @@ impl Inflater {
             if len >= FULL || bits.loaded > end {
                 break Ok(Some(Next::Codes));
             }
-            // A length and a distance take at most 48 of these 56 bits. All 64 are loaded, so the next index is left.
+            // A refill counts at least 56 bits, and a length and a distance take at most 48. All 64 bits of the word
+            // are loaded, so enough remain for the next table index.
             bits.refill_from(bits.input[bits.loaded..].first_chunk().copied().unwrap_or_default());
-            // No processor can predict whether literals or a match come next, so both are written: the match over the
-            // literals, or else any bytes behind them.
+            // A branch on literals or match would be unpredictable, so always write both. A match overwrites the
+            // literals. For literals, the copy puts arbitrary bytes after them, which later output overwrites.
             let distance = phrase.distance(bits.word, low_bits);
             let (to, distance) = select_unpredictable(phrase.is_literal(), (len + 2, len), (len, distance));
             let next = phrases.get(bits.word >> phrase.bits());
@@ -232,7 +234,7 @@ impl Inflater {
     }
 }
 
-/// What follows a step, or what is wrong with the input.
+/// The state after a step, or a description of the defect in the input.
 type Step = Result<Next, &'static str>;
 
 const INVALID_LENGTHS: &str = "invalid lengths of codes";
@@ -305,14 +307,14 @@ impl<'i> Bits<'i> {
         8 * self.loaded - self.count as usize
     }
 
-    /// Fills the word, and counts at least 56 of its bits.
+    /// Refills `word`, so that `count` is at least 56.
     #[inline(always)]
     fn refill(&mut self) {
         let rest = self.input.get(self.loaded..).unwrap_or_default();
         self.refill_from(rest.first_chunk().copied().unwrap_or_else(|| padded(rest)));
     }
 
-    /// The same with the next eight bytes of the input.
+    /// Like `refill`, with the next eight bytes of the input already loaded.
     #[inline(always)]
     fn refill_from(&mut self, next: [u8; 8]) {
         self.word |= u64::from_le_bytes(next) << self.count;

@@ -4,7 +4,7 @@
 use std::io::{self, BufRead, Read};
 use std::sync::Arc;
 
-/// Bytes of one read call: few enough to stay in the L2 cache, enough to make calls rare.
+/// Bytes per read call: small enough to stay in the L2 cache, large enough to make calls rare.
 const BUFFER_LEN: usize = 128 << 10;
 
 pub(super) struct Compressed<'s> {
@@ -44,7 +44,7 @@ impl<'s> Compressed<'s> {
         self.at_least(len).map(|bytes| &bytes[..len.min(bytes.len())])
     }
 
-    /// Like [`Compressed::peek`], but with all further bytes that were read.
+    /// Like [`Compressed::peek`], but returns all buffered bytes, which may be more than `len`.
     pub(super) fn at_least(&mut self, len: usize) -> io::Result<&[u8]> {
         debug_assert!(len <= BUFFER_LEN);
         while self.end - self.start < len && self.refill()? > 0 {}

@@ -127,7 +127,7 @@ impl<'s> Walker<'s> {
                 self.content_checksum = flags & 0x04 != 0;
                 let content_size = if flags & 0x08 != 0 { 8 } else { 0 };
                 let dictionary_id = if flags & 0x01 != 0 { 4 } else { 0 };
-                // Block size byte and header checksum around the optional fields.
+                // The 2 bytes are the block size before the optional fields, and the header checksum after them.
                 self.enter(Field::Descriptor, 2 + content_size + dictionary_id);
             }
             Field::Descriptor | Field::Block => self.enter(Field::BlockSize, 4),

@@ -93,7 +93,8 @@ impl<'s> Lzw<'s> {
         let known = self.prefixes.len();
         let mut at = code;
         match self.before {
-            // The code is not in the table yet: its string is the previous string, followed by the first byte of that.
+            // The code is not in the table yet: its string is the previous string, followed by that string's first
+            // byte.
             Some((before, first)) if usize::from(code) == known => {
                 self.content.push(first);
                 at = before;

@@ -152,8 +152,8 @@ impl FromStr for Compression {
 
 /// Why a compressed input could not be read to its end.
 ///
-/// A [`Decoder`] returns it inside an [`io::Error`]. To get it back, use `error.get_ref().and_then(|e|
-/// e.downcast_ref::<compress::Error>())`.
+/// A [`Decoder`] returns it inside an [`io::Error`]. To get it back, use
+/// `error.get_ref().and_then(|e| e.downcast_ref::<codec::Error>())`.
 #[derive(Clone, Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the error messages explain the fields")]
 pub enum Error {
@@ -167,7 +167,7 @@ pub enum Error {
         compression: Compression,
         /// Compressed bytes consumed when the damage was detected. It lies at or before this offset.
         offset: u64,
-        /// The codec's message. Text, because the codecs share no error type.
+        /// The codec's message. It is a string because the codecs share no error type.
         cause: String,
     },
 

@@ -1,5 +1,5 @@
 //! A table that decodes a whole match, or two literals, in one lookup. `inflate` must wait for each lookup before it
-//! knows where the next code begins, so their number sets its pace.
+//! knows where the next code begins, so the number of lookups limits its speed.
 
 use super::huffman::{Code, Entry};
 
@@ -8,15 +8,16 @@ const BITS: usize = 12;
 /// Longest match of a phrase, in bytes.
 const LONGEST_MATCH: usize = 31;
 
-/// A match, or one or two literals. From the low bits up: 6 bits for the number of all its bits, 4 for the number of
-/// those before the extra bits of a distance, 5 for its length in bytes, a flag for literals, and 16 for the literals or
+/// A match, or one or two literals. From the low bits up: 6 bits for its total length in bits, 4 for the number of bits
+/// before the distance's extra bits, 5 for its decoded length in bytes, a flag for literals, and 16 for the literals or
 /// the distance without its extra bits.
 #[derive(Clone, Copy)]
 pub(super) struct Phrase(u32);
 
 impl Phrase {
-    /// The entry for input that is no phrase: a long code, a long match, the end of a block, or a fault. It has length 1
-    /// and distance 0, so the check for matches that overlap their source also sends it to the slow path.
+    /// The entry for input that the table cannot decode: a long code, a long match, the end of a block, or an invalid
+    /// code. It has length 1 and distance 0, so the check for matches that overlap their source also sends it to the
+    /// slow path.
     const RARE: Self = Self(1 << 10);
     const LITERALS: u32 = 1 << 15;
 
@@ -24,7 +25,7 @@ impl Phrase {
         Self((literals << 16 | length << 10 | bits) as u32 | Self::LITERALS)
     }
 
-    /// `before` is the number of bits of the length.
+    /// `before` is the number of bits that encode the match's length.
     fn of_match(before: usize, length: usize, distance: Entry) -> Self {
         let (bits, codes) = (before + usize::from(distance.bits()), before + distance.code_bits());
         Self((distance.base() << 16 | length << 10 | codes << 6 | bits) as u32)
@@ -36,7 +37,7 @@ impl Phrase {
         self.0 as u8 % 64
     }
 
-    /// Number of bytes that it stands for.
+    /// Decoded length in bytes.
     #[inline(always)]
     pub(super) fn length(self) -> usize {
         (self.0 >> 10) as usize % 32
@@ -80,7 +81,7 @@ impl Phrases {
         let longest = (bytes.max(1).ilog2() as usize / 2 + 4).max(9);
         self.0[0] = Phrase::RARE;
         for len in 1..=BITS {
-            // Shorter phrases are found whatever the next bit is.
+            // Double the table, so that shorter phrases match for both values of the next bit.
             self.0.copy_within(..1 << (len - 1), 1 << (len - 1));
             if len <= longest {
                 self.put_all(len, first, distances);
@@ -88,7 +89,7 @@ impl Phrases {
         }
     }
 
-    /// Adds the phrases whose codes have `len` bits, with the extra bits of a length.
+    /// Adds the phrases whose codes take `len` bits, counting the extra bits of a length but not those of a distance.
     fn put_all(&mut self, len: usize, first: &Code, distances: &Code) {
         for (bits, entry) in first.literals(len) {
             self.0[*bits] = Phrase::of_literals(len, 1, entry.base());

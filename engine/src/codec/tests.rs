@@ -238,7 +238,7 @@ fn unsupported_formats_are_named() {
         let found = detect(Path::new(name), head).map_err(|Foreign { unpacker, .. }| unpacker);
         assert_eq!(found, Err(unpacker), "{name}");
     }
-    // Programs write tables as text under this name too.
+    // Some programs write plain-text tables with this extension.
     assert_eq!(detect(Path::new("a.xls"), b"id\tname\n"), Ok(None));
 }
 

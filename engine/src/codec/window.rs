@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::ZSTD_WINDOW_LOG_MAX;
 
-/// Bytes of a window that every decoder may have.
+/// Window size in bytes that any decoder may use without drawing on the shared budget.
 const FREE: u64 = 1 << ZSTD_WINDOW_LOG_MAX;
 
-/// A decoder's share of the memory that all larger windows of a job may take together.
+/// A decoder's share of the job's memory budget for windows larger than `FREE`.
 #[derive(Debug, Default)]
 pub(crate) struct Windows {
     left: Arc<AtomicU64>,
@@ -21,7 +21,7 @@ impl Windows {
         Self { left: Arc::new(bytes.into()), own: 0 }
     }
 
-    /// Bytes that this decoder could have now.
+    /// The largest window that this decoder could currently get, in bytes.
     pub(super) fn most(&self) -> u64 {
         FREE.max(self.own + self.left.load(Ordering::Relaxed))
     }
@@ -38,7 +38,7 @@ impl Windows {
     }
 }
 
-/// Another share, which is empty.
+/// A clone draws on the same budget, and starts with an empty share.
 impl Clone for Windows {
     fn clone(&self) -> Self {
         Self { left: self.left.clone(), own: 0 }
@@ -51,6 +51,6 @@ impl Drop for Windows {
     }
 }
 
-/// What to do if the windows exceed their memory.
+/// Advice in the error for windows that exceed the budget.
 pub(super) const ADVICE: &str = "the windows of all files that are read at once may take half of --memory (on a cluster, \
                                  of a task's memory); raise it, or lower --threads";

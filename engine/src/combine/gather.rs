@@ -2,7 +2,7 @@
 //!
 //! A partition is a range of every table. Its entries are scattered into buckets by the first bytes of their keys and
 //! sorted there while they are in the cache. Equal keys of different tables become neighbours, in input order. Nothing
-//! is serialised. If memory runs short, the tables are spilled and merged from `runs` instead.
+//! is serialised. If memory runs short, the tables are spilled as sorted runs and merged instead.
 //!
 //! Tables are not merged into one hash table: sorting is as fast, and serves folded and grouped values alike.
 
@@ -24,7 +24,7 @@ const EACH: usize = 8;
 /// Number of sampled keys that the buckets are fitted to.
 const SAMPLE: usize = 1 << 14;
 
-/// What the reducer needs of a slot `S`, once its key has left the table.
+/// The data of a slot `S` that the reducer needs once the key has been copied out of the table.
 pub(crate) trait Kept<S>: Copy + Send + Sync {
     fn keep(slot: &S, table: usize) -> Self;
     /// Number of the slot's table, if the order of tables matters; otherwise 0.
@@ -121,7 +121,7 @@ impl<A: App> Gather<A> for Group<'_, A> {
         let Some((first, others)) = items.split_first() else { return };
         let mut others = others.iter().map(|i| tables[i.kept.table as usize].values(&i.kept.list));
         let mut list = tables[first.kept.table as usize].values(&first.kept.list);
-        // Not `flat_map`, which takes a call for each value.
+        // `flat_map` would cost a function call for each value.
         let lists = std::iter::from_fn(
             #[inline(always)]
             || loop {

@@ -50,7 +50,7 @@ impl<K: Copy> Item<K> {
         Self { words, tag, kept }
     }
 
-    /// The key and slot of an entry that a table has shown.
+    /// The key and slot of a table entry, which must be in use.
     #[inline(always)]
     pub(crate) fn of(entry: &Entry<K>) -> Self {
         assert!(!entry.is_empty(), "tables show only entries in use");
@@ -58,7 +58,7 @@ impl<K: Copy> Item<K> {
         Self::new(&entry.key, unsafe { entry.slot.assume_init() })
     }
 
-    /// The same key with other data.
+    /// The same key with `kept` replaced.
     #[inline(always)]
     pub(crate) fn with<L>(&self, kept: L) -> Item<L> {
         Item { words: self.words, tag: self.tag, kept }
@@ -86,10 +86,10 @@ impl<K: Copy> Item<K> {
     }
 
     /// # Safety
-    /// It must be a long key, and its bytes alive for `'a`.
+    /// The key must be long, and its bytes must be alive for `'a`.
     #[inline(always)]
     unsafe fn long<'a>(&self) -> &'a [u8] {
-        // SAFETY: passed on to the caller.
+        // SAFETY: guaranteed by the caller.
         unsafe { self.pointer().key() }
     }
 
@@ -100,7 +100,7 @@ impl<K: Copy> Item<K> {
     #[inline(always)]
     pub(crate) unsafe fn bytes<'a>(&self, inline: &'a mut [u8; INLINE]) -> &'a [u8] {
         if self.is_long() {
-            // SAFETY: passed on to the caller.
+            // SAFETY: guaranteed by the caller.
             return unsafe { self.long() };
         }
         *inline = self.number().to_be_bytes();
@@ -123,7 +123,7 @@ impl<K: Copy> Item<K> {
     /// The bytes of long keys must be alive.
     #[inline(always)]
     pub(crate) unsafe fn same(&self, other: &Self) -> bool {
-        // SAFETY: passed on to the caller.
+        // SAFETY: guaranteed by the caller.
         self.words == other.words && unsafe { self.same_rest(other) }
     }
 
@@ -132,7 +132,7 @@ impl<K: Copy> Item<K> {
     #[inline(never)]
     unsafe fn same_rest(&self, other: &Self) -> bool {
         if self.is_long() && other.is_long() {
-            // SAFETY: passed on to the caller.
+            // SAFETY: guaranteed by the caller.
             unsafe { self.long() == other.long() }
         } else {
             self.tag & 0xff == other.tag & 0xff
@@ -140,22 +140,23 @@ impl<K: Copy> Item<K> {
     }
 }
 
-/// Touches the first and the last of these bytes in the long keys among `items`, as far as they have them.
+/// Loads the first and the last byte of the range `bytes` of each long key into the cache. Offsets beyond the end of a
+/// key are clamped to its last byte.
 ///
 /// # Safety
 /// The bytes of long keys must be alive.
 #[inline]
 unsafe fn touch_keys<K: Copy>(items: &[Item<K>], bytes: Range<usize>) {
     touch_bytes(items.iter().map(|item| {
-        // Without a branch: an item with an inline key stands in for the key, with a length of 0.
+        // To avoid a branch, an inline key is treated as a key of length 0 at the item's own address.
         let start = select_unpredictable(item.is_long(), item.pointer().start(), item.words.as_ptr().cast());
         let last = item.pointer().capped_len().saturating_sub(1);
-        // SAFETY: passed on to the caller.
+        // SAFETY: guaranteed by the caller.
         [bytes.start, bytes.end - 1].map(|at| unsafe { &*start.add(last.min(at)) })
     }));
 }
 
-/// Asks for the first cache lines of the long keys among `items`.
+/// Prefetches the first cache lines of the long keys among `items`.
 #[inline]
 fn prefetch_keys<K: Copy>(items: &[Item<K>]) {
     for item in items {
@@ -177,7 +178,7 @@ pub(crate) fn first_bytes(key: &Key) -> u64 {
 /// The bytes of long keys must be alive.
 unsafe fn take_words<K: Copy>(items: &mut [Item<K>], done: usize) {
     for item in items.iter_mut().filter(|item| item.is_long()) {
-        // SAFETY: passed on to the caller.
+        // SAFETY: guaranteed by the caller.
         let number = number_at(unsafe { item.long() }, done);
         item.words = [(number >> 64) as u64, number as u64];
     }
@@ -196,23 +197,23 @@ fn number_at(key: &[u8], done: usize) -> u128 {
 /// Sorts items by key, and items with equal keys by `place`.
 pub(crate) struct Sort<'s, K> {
     pub(crate) place: &'s dyn Fn(&K) -> usize,
-    /// Gets all items in order, a window at a time. Equal keys are in the same window.
+    /// Called with all items in order, a window at a time. Equal keys are in the same window.
     pub(crate) visit: &'s mut dyn FnMut(&[Item<K>]),
 }
 
 impl<K: Copy> Sort<'_, K> {
-    /// Sorts buckets, which are in order among each other and end at the indices `ends`.
+    /// Sorts the items within each bucket. The buckets must already be in order, and end at the indices `ends`.
     ///
     /// # Safety
     /// The bytes of long keys must be alive.
     pub(crate) unsafe fn buckets(&mut self, items: &mut [Item<K>], ends: &[usize]) {
         let mut ends = ends.iter().copied();
-        // SAFETY: passed on to the caller.
+        // SAFETY: guaranteed by the caller.
         unsafe { self.runs(items, 0, |items, at| ends.find(|end| *end > at).unwrap_or(items.len())) }
     }
 
-    /// Sorts runs of items, which are in order among each other. `end_of` finds the end of the run that begins at an
-    /// index. The keys of a run are equal in their first `round * 16` bytes, when padded with zeros.
+    /// Sorts the items within each run. The runs must already be in order. `end_of` finds the end of the run that
+    /// begins at an index. The keys of a run are equal in their first `round * 16` bytes, when padded with zeros.
     ///
     /// # Safety
     /// As above.
@@ -229,7 +230,7 @@ impl<K: Copy> Sort<'_, K> {
             }
             let ahead = if large.is_some() { at } else { items.len().min(at + WINDOW) };
             prefetch_keys(items.get(start.max(std::mem::replace(&mut fetched, ahead))..ahead).unwrap_or_default());
-            // SAFETY: passed on to the caller.
+            // SAFETY: guaranteed by the caller.
             unsafe {
                 if round == 0 {
                     take_words(&mut items[start..at], 0);
@@ -251,7 +252,7 @@ impl<K: Copy> Sort<'_, K> {
     unsafe fn large(&mut self, run: &mut [Item<K>], round: usize) {
         let (ended, longer) = self.split_ended(run, round);
         (self.visit)(ended);
-        // SAFETY: passed on to the caller.
+        // SAFETY: guaranteed by the caller.
         unsafe {
             if round > ROUNDS {
                 self.ties(longer, round);
@@ -282,7 +283,7 @@ impl<K: Copy> Sort<'_, K> {
         while !rest.is_empty() {
             let (ties, others) = rest.split_at_mut(tied(rest));
             if ties.len() > 1 {
-                // SAFETY: passed on to the caller.
+                // SAFETY: guaranteed by the caller.
                 unsafe { self.ties(ties, round + 1) };
             }
             rest = others;
@@ -298,7 +299,7 @@ impl<K: Copy> Sort<'_, K> {
         if longer.len() < 2 {
             return;
         }
-        // SAFETY: passed on to the caller; an inline key has no more than `INLINE` bytes, so these are long.
+        // SAFETY: guaranteed by the caller; an inline key has no more than `INLINE` bytes, so these are long.
         unsafe {
             if round > ROUNDS {
                 let place = |item: &Item<K>| (self.place)(&item.kept);
@@ -338,7 +339,7 @@ fn tied<K: Copy>(items: &[Item<K>]) -> usize {
     items.iter().position(|item| item.words != items[0].words).unwrap_or(items.len())
 }
 
-/// Sorts a few items by insertion. Returns whether any two have the same place in the order.
+/// Sorts a few items by insertion. Returns whether any two compare equal.
 #[inline]
 fn insert<K: Copy, O: Ord>(items: &mut [Item<K>], order: impl Fn(&Item<K>) -> O) -> bool {
     let mut ties = false;

@@ -1,8 +1,9 @@
 //! Keys that were drained from a folding table, so that it need not grow.
 //!
-//! If most keys are new, as in `distinct`, a large table combines little, and each of its probes misses the cache. So the
-//! table stays small and catches the frequent keys, and whenever it is full its keys move here. Equal keys of different
-//! drains meet in the sort, like those of different threads. Once keys come back too often, the table grows after all.
+//! If most keys are new, as in `distinct`, a large table combines little, and each of its probes misses the cache. So
+//! the table stays small and catches the frequent keys, and whenever it is full its keys move here. Equal keys of
+//! different drains meet in the sort, like those of different threads. If drained keys recur too often, the table grows
+//! instead.
 
 use std::collections::BTreeSet;
 
@@ -11,24 +12,25 @@ use super::table::Table;
 use crate::mem::hash::{HASH_BITS, hash_range};
 use crate::mem::huge_pages::Pages;
 
-/// Number of homes from which a table may be drained, and which it has afterwards. It fits the L3 cache.
+/// Minimum number of homes for draining a table, and the table's size after a drain. This size fits the L3 cache.
 pub(crate) const DRAINED_HOMES: usize = 1 << 18;
-/// A table that has grown for a stretch of input with few new keys is drained again up to this size.
+/// Maximum number of homes for draining a table. Up to this size, a table that grew during a stretch of input with few
+/// new keys can be drained again.
 pub(crate) const MAX_DRAINED_HOMES: usize = 1 << 20;
-/// A table is drained only if at least one of this many pairs had a new key.
+/// A table is drained only if at least one in this many pairs had a new key.
 const PAIRS_PER_KEY: u64 = 4;
-/// Keys whose hash is below this are sampled: one of 256.
+/// Keys whose hash is below this are sampled: one in 256.
 const SAMPLED: u64 = 1 << (HASH_BITS - 8);
 
 /// The drained keys of one table, with their accumulators. Long keys stay in the table's arena or in the input.
 pub(crate) struct Drained<S> {
-    /// The items of each drain, ordered by part, and where each part begins and the last ends.
+    /// The items of each drain, ordered by part, and the indices of the part boundaries, including both ends.
     drains: Vec<(Pages<Item<S>>, Vec<u32>)>,
     len: usize,
     bytes: usize,
-    /// Number of pairs that the table has got since the last drain.
+    /// Number of pairs added to the table since the last drain.
     pub(crate) pairs: u64,
-    /// The hashes of the sampled keys, and how often one of them came back.
+    /// The hashes of the sampled keys, and how often a sampled key was drained again.
     sample: BTreeSet<u64>,
     repeats: usize,
 }
@@ -43,7 +45,7 @@ impl<S: Copy> Drained<S> {
         self.len
     }
 
-    /// Bytes of memory, with those of the copy in which the items are sorted.
+    /// Bytes of memory, including the copy that sorting the items will need.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -56,7 +58,7 @@ impl<S: Copy> Drained<S> {
             && 2 * self.repeats <= self.sample.len()
     }
 
-    /// Takes all keys out of a table with the stable seed.
+    /// Drains all keys from `table`, which must use the stable seed.
     pub(crate) fn take(&mut self, table: &mut Table<S>, parts: usize) {
         table.each_in((0, SAMPLED), |entry| self.repeats += usize::from(!self.sample.insert(entry.key.hash())));
         let (mut items, mut starts, mut len) = (Pages::zeroed(table.homes() / 2), vec![0], 0);
@@ -124,6 +126,7 @@ mod tests {
     }
 
     /// Maps lines of these numbers. Returns the number of drains, the table's homes, and the bytes of its copied keys.
+    /// If `stays`, the input outlives the table, so keys need no copy.
     fn map(numbers: impl Iterator<Item = usize>, stays: bool) -> (usize, usize, usize) {
         let text: Vec<u8> = numbers.flat_map(|n| format!("{n:020}\n").into_bytes()).collect();
         let app = Lines;

@@ -91,8 +91,8 @@ impl<'a, A: App> Group<'a, A> {
 }
 
 /// The size of the next node, if a list with `count` values in nodes has filled its last one. Sizes are 4, 8, .. 256
-/// and then always 256, so that nodes are full at the counts 0, 4, 12, .. 508, 764 and so on. Plus 4, these are the
-/// powers of two up to 512, then multiples of 256.
+/// and then always 256, so that nodes are full at the counts 0, 4, 12, .. 508, 764 and so on. Adding 4 to these counts
+/// gives the powers of two up to 512, then multiples of 256.
 #[inline(always)]
 fn next_node(count: u32) -> Option<u32> {
     let n = count + FIRST_NODE;
@@ -170,7 +170,8 @@ impl<A: App> Slots for Group<'_, A> {
     }
 }
 
-/// Iterator over a list. At the start of each node it prefetches the next, and the bytes that its values refer to.
+/// Iterator over a list. At the start of each node, it prefetches the next node and the bytes that the current node's
+/// values refer to.
 struct ListValues<'s, V: Value> {
     nodes: &'s [MaybeUninit<Unit<V::Stored>>],
     left: u32,

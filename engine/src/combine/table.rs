@@ -1,9 +1,9 @@
 //! The combining table: open addressing over huge pages, one per thread and span of input.
 //!
-//! An entry holds a key of at most 16 bytes inline (a longer one is in the arena, or in pinned input), 56 bits of its hash with its length,
-//! and its slot: the accumulator or list of values that the job keeps for the key. The top bits of the hash give a
-//! key's home, so that entries lie in hash order and a partition is a contiguous range of every table. `emit` probes
-//! the batches of pending pairs.
+//! An entry holds a key, a tag with 56 bits of the key's hash and its length, and a slot: the accumulator or list of
+//! values that the job keeps for the key. Keys of at most 16 bytes are inline; longer keys are in the arena or in
+//! pinned input. The top bits of the hash give a key's home, so that entries lie in hash order and a partition is a
+//! contiguous range of every table. `emit` probes the batches of pending pairs.
 
 use crate::mem::arena::{Arena, KeyPtr};
 use crate::mem::hash::{INLINE, Seed, hash_long, hash_short};
@@ -20,7 +20,7 @@ const SLACK: usize = 1024;
 /// entries for 2^26 keys.
 const HOSTILE: usize = 512;
 const SMALLEST: usize = 1 << 12;
-/// Number of homes from which a table is huge.
+/// Tables with at least this many homes get a higher load factor.
 const HUGE: usize = 1 << 24;
 
 /// A key as the table stores it.
@@ -67,7 +67,7 @@ impl Key {
     /// The bytes of a long key must be alive for `'a`.
     #[inline(always)]
     pub(crate) unsafe fn long<'a>(&self) -> &'a [u8] {
-        // SAFETY: passed on to the caller.
+        // SAFETY: guaranteed by the caller.
         unsafe { KeyPtr(self.words[0]).key() }
     }
 
@@ -78,7 +78,7 @@ impl Key {
     #[inline(always)]
     pub(crate) unsafe fn bytes<'a>(&self, inline: &'a mut [u8; INLINE]) -> &'a [u8] {
         if self.is_long() {
-            // SAFETY: passed on to the caller.
+            // SAFETY: guaranteed by the caller.
             return unsafe { self.long() };
         }
         inline[..8].copy_from_slice(&self.words[0].to_le_bytes());
@@ -100,7 +100,8 @@ pub(crate) trait Slots {
     fn clear(&mut self);
     /// The values of a slot, in the order in which they were added.
     fn values<'s>(&'s self, slot: &'s Self::Slot) -> impl Iterator<Item = Self::Value> + 's;
-    /// Asks for the memory that the next value of a slot goes to. The slot's bytes are zero if its entry is empty.
+    /// Prefetches the memory where the slot's next value will be stored. The slot's bytes are zero if its entry is
+    /// empty.
     fn prefetch_end(&self, _: &MaybeUninit<Self::Slot>) {}
     /// Touches the first values of a slot, which will be read soon.
     fn touch(&self, _: &Self::Slot) {}
@@ -156,8 +157,8 @@ impl<S: Copy> Table<S> {
         self.seed != Seed::STABLE
     }
 
-    /// Whether `n` more keys keep the table at most half full; a huge one, whose memory costs more than its probes, five
-    /// eighths.
+    /// Whether `n` more keys fit within the maximum load factor. That is 1/2, or 5/8 for a huge table, where saving
+    /// memory matters more than short probes.
     #[inline(always)]
     pub(crate) fn has_room(&self, n: usize) -> bool {
         self.used + n <= self.homes / 8 * if self.homes < HUGE { 4 } else { 5 }
@@ -170,7 +171,7 @@ impl<S: Copy> Table<S> {
         self.keys = Arena::default();
     }
 
-    /// Removes all entries, but keeps their long keys. Leaves this many homes.
+    /// Removes all entries, but keeps their long keys. Resizes the table to `homes` homes.
     pub(crate) fn empty(&mut self, homes: usize) {
         if homes != self.homes {
             *self = Self { keys: std::mem::take(&mut self.keys), ..Self::with(homes, self.slack, self.seed) };
@@ -187,7 +188,8 @@ impl<S: Copy> Table<S> {
         unsafe { self.entries.as_ptr().add((tag >> self.shift) as usize) }
     }
 
-    /// The address of the long key that a key with this tag probably equals, or else of its home. For prefetching.
+    /// An address to prefetch: that of the stored long key that probably equals a key with this tag, or else that of
+    /// the tag's home.
     #[inline(always)]
     pub(crate) fn likely_equal(&self, tag: u64) -> usize {
         // SAFETY: the slack follows the last home, and zeroed memory is an empty entry.
@@ -347,7 +349,8 @@ impl<S: Copy> Table<S> {
     }
 }
 
-/// Calls `visit` with the wanted entries. They are marked 64 at a time: a branch for each could not be predicted.
+/// Calls `visit` with the wanted entries. Builds a bit mask for 64 entries at a time, because a branch per entry would
+/// be unpredictable.
 #[inline(always)]
 fn each_where<'t, S>(entries: &'t [Entry<S>], wanted: impl Fn(&Entry<S>) -> bool, mut visit: impl FnMut(&'t Entry<S>)) {
     for some in entries.chunks(u64::BITS as usize) {
@@ -367,7 +370,7 @@ fn each_where<'t, S>(entries: &'t [Entry<S>], wanted: impl Fn(&Entry<S>) -> bool
 #[inline(always)]
 pub(crate) unsafe fn same<S>(entry: &Entry<S>, key: &Key, long: &[u8]) -> bool {
     if key.is_long() {
-        // SAFETY: passed on to the caller; equal tags, so the entry's key is long too.
+        // SAFETY: guaranteed by the caller; equal tags, so the entry's key is long too.
         entry.key.words[1] == key.words[1] && unsafe { entry.key.long() } == long
     } else {
         entry.key.words == key.words

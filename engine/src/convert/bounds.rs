@@ -16,7 +16,8 @@ impl Bounds {
         self != Self::default()
     }
 
-    /// The number of rows of `row_bytes` each that a file still takes. It has `rows` rows in `bytes` bytes, and takes at least one.
+    /// How many more rows of `row_bytes` bytes fit into a file that has `rows` rows in `bytes` bytes. At least 1 if the
+    /// file is empty.
     pub(super) fn room(self, rows: u64, bytes: impl FnOnce() -> u64, row_bytes: usize) -> usize {
         let by_rows = self.rows.map_or(u64::MAX, |most| most.saturating_sub(rows));
         let by_bytes = self.bytes.map_or(u64::MAX, |most| most.saturating_sub(bytes()) / row_bytes.max(1) as u64);
@@ -34,7 +35,7 @@ pub(super) struct Rest {
 }
 
 impl Rest {
-    /// Removes the records before it from these ranges of a part.
+    /// Advances `ranges` of `part` past the records before this row.
     pub(super) fn advance<'r>(self, part: &[u8], mut ranges: &'r mut [Range<usize>]) -> &'r mut [Range<usize>] {
         for _ in 0..self.records {
             let Some(first) = ranges.first_mut() else { break };

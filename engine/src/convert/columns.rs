@@ -14,7 +14,7 @@ pub(super) struct FindColumns {
 
 impl App for FindColumns {
     type Value = Bytes;
-    // Examples arrive in the order of the input, which gives the columns theirs.
+    // Grouping keeps the columns of each chunk in input order, which determines the order of the output's columns.
     const SHUFFLE: Shuffle = Shuffle::Group;
 
     fn map<E: Emit<Bytes>>(&self, chunk: &Chunk<'_>, out: &mut E) {

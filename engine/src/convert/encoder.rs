@@ -1,7 +1,8 @@
 //! Stores the rows and batches of a task for the conversion.
 //!
-//! For Parquet, a task writes its part at once, with the columns that it has seen. If all tasks end with the same columns, the
-//! last pass only copies these files. A task that meets further columns begins another file, and after some it gives up.
+//! For Parquet, a task encodes its part right away, with the columns that it has seen. If all tasks end with the same
+//! columns, the last pass only copies these files. A task that finds new columns begins another file. After `MAX_FILES`
+//! files it falls back to storing rows and batches.
 
 use super::bounds::Bounds;
 use super::folders;
@@ -11,7 +12,7 @@ use crate::row::columns::Columns;
 use crate::row::parquet::{Layout, Writer};
 use crate::row::{Batch, OutputFormat, Value};
 
-/// Maximum Parquet files of a task.
+/// Maximum number of Parquet files per task.
 const MAX_FILES: usize = 4;
 
 /// Turns the rows and batches of one task into the records that the conversion reads.
@@ -22,7 +23,7 @@ pub struct Encoder {
     /// The open file with its number of rows, and the columns of all files so far.
     file: Option<(Writer<Vec<u8>>, u64)>,
     columns: Columns,
-    /// The number of files that it may still begin.
+    /// Number of files that the task may still begin.
     files_left: usize,
     /// The first batch without rows, and whether there have been rows.
     empty: Option<Batch>,
@@ -45,7 +46,7 @@ impl Encoder {
         Self { format, compress, partition_by, file, columns, files_left, empty, has_rows, metadata, buffer }
     }
 
-    /// Whether rows with different columns stay different in the output.
+    /// Whether rows with different columns are stored as they are. False for Parquet, which merges their columns.
     pub fn shows_missing_fields(&self) -> bool {
         self.format != OutputFormat::Parquet
     }
@@ -95,7 +96,7 @@ impl Encoder {
         empty.iter().chain(&self.metadata).try_for_each(|batch| batch.store(&mut self.buffer, out))
     }
 
-    /// Adds a batch to a file, if one can hold it.
+    /// Appends a batch to the open Parquet file, or to a new one. Returns false if that is not possible.
     fn encode(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<bool, String> {
         if self.files_left == 0 && self.file.is_none() {
             return Ok(false);
@@ -124,7 +125,8 @@ impl Encoder {
         Ok(true)
     }
 
-    /// The conversion encodes all of a part again if it has to encode anything.
+    /// Stops writing Parquet files. Once a part has any unencoded rows, the conversion encodes the whole part again, so
+    /// more files would be wasted work.
     fn give_up(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
         self.files_left = 0;
         self.close(out)

@@ -13,10 +13,12 @@ use crate::row::{Batch, NO_VALUE, OutputFormat, Value};
 /// Longest name of a folder in bytes, as file systems allow it.
 const MAX_NAME: usize = 255;
 
-/// The byte ranges of a part's rows, by the path of their folder. After its last slash comes what the name of their file adds.
+/// The byte ranges of a part's rows, by the path of their folder. Any text after the path's last slash is a suffix for
+/// the file name.
 pub(super) type Folders = BTreeMap<String, Vec<Range<usize>>>;
 
-/// Finds the folders of the rows in a part, and of the batches that [`divide`] has given. A damaged row is left to the writer, in the folder "".
+/// Finds the folders of the rows in a part, and of the batches that [`divide`] produced. A damaged row goes into the
+/// folder "", where the writer reports it.
 pub(super) fn of_part(part: &[u8], columns: &[String], format: OutputFormat) -> Result<Folders, Error> {
     let (mut folders, mut path, mut start) = (Folders::new(), String::new(), 0);
     while start < part.len() {
@@ -52,7 +54,7 @@ pub(super) fn of_part(part: &[u8], columns: &[String], format: OutputFormat) -> 
     Ok(folders)
 }
 
-/// A batch for each folder of these rows. `None` if a row has none.
+/// Splits a batch into one batch per folder. `None` if a row has no valid folder.
 pub(super) fn divide(batch: &Batch, columns: &[String]) -> Option<Vec<Batch>> {
     if columns.is_empty() {
         return Some(vec![batch.clone()]);
@@ -64,7 +66,8 @@ pub(super) fn divide(batch: &Batch, columns: &[String]) -> Option<Vec<Batch>> {
     batch.groups(columns, usize::MAX).filter(|groups| groups.iter().all(has_folder))
 }
 
-/// Appends the folders of a row. Empty text shares the folder of missing values, so its file gets `-empty-N` for column number N.
+/// Appends the folders of a row. Empty text shares the folder of missing values, so its file name gets the suffix
+/// `-empty-N`, where N counts the partition columns from 1.
 fn add_path(row: &Value<'_>, columns: &[String], path: &mut String) -> Result<(), String> {
     columns.iter().try_for_each(|column| add_folder(row, column, path))?;
     let empty = columns.iter().zip(1..).filter(|(column, _)| row.field(column) == Some(&Value::text(b"")));
@@ -99,8 +102,8 @@ fn add_folder(row: &Value<'_>, column: &str, path: &mut String) -> Result<(), St
     Ok(())
 }
 
-/// Writes `%XX` for what stores, globs or readers would take for something else. DuckDB reads `null` as no value. Spark takes each `%XX` for
-/// a character, so characters beyond ASCII stay as they are.
+/// Percent-encodes the characters that stores, globs or readers would misinterpret. DuckDB reads `null` as a missing
+/// value. Spark decodes each `%XX` as a whole character, so non-ASCII characters are not encoded.
 fn escape(text: &str, path: &mut String) {
     let is_reserved = text.starts_with('.') || text == NO_VALUE || text.eq_ignore_ascii_case("null");
     for (at, c) in text.char_indices() {

@@ -1,9 +1,10 @@
 //! Jobs with `--output-format` and `--columns`.
 //!
-//! A job with an output format runs as a job with steps, whose last step is a [conversion](crate::steps::Graph::conversion).
-//! The job itself writes typed rows, or through an `encoder` batches and Parquet files (`stored`). `columns` is the pass that
-//! finds their schema. `parts` is the one that writes each as a `table`, with `--partition-by` into `folders`,
-//! and into several files if it exceeds the `bounds`.
+//! A job with an output format runs as a job with steps, whose last step is a
+//! [conversion](crate::steps::Graph::conversion). The job itself writes typed rows, or uses an `encoder` to write
+//! batches and Parquet files; `stored` defines these records. `columns` is the pass that finds their schema. `parts` is
+//! the pass that writes each part as a `table`. It splits a part into `folders` with `--partition-by`, and into several
+//! files if the part exceeds the `bounds`.
 
 #![warn(missing_docs)]
 
@@ -32,7 +33,7 @@ use bounds::Bounds;
 pub use encoder::Encoder;
 pub use print::Printer;
 
-// No documentation comment: clap would take it for the help of the app.
+// Not a doc comment: clap would use that as the app's help.
 #[derive(Clone, Debug, clap::Args)]
 #[expect(missing_docs, reason = "clap would print it")]
 pub struct RowFlags {
@@ -88,7 +89,7 @@ pub type Build =
     Arc<dyn Fn(Rows, Option<Pass>) -> Result<(Box<dyn Job>, &'static [&'static str]), String> + Send + Sync>;
 
 impl RowFlags {
-    /// These flags for the output, and the defaults of all others.
+    /// Flags with the given output settings, and defaults for all others.
     pub(crate) fn writing(table: TableFlags) -> Self {
         Self { columns: Vec::new(), table, empty_columns: Vec::new() }
     }
@@ -98,7 +99,7 @@ impl RowFlags {
         self.table.format.is_some()
     }
 
-    /// The encoder for a task of a job with an output format. `compress` is the output's codec, as far as it is known.
+    /// The encoder for a task of a job with an output format. `compress` is the output's codec, if known.
     pub fn encoder(&self, compress: Option<Compression>) -> Option<Encoder> {
         Some(Encoder::new(self.table.format?, compress, self.table.partition_by.clone(), self.table.bounds()))
     }
@@ -111,7 +112,7 @@ impl RowFlags {
     /// The whole job, or the job of a pass.
     ///
     /// # Errors
-    /// Fails if `build` does, or if the flags ask for what this build or this job cannot do.
+    /// Fails if `build` fails, or if the flags need something that this binary or this job does not support.
     pub fn job(&self, pass: Option<Pass>, build: &Build) -> Result<Box<dyn Job>, String> {
         let rows = Rows { columns: self.columns.clone(), writes: self.converts() };
         if let Some(name) = rows.columns.iter().enumerate().find(|(n, name)| rows.columns[..*n].contains(name)) {
@@ -153,10 +154,10 @@ impl RowFlags {
     }
 }
 
-/// Checks that files of a format can have this codec.
+/// Checks that `format` supports `codec`.
 ///
 /// # Errors
-/// Names the codecs that they can have.
+/// Fails if it does not. The error lists the supported codecs.
 pub fn check_codec(format: OutputFormat, codec: Option<Compression>) -> Result<(), Error> {
     match (format, codec) {
         (OutputFormat::Parquet, Some(codec)) if !matches!(codec, Compression::Gzip | Compression::Zstd) => {
@@ -204,7 +205,8 @@ impl Job for Converted {
     }
 
     fn steps(&self, options: &Options, context: &Context<'_>) -> Result<Option<Steps>, Error> {
-        // Without steps of its own, it is an ordinary job to its caller. Masters add the steps themselves.
+        // A job without steps of its own looks like an ordinary job to the caller. On a cluster, the masters add the
+        // conversion steps themselves.
         Ok(Some(self.all_steps(options, context)?).filter(|steps| *steps.graph.own() != Graph::of_whole_job()))
     }
 

@@ -47,14 +47,15 @@ impl Parts {
         self.pass.dataset_of(part) == Some(0)
     }
 
-    /// What the files share. `parts` are those of the dataset with the columns.
+    /// Builds the state that all files share. `parts` are the parts of the dataset that holds the columns.
     fn table<'t>(
         &'t self,
         parts: &[Stored<'_>],
         (options, scratch): (&Options, &'t dyn Scratch),
         context: &'t Context<'t>,
     ) -> Result<Table<'t>, Error> {
-        // As in Hive, Parquet files leave out what their folders say. Readers of CSV and JSON do not look at folders.
+        // As in Hive, Parquet files omit the partition columns, whose values are in the folder names. Readers of CSV
+        // and JSON do not look at folders.
         let left_out = if self.format == OutputFormat::Parquet { &self.flags.partition_by[..] } else { &[] };
         let mut all = self.flags.schema.to_columns();
         let read = each_record(Rows::Parts(parts), context, &mut |record, _| {
@@ -81,7 +82,8 @@ impl Parts {
             is_empty,
             left_out,
             of_folders,
-            // The dataset has one part. On a cluster, the columns of a table are another.
+            // The dataset of columns has one part. On a cluster, a second part holds the columns of the table that the
+            // job appends to.
             keeps_types: !self.flags.schema.is_empty() || parts.len() > 1,
             has_told: std::sync::Once::new(),
             compress,
@@ -92,7 +94,7 @@ impl Parts {
         })
     }
 
-    /// Adds the files of part `number` to the output. `has_rows`: whether any part has some.
+    /// Adds the files of part `number` to the output. `has_rows` says whether any part of the job has rows.
     fn add(
         &self,
         (number, has_rows): (usize, bool),
@@ -155,7 +157,8 @@ impl Parts {
     }
 }
 
-/// Keeps an error about the rows, which the destination would report as one of its own.
+/// Saves an error about the rows in `failed` and returns a placeholder. Otherwise the destination would report the
+/// error as its own write failure.
 fn stop(error: Error, failed: &mut Option<Error>) -> io::Error {
     *failed = Some(error);
     io::ErrorKind::Other.into()
@@ -200,7 +203,8 @@ impl Job for Parts {
         let output = Output::begin(target, options, &scratch, 0)?;
         let has_rows = inputs.iter().any(|input| input.len > 0 && self.has_rows(&input.name()));
         let writers = (options.memory / WRITER_BYTES).clamp(1, context.exec.threads() as u64) as usize;
-        // The error of the first part that fails, whichever is noticed first: parts are begun in order.
+        // Report the error of the lowest-numbered part that fails, whichever part fails first. Parts start in order, so
+        // this does not depend on timing.
         let (next, failed) = (Mutex::new(0..rows.len()), Mutex::new(None::<(usize, Error)>));
         let take = || lock(&next).next();
         in_order(context.exec, writers, &|_| {

@@ -15,7 +15,7 @@ use crate::input::decode::ReadOptions;
 use crate::options::Options;
 use crate::row::OutputFormat;
 
-/// Takes the decompressed bytes of one part after the other.
+/// Prints parts in sequence. Takes their decompressed bytes.
 #[derive(Debug)]
 pub struct Printer<W> {
     to: W,
@@ -24,12 +24,13 @@ pub struct Printer<W> {
     header: Option<(Vec<u8>, bool)>,
     /// The header that was printed last.
     printed: Vec<u8>,
-    /// The bytes so far of a Parquet part, which can only be read from its end, and their number.
+    /// A temporary file with the current Parquet part, and its length. The part is buffered because Parquet is read
+    /// from its end.
     parquet: Option<(File, u64)>,
 }
 
 impl<W: Write> Printer<W> {
-    /// Prints parts of this format. Those without one are printed as they are.
+    /// Creates a printer for parts of `format`. If that is `None`, parts are printed unchanged.
     pub fn new(to: W, format: Option<OutputFormat>) -> Self {
         Self { to, format, header: header_of(format), printed: Vec::new(), parquet: None }
     }
@@ -65,7 +66,7 @@ impl<W: Write> Printer<W> {
         Ok(())
     }
 
-    /// Ends a part, which errors call `name`, and flushes the destination.
+    /// Ends a part and flushes the destination. `name` identifies the part in errors.
     ///
     /// # Errors
     /// Fails if the destination cannot be written, or the part is damaged.
@@ -75,7 +76,7 @@ impl<W: Write> Printer<W> {
             let (reading, read) = (ReadOptions::new(Format::Json, &Options::default()), move |out: &mut [u8], at| {
                 file.read_exact_at(out, at)
             });
-            // Without its folders, which would add columns.
+            // Pass only the file name: its folders would add partition columns.
             let file =
                 reading.open_parquet(0, &[name.rsplit('/').next().unwrap_or(name).into()], Arc::new(read), len)?;
             reading.load_parquet((0, name), &file, 0..len, &mut |rows| {

@@ -26,7 +26,7 @@ pub(super) struct Ending {
 }
 
 impl<'r> Record<'r> {
-    /// `None` if it is damaged.
+    /// Decodes a record; `None` if it is damaged.
     pub(super) fn of(record: &'r [u8]) -> Option<Self> {
         match record.split_first()? {
             (&FILE, bytes) => Some(Self::File(bytes)),
@@ -37,7 +37,7 @@ impl<'r> Record<'r> {
     }
 }
 
-/// The bytes after the first records, as far as these hold a file.
+/// Skips the leading records that hold bytes of a Parquet file.
 pub(super) fn after_file(mut bytes: &[u8]) -> &[u8] {
     while bytes.first() == Some(&FILE) {
         bytes = &bytes[records::first(bytes).len()..];
@@ -66,7 +66,7 @@ impl Ending {
         Some(Self { columns: Columns::of_value(columns)?, rows: u64::try_from(*rows).ok()?, compress })
     }
 
-    /// The ending of the file that is all of a part.
+    /// If the part consists of exactly one Parquet file, returns that file's ending.
     pub(super) fn of_only_file(part: &[u8]) -> Option<Self> {
         let (rest, mut found) = (after_file(part), None);
         (rest.len() < part.len() && records::first(rest).len() == rest.len()).then_some(())?;

@@ -20,7 +20,7 @@ use crate::scratch::{Mapping, Scratch, Temporary};
 /// Bytes of rows that are read at a time, and bytes of text that are written at a time.
 const BLOCK: usize = 1 << 20;
 
-/// Maps a part of a dataset.
+/// Maps a part of a dataset into memory.
 type Open<'o> = dyn Fn() -> io::Result<Arc<dyn Mapping>> + Sync + 'o;
 
 /// A part of a dataset, with its name.
@@ -30,11 +30,12 @@ pub(super) type Stored<'s> = (String, Box<Open<'s>>);
 #[derive(Clone, Copy)]
 pub(super) enum Rows<'r> {
     Parts(&'r [Stored<'r>]),
-    /// Some bytes of the part with this name.
+    /// A part's name, its mapping, and byte ranges within it.
     Ranges(&'r str, &'r dyn Mapping, &'r [Range<usize>]),
 }
 
-/// Takes a record, and its bytes. An error about the rows is an [`Error`] within the `io::Error`.
+/// A callback that gets a record, both decoded and as stored bytes. An error about the rows is an [`Error`] within the
+/// `io::Error`.
 type Take<'t> = dyn FnMut(Record<'_>, &[u8]) -> io::Result<()> + 't;
 
 pub(super) fn open((name, open): &Stored<'_>) -> Result<Arc<dyn Mapping>, Error> {
@@ -62,7 +63,7 @@ pub(super) fn each_record(rows: Rows<'_>, context: &Context<'_>, f: &mut Take<'_
         std::mem::replace(&mut done, Ok(()))?;
         read.ok_or_else(damaged)?;
         context.observer.advance(block.len() as u64);
-        // The pages of a short block hold rows of other files too.
+        // Release only full blocks: the pages of a short block also hold rows of other files.
         if block.len() == BLOCK {
             part.release(block);
         }
@@ -73,18 +74,18 @@ pub(super) fn each_record(rows: Rows<'_>, context: &Context<'_>, f: &mut Take<'_
     if reader.is_complete() && part.is_intact() { Ok(()) } else { Err(damaged()) }
 }
 
-/// What all files of an output share.
+/// The state that all files of an output share.
 pub(super) struct Table<'t> {
     pub(super) format: OutputFormat,
     pub(super) columns: Columns,
     /// Whether only batches without rows were stored.
     pub(super) is_empty: bool,
-    /// The columns of rows that the files do not have.
+    /// The partition columns that are omitted from the files.
     pub(super) left_out: &'t [String],
     pub(super) of_folders: Option<Layout>,
-    /// Whether the output is added to a table, so that these columns may not mix types either.
+    /// Whether the output is appended to a table. Then even the partition columns must not mix types.
     pub(super) keeps_types: bool,
-    /// For the note about empty text in such a column.
+    /// Ensures that the note about empty text in a partition column is reported only once.
     pub(super) has_told: std::sync::Once,
     pub(super) compress: Option<Compression>,
     pub(super) escapes_formulas: bool,
@@ -94,8 +95,8 @@ pub(super) struct Table<'t> {
 }
 
 impl Table<'_> {
-    /// Writes these rows as one file, but for the first `skipped` of their first batch. Also returns where it has stopped, if the file
-    /// is full. An error about a row is an [`Error`] within the `io::Error`.
+    /// Writes `rows` as one file, skipping the first `skipped` rows of the first batch. If the file fills up, also
+    /// returns the first row that did not fit. An error about a row is an [`Error`] within the `io::Error`.
     pub(super) fn write(
         &self,
         (rows, skipped): (Rows<'_>, usize),
@@ -116,7 +117,8 @@ impl Table<'_> {
         Ok((PartSummary { records, ..file.get_ref().summary }, rest))
     }
 
-    /// Calls `f` with each record, until it returns the number of a row within the record for which the file has no room.
+    /// Calls `f` with each record until the file is full. `f` signals that by returning the index, within the record,
+    /// of the first row that does not fit.
     fn fill(
         &self,
         rows: Rows<'_>,
@@ -135,7 +137,7 @@ impl Table<'_> {
         io::Error::other(Error::Unfit { format: self.format.name(), row: row.excerpt(), why })
     }
 
-    /// The ending of the file that a task has written, if that is just what the output needs.
+    /// If a task has already encoded the part as one file with the right layout and codec, returns that file's ending.
     fn finished_file(&self, rows: Rows<'_>, layout: &Layout) -> Option<Ending> {
         let Rows::Parts([part]) = rows else { return None };
         let ending = Ending::of_only_file(open(part).ok()?.bytes())?;
@@ -148,7 +150,8 @@ impl Table<'_> {
         })
     }
 
-    /// The values that the folder of a record stands for, unless their columns mix types.
+    /// The values of a record's partition columns, as a batch of one row. If these columns mix types, returns `None`,
+    /// or an error if `keeps_types` is set.
     fn partition_of(&self, record: &Record<'_>, layout: &Layout) -> io::Result<Option<Batch>> {
         let (row, values) = match record {
             Record::Batch(batch) => {
@@ -193,7 +196,7 @@ impl Table<'_> {
             match record {
                 Record::Row(mut row) => {
                     let is_full = |writer: &Writer<_>| self.bounds.room(records, || writer.size(), stored.len()) == 0;
-                    // Rows take less once they are encoded.
+                    // Buffered rows shrink when they are encoded, so encode them and check again.
                     if is_full(&writer) && writer.write_rows().map(|()| is_full(&writer))? {
                         return Ok(Some(0));
                     }

@@ -3,7 +3,7 @@
 //! Values of a fixed size without floats are folded in the tables of the mappers. All others are grouped, and then reduced
 //! in input order, so that a sum of floats has the same digits in each run.
 //!
-//! All of that compares keys by their encodings. Keys with an [`Order`] of their own also pass through a merge.
+//! Both ways compare keys by their encodings. Keys with an [`Order`] of their own also pass through a merge.
 
 use std::borrow::Borrow;
 use std::ops::Add;
@@ -54,7 +54,7 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
         self.reduced(Operation::here("sum_by_key"), V::add)
     }
 
-    /// Each key with the least of its values. A NaN wins.
+    /// Each key with the least of its values. If any value is NaN, the result is NaN.
     #[track_caller]
     pub fn min_by_key(&self) -> Self
     where
@@ -63,7 +63,7 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
         self.reduced(Operation::here("min_by_key"), least)
     }
 
-    /// Each key with the greatest of its values. A NaN wins.
+    /// Each key with the greatest of its values. If any value is NaN, the result is NaN.
     #[track_caller]
     pub fn max_by_key(&self) -> Self
     where
@@ -85,7 +85,7 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
         self.counted(Operation::here("count_by_key"), Order::by_ord::<K>(), ones)
     }
 
-    /// Each two values of the datasets that have the same key.
+    /// Inner join: pairs each value of this dataset with each value of `other` that has the same key.
     ///
     /// If a dataset takes at most 64 MiB, the smaller one is held in memory and the result has the order of the other.
     /// Otherwise both are sorted.
@@ -98,7 +98,8 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
         })
     }
 
-    /// Like [`Dataset::join`], and also each value of this dataset that has no match. Only `other` can be held in memory.
+    /// Like [`Dataset::join`], but also keeps each value of this dataset that has no match. Only `other` can be held in
+    /// memory.
     #[track_caller]
     pub fn left_join<W: Record>(&self, other: &Dataset<(K, W)>) -> Dataset<(K, (V, Option<W>))> {
         self.joined(
@@ -112,14 +113,14 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
         )
     }
 
-    /// Like [`Dataset::join`], and also each value of `other` that has no match.
+    /// Like [`Dataset::join`], but also keeps each value of `other` that has no match.
     #[track_caller]
     pub fn right_join<W: Record>(&self, other: &Dataset<(K, W)>) -> Dataset<(K, (Option<V>, W))> {
         let swapped = other.left_join(self).map_values(|(right, left)| (left, right));
         Dataset { settings: self.settings.clone(), ..swapped }
     }
 
-    /// Like [`Dataset::join`], and also each value of either dataset that has no match. Both are sorted.
+    /// Like [`Dataset::join`], but also keeps each value of either dataset that has no match. Both datasets are sorted.
     #[track_caller]
     #[expect(clippy::type_complexity, reason = "an alias would hide the records from readers")]
     pub fn full_join<W: Record>(&self, other: &Dataset<(K, W)>) -> Dataset<(K, (Option<V>, Option<W>))> {
@@ -150,7 +151,8 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
         })
     }
 
-    /// Each key with what `reduce` makes of its encoded values. `commutes`: it must not depend on their order.
+    /// Each key with the result of `reduce` for its encoded values. If `commutes` is set, audits check that `reduce`
+    /// does not depend on the order of the values.
     fn grouped<U: Record>(
         &self,
         operation: Operation,
@@ -220,7 +222,8 @@ impl<K: Record, V: Record> Dataset<(K, V)> {
         })
     }
 
-    /// Each key with what `f` makes of its values: in input order, or else in that of their keys' encodings.
+    /// Each key with the result of `f` for its values. These are in input order if `keeps_order` is set, and otherwise
+    /// sorted by the encodings of their keys.
     fn regrouped<U: Record>(
         &self,
         by: (Operation, Order),
@@ -262,7 +265,7 @@ impl<T: Item + ?Sized> Dataset<T> {
         self.count_by_value().map(|(record, _)| record)
     }
 
-    /// The records in ascending order of their keys, and in input order if these are equal. Floats are ordered as by
+    /// The records in ascending order of their keys, and in input order where keys are equal. Floats are ordered as by
     /// [`f64::total_cmp`].
     #[track_caller]
     pub fn sort_by<K: Record + PartialOrd>(&self, key: impl Fn(&T) -> K + Send + Sync + 'static) -> Self {
@@ -312,7 +315,8 @@ impl<T: Item + ?Sized> Dataset<T> {
             });
         });
         self.then(operation, None, move |planner, after: Next<T>| {
-            // Only a step that reduces another's result, without a map, sorts all its parts as a whole.
+            // Store the keyed records as a step first. Only a step that reduces another step's result without a map is
+            // sorted across all its parts.
             let stage = planner.feed(&records, keyed.clone().checked());
             let step = planner.step(operation, stage);
             Stage::Step(planner.add(operation, |chain, name| {
@@ -324,7 +328,7 @@ impl<T: Item + ?Sized> Dataset<T> {
         })
     }
 
-    /// Sorts by keys with an order of their own.
+    /// Sorts by keys whose order differs from the order of their encodings.
     fn merged<K: Record>(
         &self,
         (operation, order): (Operation, Order),
@@ -378,7 +382,7 @@ fn emit<K: Record, V: Record>(
 
 /// A count of one, as [`Fixed`] encodes it.
 const ONE: [u8; 8] = 1_u64.to_le_bytes();
-/// Bytes of the smaller of the two slots.
+/// Size in bytes of the smaller `Slot`. The larger has `MAX_FIXED` bytes.
 const SMALL: usize = 8;
 
 /// Merges the second encoded value into the first.
@@ -402,7 +406,8 @@ impl<const N: usize> Fixed for Slot<N> {
     }
 }
 
-// These two are not generic, so that their pipelines are compiled once, and not in each build of a user's program.
+// `count` and `fold` are not generic, so that their pipelines are compiled once, and not in each build of a user's
+// program.
 
 fn count(chain: &mut Chain, name: &str, ones: Source<Bytes>, finish: Finish<u64>) -> Step {
     chain.fold(name, ones.retyped::<u64>(), |sum, n| *sum += n, move |key, n, pairs| finish(key, &n, pairs))

@@ -5,10 +5,11 @@ use serde::de::{self, DeserializeOwned, IntoDeserializer, Visitor};
 
 use crate::row::Value;
 
-/// The record of a row.
+/// Deserializes a record from a row.
 pub(super) fn record<T: DeserializeOwned>(row: &Value<'_>) -> Result<T, String> {
     T::deserialize(Cell(row)).or_else(|_| {
-        // JSON has further conversions, such as of names to numbers, and it words the errors.
+        // Fall back to JSON. It supports more conversions, such as field names to numbers, and provides the error
+        // message.
         let mut json = Vec::new();
         row.json(&mut json)?;
         serde_json::from_slice(&json).map_err(|e| e.to_string())
@@ -87,7 +88,7 @@ impl<'d> serde::Deserializer<'d> for Cell<'_> {
 /// The names of a struct's fields, and their aliases. Other types have none.
 pub(super) fn names<T: DeserializeOwned>() -> &'static [&'static str] {
     let mut fields: &[&str] = &[];
-    // It only asks for the fields.
+    // This always fails; it is called only to capture the field names.
     let _ = T::deserialize(FieldNames(&mut fields));
     fields
 }

@@ -15,8 +15,8 @@ use crate::mem::prefixed;
 pub(super) type Pair<'p> = (&'p [u8], &'p [u8]);
 
 impl Planner {
-    /// Adds a step that calls `f` with all pairs of another, in the order of their keys, and else in input order. With each pair
-    /// comes whether its key differs from the one before.
+    /// Adds a step that calls `f` with all pairs of `step`, in key order, and in input order where keys are equal. Each
+    /// pair comes with a flag that is true if its key differs from the previous key.
     pub(super) fn merged(
         &mut self,
         (operation, order): (Operation, Order),
@@ -30,7 +30,7 @@ impl Planner {
         })
     }
 
-    /// A new step that holds each pair under its rank, for a binary search.
+    /// Adds a step that stores each pair with its rank as the key, for binary search.
     pub(super) fn ranked(&mut self, by: (Operation, Order), pairs: Step) -> Step {
         self.merged(by, pairs, |pairs, out| {
             let mut entry = Vec::new();
@@ -43,7 +43,7 @@ impl Planner {
         })
     }
 
-    /// The pairs of two steps, with one encoding for all keys that are equal.
+    /// Rewrites the keys of two steps so that equal keys have the same encoding.
     pub(super) fn with_one_encoding(&mut self, (operation, order): (Operation, Order), sides: [Step; 2]) -> [Step; 2] {
         let [left, right] = sides.map(|side| runs(side, order, false));
         let table = self.add(operation, |chain, name| {
@@ -79,7 +79,7 @@ pub(super) fn search<'t>(table: &Lookup<'t, Bytes>, order: Order, key: &[u8]) ->
     found
 }
 
-/// Calls `f` with the pairs of equal keys, and with the least of their encodings.
+/// Calls `f` for each group of equal keys, with the smallest encoding of the key and the group's pairs.
 pub(super) fn each_group<'p>(
     pairs: &mut dyn Iterator<Item = (Pair<'p>, bool)>,
     f: &mut dyn FnMut(&'p [u8], &mut Vec<Pair<'p>>),
@@ -126,7 +126,7 @@ fn merge<'p>(
     })
 }
 
-/// The next pair of a run. The least is the greatest to a heap.
+/// The next pair of a run. Its `Ord` is reversed, so that the max-heap pops the least pair first.
 struct Head<'p> {
     key: Key,
     pair: Pair<'p>,

@@ -1,4 +1,5 @@
-//! The engine's notes and errors advise flags of the command line. The actions of a dataset name its methods instead.
+//! Rewords the engine's notes and errors for datasets: replaces the command-line flags that they suggest with the
+//! equivalent methods and options.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
@@ -7,7 +8,7 @@ use crate::error::Error;
 use crate::graph::{Graph, Progress};
 use crate::job::{Observer, Phase};
 
-/// Each flag with what takes its place. Longer ones come first.
+/// Each flag and its replacement. A pattern comes before any shorter pattern that is its prefix.
 const SETTINGS: [(&str, &str); 6] = [
     ("--input-format ", "read_rows with the format "),
     ("--input-format", "a format"),
@@ -34,7 +35,7 @@ pub(super) fn reworded_error(error: Error) -> Error {
     }
 }
 
-/// Passes everything on, with reworded notes.
+/// Forwards progress to another observer, and rewords the notes.
 pub(super) struct Reworded<'o>(pub(super) &'o dyn Observer);
 
 impl Observer for Reworded<'_> {

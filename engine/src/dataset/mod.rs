@@ -11,9 +11,9 @@
 //! ```
 //!
 //! There is no second engine: `plan` turns the operations into a [`Chain`](crate::chain::Chain), with neighbouring
-//! functions fused. This file has the operations on single records, `read` the inputs, `by_key` the shuffles, `sequence`
-//! those that go by position, `run` the actions, and `summaries` short forms of these.
-//! `binary` encodes records between steps, and `rows` in outputs. `types` finds the keys that do not sort as
+//! functions fused. This file has the operations on single records, `read` the inputs, `by_key` the shuffles,
+//! `sequence` the operations that depend on position, `run` the actions, and `summaries` shorthands built on the
+//! others. `binary` encodes records between steps, and `rows` in outputs. `types` finds the keys that do not sort as
 //! their encodings do, and `merge` sorts them.
 
 #![warn(missing_docs)]
@@ -54,8 +54,8 @@ use types::Order;
 /// A type of records, keys or values: numbers, `String`, tuples, collections, and structs and enums that derive serde's
 /// traits.
 ///
-/// Keys are equal, and sorted, by their `Ord`. They are quickest if that compares their fields in the order of declaration,
-/// as the derived one does. Others, such as the times of chrono, pass through a merge on one core.
+/// Keys are equal, and sorted, by their `Ord`. Keys are fastest if `Ord` compares their fields in declaration order, as
+/// a derived `Ord` does. Other keys, such as the times of chrono, pass through a merge on one core.
 ///
 /// Between steps records are stored without the names of fields. So a type must deserialize what it serializes, and a job
 /// fails if it must store one that does not, such as `serde_json::Value` or a struct with `#[serde(flatten)]`.
@@ -106,7 +106,8 @@ impl Item for str {
     }
 }
 
-/// Records of type `T`, as the operations that produce them. Clones share these.
+/// A lazy collection of records of type `T`, represented by the operations that produce them. Clones share these
+/// operations.
 ///
 /// Functions run on several threads at once, and on a cluster maybe more than once for a record. Their results must depend
 /// only on their arguments. A dataset that several operations of a job read is computed once.
@@ -130,7 +131,8 @@ impl<T: Item + ?Sized> Clone for Dataset<T> {
 pub type Rejection = Box<dyn std::error::Error>;
 
 impl<T: Item + ?Sized> Dataset<T> {
-    /// The result of `f` for each record. It cannot borrow from a `str`, so copy what it keeps of a line:
+    /// The result of `f` for each record. The result cannot borrow from a `str` record, so copy the parts of a line
+    /// that you keep:
     ///
     /// ```
     /// let ones = gristmill_engine::dataset::read_text("books").map(|line| (line.to_owned(), 1));
@@ -140,8 +142,9 @@ impl<T: Item + ?Sized> Dataset<T> {
         self.fused::<U>(Operation::here("map"), move |record, out, next| next(f(record), out))
     }
 
-    /// Like [`Dataset::map`], and an error makes the record a bad one. The job then fails, with the record's file and
-    /// offset if no shuffle lies between, unless [`Options::skip_bad_records`](crate::job::Options) lets it go on.
+    /// Like [`Dataset::map`], but an error marks the record as bad. The job then fails, unless
+    /// [`Options::skip_bad_records`](crate::job::Options) allows skipping it. The error names the record's file and
+    /// offset if no shuffle precedes this operation.
     #[track_caller]
     pub fn try_map<U: Record>(
         &self,
@@ -176,10 +179,10 @@ impl<T: Item + ?Sized> Dataset<T> {
         })
     }
 
-    /// Like [`Dataset::map`], and `f` can look up keys in `table`. This joins two datasets without a shuffle.
+    /// Like [`Dataset::map`], but `f` can also look up keys in `table`. This joins two datasets without a shuffle.
     ///
-    /// Each machine holds all of `table` in memory. The job may fail if that takes more than a quarter of its memory, and
-    /// beyond 4 GiB it does.
+    /// Each machine holds all of `table` in memory. The job may fail if the table takes more than a quarter of the
+    /// job's memory, and always fails beyond 4 GiB.
     #[track_caller]
     pub fn map_with<K: Record + Ord, V: Record, U: Record>(
         &self,
@@ -193,7 +196,7 @@ impl<T: Item + ?Sized> Dataset<T> {
             let pairs = order.map_or(pairs, |order| planner.ranked((operation, order), pairs));
             Stage::Source(records.map_batches_with(pairs, move |values, lookup, pairs| {
                 let (table, mut out) = (Table { lookup, order, types: PhantomData }, Out::new(pairs, &[]));
-                // With nothing between the calls of `f`, the cache misses of their lookups overlap.
+                // Call `f` for the whole batch in a tight loop, so that the cache misses of their lookups overlap.
                 let mut records = Vec::with_capacity(values.len());
                 values.iter().for_each(|value| out.decoded(T::decode(value), |record, _| records.push(record)));
                 for (result, value) in
@@ -206,7 +209,7 @@ impl<T: Item + ?Sized> Dataset<T> {
         })
     }
 
-    /// An operation that needs no step of its own: `f` passes what it makes of a record to the next one.
+    /// An operation that needs no step of its own: `f` passes its results for each record to the next operation.
     fn fused<U: Item + ?Sized>(
         &self,
         operation: Operation,
@@ -243,7 +246,7 @@ impl<K: Record, V: Record> Dataset<(K, V)> {
 /// few gaps, and all values have the same size.
 pub struct Table<'t, K, V> {
     lookup: Lookup<'t, Bytes>,
-    /// Set if the pairs are ranked by it.
+    /// Set if the keys have their own order. The pairs are then stored by rank, and found by binary search.
     order: Option<Order>,
     types: PhantomData<fn(K) -> V>,
 }
@@ -260,13 +263,13 @@ impl<K: Record, V: Record> Table<'_, K, V> {
     /// The first value of a key.
     ///
     /// # Panics
-    /// If the key or the value is no valid [`Record`], which fails the job.
+    /// If the key or the value is not a valid [`Record`], which fails the job.
     #[inline(always)]
     pub fn get<Q: Item + ?Sized>(&self, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,
     {
-        // All of it is inlined, so that the cache misses of several lookups overlap.
+        // The whole lookup is inlined, so that the cache misses of several lookups overlap.
         let found = binary::with_encoded(
             key,
             #[inline(always)]

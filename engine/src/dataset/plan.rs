@@ -1,8 +1,8 @@
 //! Turns the operations of a dataset into the steps of a [`Chain`].
 //!
-//! Planning runs from the result back to the inputs. Each operation gets the function that takes its records ([`Next`]),
-//! puts its own before it, and passes that on. So functions are fused into the map of the input, or the reduce of the
-//! shuffle, that precedes them. Only the last one encodes.
+//! Planning runs from the result back to the inputs. Each operation gets the function that consumes its records
+//! ([`Next`]), puts its own function in front, and passes the composition upstream. So functions are fused into the
+//! preceding map of an input or reduce of a shuffle. Only the last function of a step encodes records.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -47,10 +47,11 @@ pub(super) struct Node {
     pub(super) sources: Vec<Arc<Node>>,
 }
 
-/// Takes a record, and emits the pairs that the rest of the step makes of it.
+/// The rest of a step's fused functions: takes a record, and emits the resulting pairs.
 pub(super) struct Next<T: Item + ?Sized> {
     take: Arc<Take<T>>,
-    /// The value, if it only emits each record as a key. A caller may then emit many at once.
+    /// Set if the function only emits each record as a key with this value. A caller may then emit many records at
+    /// once.
     pub(super) under_keys: Option<&'static [u8]>,
 }
 
@@ -65,7 +66,8 @@ pub(super) fn next<T: Item + ?Sized>(f: impl Fn(T::Arg<'_>, &mut Out<'_, '_>) + 
 }
 
 impl<T: Item + ?Sized> Next<T> {
-    /// For a function that encodes its records: first checks each, if their type needs that.
+    /// Wraps a function that encodes its records. Checks first that each record round-trips, unless the type is known
+    /// to.
     pub(super) fn checked(self) -> Self {
         if round_trips::<T>() {
             return self;
@@ -94,7 +96,7 @@ impl<T: Item + ?Sized> Deref for Next<T> {
 
 /// The pairs that a [`Next`] emits.
 pub(super) enum Stage {
-    /// Those of a map function, which can still become part of the step that reads them.
+    /// The pairs of a map function that can still be fused into the step that reads them.
     Source(Source<Bytes>),
     Step(Step),
 }
@@ -126,7 +128,7 @@ impl<'o, 'p> Out<'o, 'p> {
         self.pairs.bad_record(self.record, reason);
     }
 
-    /// Calls `f` with a result, or fails the record.
+    /// Calls `f` with the value if `result` is `Ok`. Otherwise reports the record as bad.
     #[inline(always)]
     pub(super) fn decoded<T>(&mut self, result: Result<T, impl Display>, f: impl FnOnce(T, &mut Self)) {
         match result {
@@ -135,7 +137,7 @@ impl<'o, 'p> Out<'o, 'p> {
         }
     }
 
-    /// Emits the pair that `write` appends to a buffer for a record of type `T`. It returns the length of the key.
+    /// Emits the pair that `write` appends to a buffer for a record of type `T`. `write` returns the length of the key.
     #[inline(always)]
     pub(super) fn write<T: ?Sized>(&mut self, write: impl FnOnce(&mut Vec<u8>) -> Result<usize, binary::Error>) {
         if let Err(e) = self.pairs.emit_written(write) {
@@ -169,7 +171,7 @@ pub(super) fn as_values<T: Item + ?Sized>() -> Next<T> {
     next::<T>(|record, out| out.pair(&(), Borrow::<T>::borrow(&record))).checked()
 }
 
-/// Emits each record as the key of this value.
+/// Emits each record as a key, with `value` as its value.
 pub(super) fn as_keys<T: Item + ?Sized>(value: &'static [u8]) -> Next<T> {
     Next { under_keys: Some(value), ..next::<T>(move |record, out| out.put::<T>(record.borrow(), value)) }.checked()
 }
@@ -189,7 +191,7 @@ pub(super) enum Mode {
     Unfused,
 }
 
-/// The steps of a dataset while they are added.
+/// Builds the steps of a dataset.
 pub(super) struct Planner {
     pub(super) chain: Chain,
     pub(super) mode: Mode,
@@ -207,7 +209,7 @@ pub(super) struct Planner {
 }
 
 impl Planner {
-    /// Plans a job whose last step passes the records to `last`, and writes the pairs that it emits by `write`.
+    /// Plans a job whose last step passes the records to `last`, and writes the emitted pairs with `write`.
     pub(super) fn of<T: Item + ?Sized>(result: &Dataset<T>, mode: Mode, (last, write): (Next<T>, WriteRecord)) -> Self {
         let (chain, inputs, failed, mut readers, stored, steps): (_, _, _, BTreeMap<_, usize>, _, _) =
             Default::default();
@@ -264,7 +266,7 @@ impl Planner {
         }
     }
 
-    /// Lets `add` add a step with the given name.
+    /// Generates a unique step name from `operation`, and calls `add` to add the step under that name.
     pub(super) fn add(&mut self, operation: Operation, add: impl FnOnce(&mut Chain, &str) -> Step) -> Step {
         self.steps += 1;
         let step = add(&mut self.chain, &format!("{}-{}", operation.name, self.steps));

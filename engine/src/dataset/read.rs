@@ -15,7 +15,7 @@ use crate::format::warnings::InputWarning;
 use crate::row::Batch;
 use crate::row::text::NOT_UTF8;
 
-/// The name that a path has as the input of an app: the path itself if it is a word, otherwise its checksum.
+/// The input name for a path in an app: the path itself if it is a valid name, otherwise a name made from its checksum.
 #[doc(hidden)]
 pub fn input_name(path: &Path) -> String {
     match path.to_str().filter(|word| crate::graph::is_name(word)) {
@@ -36,21 +36,22 @@ pub fn read_text(path: impl AsRef<Path>) -> Dataset<str> {
     Dataset { lines_of: Some(path.as_ref().into()), ..lines }
 }
 
-/// The values of JSON Lines, or the items of one array, in the files of [`read_text`].
+/// The values of JSON Lines, or the items of one JSON array. `path` is as for [`read_text`].
 #[track_caller]
 pub fn read_json<T: Record>(path: impl AsRef<Path>) -> Dataset<T> {
     read_rows(path, Format::Json)
 }
 
-/// The rows of CSV below their header, in the files of [`read_text`]. The fields of a struct get the columns with their
-/// names, and a tuple gets the first columns. An empty cell is `None` for an `Option`.
+/// The rows of CSV files, below their header. `path` is as for [`read_text`]. The fields of a struct get the columns
+/// with their names, and a tuple gets the first columns. An empty cell is `None` for an `Option`.
 #[track_caller]
 pub fn read_csv<T: Record>(path: impl AsRef<Path>) -> Dataset<T> {
     read_rows(path, Format::Csv(Csv::default()))
 }
 
-/// The rows of Parquet files. A struct gets them as it would get them from JSON. So a date, a time, a decimal or a UUID fills a
-/// `String`, or a type that parses one, such as those of `chrono` and `rust_decimal`. Bytes are Base64, and NaN is `None`.
+/// The rows of Parquet files. Each row is deserialized as if it were JSON. So a date, a time, a decimal or a UUID fills
+/// a `String`, or a type that parses one, such as those of `chrono` and `rust_decimal`. Bytes are Base64, and NaN is
+/// `None`.
 #[track_caller]
 pub fn read_parquet<T: Record>(path: impl AsRef<Path>) -> Dataset<T> {
     read_rows(path, Format::Json)
@@ -93,7 +94,7 @@ pub(super) fn input<T: Item + ?Sized>(
     Dataset { node, lower: Arc::new(lower), settings: None, lines_of: None }
 }
 
-/// The records that a cache or a list has stored.
+/// Reads the records that `cache`, `from_iter` or `limit` stored at `path`.
 pub(super) fn stored<T: Item + ?Sized>(operation: Operation, path: &Path) -> Dataset<T> {
     input::<T>(operation, path, records::FORMAT, |chunk, out, next| {
         let decoded = |record: &[u8]| {
@@ -118,7 +119,8 @@ fn csv_rows<'c, T: Record>(csv: Csv, chunk: &Chunk<'c>, out: &mut Out<'c, '_>, n
     }
 }
 
-/// Notes the fields of a struct that no column fills, and fails if such a column is only spelt in another way.
+/// Warns about each field of a struct that has no column. Fails the job if an unused column differs from such a field
+/// only in case, spaces, underscores or hyphens.
 fn check_columns<T: Record>(names: &csv::ByteRecord, chunk: &Chunk<'_>) {
     let fields = fields::names::<T>();
     let letters = |name: &[u8]| Vec::from_iter(name.to_ascii_lowercase().into_iter().filter(|b| !b" _-".contains(b)));
@@ -135,7 +137,7 @@ fn check_columns<T: Record>(names: &csv::ByteRecord, chunk: &Chunk<'_>) {
 }
 
 fn csv_row<T: Record>(cells: &csv::ByteRecord, names: Option<&csv::ByteRecord>) -> Result<T, String> {
-    // A separator without quotes around it moves all later cells to the wrong columns.
+    // Reject extra cells: an unquoted separator shifts all later cells into the wrong columns.
     if let Some(names) = names.filter(|names| cells.iter().skip(names.len()).any(|cell| !cell.is_empty())) {
         return Err(format!("it has {} cells, but the header has {}", cells.len(), names.len()));
     }
@@ -195,7 +197,7 @@ impl Dataset<str> {
     }
 }
 
-/// The first lines, as far as they are ASCII, the line after them, and the rest.
+/// Splits `lines` into the leading ASCII lines, the first line that is not ASCII, and the rest.
 fn ascii_lines(lines: &[u8]) -> (&[u8], &[u8], &[u8]) {
     const BLOCK: usize = 64;
     let whole = lines.as_chunks::<BLOCK>().0.iter().take_while(|block| block.is_ascii()).count() * BLOCK;

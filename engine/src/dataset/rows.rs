@@ -15,7 +15,7 @@ use crate::row::{Text, Value};
 pub(super) fn line<T: Serialize + ?Sized>(record: &T, out: &mut Vec<u8>) -> Result<(), Error> {
     let start = out.len();
     record.serialize(Cells(Some(out), false))?;
-    // The last field ends the line.
+    // Replace the tab after the last field with a line feed.
     out.truncate(start.max(out.len().saturating_sub(1)));
     out.push(b'\n');
     Ok(())
@@ -42,14 +42,14 @@ pub(super) fn row<T: Serialize + ?Sized>(record: &T, has_types: bool, out: &mut 
     Ok(())
 }
 
-/// Turns a value into a cell. With a line, it appends the value's fields to that instead, each with a tab after it.
-/// With `true`, dates, times, decimals and UUIDs keep their types.
+/// Serializes a value into a cell. If the first field holds a line, appends the value's fields to that line instead,
+/// each followed by a tab. If the second field is true, dates, times, decimals and UUIDs keep their types.
 struct Cells<'l>(Option<&'l mut Vec<u8>>, bool);
 
 type Cell = Result<Value<'static>, Error>;
 
-/// The value that a type of `chrono`, `jiff`, `rust_decimal` or `uuid` has written as text. serde has no other sign of these
-/// types than their names.
+/// Parses the text that a type of `chrono`, `jiff`, `rust_decimal` or `uuid` serialized into a typed value. serde does
+/// not identify these types, so they are recognised by name.
 fn typed(type_name: &str, text: &[u8]) -> Option<Value<'static>> {
     let path = type_name.trim_start_matches('&').split('<').next()?;
     let text = || str::from_utf8(text).ok();
@@ -63,7 +63,7 @@ fn typed(type_name: &str, text: &[u8]) -> Option<Value<'static>> {
 }
 
 impl<'l> Cells<'l> {
-    /// The cell of a value within another.
+    /// Serializes a nested value into a cell.
     #[inline(always)]
     fn inner<T: Serialize + ?Sized>(&self, value: &T) -> Cell {
         let cell = value.serialize(Cells(None, self.1))?;
@@ -114,7 +114,7 @@ impl<'l> ser::Serializer for Cells<'l> {
         self.put(i128::try_from(value).map_or_else(|_| Value::Decimal(value.to_string().into()), Value::Int))
     }
     fn serialize_f32(self, value: f32) -> Cell {
-        // By its shortest digits: a cast would turn 0.1 into 0.10000000149011612.
+        // Convert through the shortest decimal form: a cast would turn 0.1 into 0.10000000149011612.
         self.serialize_f64(value.to_string().parse().unwrap_or(value.into()))
     }
     fn serialize_char(self, value: char) -> Cell {
@@ -186,7 +186,7 @@ impl<'l> ser::Serializer for Cells<'l> {
     }
 }
 
-/// The items of a collection. Those of a hash table are sorted by their encodings, as far as they have one.
+/// The items of a collection. The items of a hash table are sorted by their encodings; encoding errors are ignored.
 fn in_fixed_order<I: IntoIterator<Item: Serialize>>(items: I) -> Vec<I::Item> {
     let mut items = Vec::from_iter(items);
     if is_hashed::<I>() {
@@ -211,7 +211,7 @@ enum Kind {
     Struct,
 }
 
-/// A value that has others inside.
+/// Collects the parts of a compound value.
 struct Parts<'l> {
     outer: Cells<'l>,
     kind: Kind,

@@ -1,4 +1,5 @@
-//! Runs datasets: by their actions in this process, or as apps of a command line, a cluster or the simulator.
+//! Runs datasets, either in this process through their actions, or as apps of a command line, a cluster or the
+//! simulator.
 
 use std::borrow::Borrow;
 use std::io::{self, Write};
@@ -47,12 +48,12 @@ impl Default for Settings {
     }
 }
 
-/// What the output of a job has for each record.
+/// The form in which a job writes each record.
 enum Output {
     /// Its encoding, as one of [`records`].
     Encoded,
     Line,
-    /// A row of a table, which has these columns if it has no rows.
+    /// A row of a table. The names are the columns to write if there are no rows.
     Row(TableFlags, &'static [&'static str]),
 }
 
@@ -120,7 +121,7 @@ impl<T: Item + ?Sized> Dataset<T> {
         Ok((folder, read::stored(operation, &path)))
     }
 
-    /// All records. Those of an aggregate by key are in the order of their keys.
+    /// All records. The results of an aggregate by key are in key order.
     ///
     /// # Errors
     /// This and all other actions return the first error of their job.
@@ -131,7 +132,7 @@ impl<T: Item + ?Sized> Dataset<T> {
     /// The first `n` records of [`Dataset::collect`].
     pub fn take(&self, n: usize) -> Result<Vec<T::Owned>, Error> {
         let (mut settings, bytes) = (self.settings(), Arc::<Mutex<Vec<u8>>>::default());
-        // With several parts, only each part would be in the order of keys.
+        // Use one part: with several, keys would be ordered only within each part.
         (settings.options.reducers, settings.options.compress) = (Some(1), None);
         let writer = Taken { bytes: bytes.clone(), missing: n as u64 };
         if let Err(e) = self.run(Output::Encoded, &settings, Target::Writer(Box::new(writer)))
@@ -253,7 +254,7 @@ fn run(planner: Planner, output: Output, settings: &Settings, target: Target) ->
     LocalJob { app: "dataset", steps, inputs, options, keep: None }.run(target, context)
 }
 
-/// Collects records, and ends the job as a closed pipe does once none are missing.
+/// Collects records. Once it has enough, it fails with a broken pipe, which ends the job early.
 struct Taken {
     bytes: Arc<Mutex<Vec<u8>>>,
     missing: u64,
@@ -274,7 +275,7 @@ impl Write for Taken {
     }
 }
 
-// No documentation comment: clap would take it for the help of the app.
+// Not a doc comment: clap would use that as the app's help.
 #[derive(clap::Args)]
 pub(crate) struct DatasetFlags<F: clap::Args> {
     #[command(flatten)]

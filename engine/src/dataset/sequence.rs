@@ -1,4 +1,5 @@
-//! The operations of datasets that go by the positions of records: `from_iter`, `concat`, `sample`, `shuffle` and `limit`.
+//! The operations of datasets that depend on the positions of records: `from_iter`, `concat`, `sample`, `shuffle` and
+//! `limit`.
 
 use std::io::{BufWriter, Write as _};
 use std::sync::Arc;
@@ -12,10 +13,11 @@ use crate::mem::digest::Digest;
 use crate::options::Options;
 use crate::scratch::{Folder, Scratch as _, TempFolder};
 
-/// Bits of a random number.
+/// Number of random bits that `drawn` returns.
 const DRAWN_BITS: u32 = 48;
 
-/// These records. They are stored in a temporary folder at once, so an app, whose inputs are files, cannot use them.
+/// A dataset of the given records. They are written to a temporary folder immediately. An app cannot use such a
+/// dataset, because its inputs must be files.
 #[track_caller]
 pub fn from_iter<T: Record>(records: impl IntoIterator<Item = T>) -> Dataset<T> {
     let operation = Operation::here("from_iter");
@@ -73,8 +75,8 @@ fn lower_stored<T: Item + ?Sized>(
     }
 }
 
-/// The random number of a record. The parts of a concatenation follow from its records alone, so these have the same places in
-/// each run.
+/// A pseudo-random number for the record at this position. The parts of a concatenation depend only on its records, so
+/// each record has the same position in every run.
 fn drawn(seed: u64, [part, offset]: [u64; 2]) -> u64 {
     let [a, b, c, d, e, f, ..] = Digest::of([seed, part, offset].map(u64::to_le_bytes).as_flattened()).0;
     u64::from_le_bytes([a, b, c, d, e, f, 0, 0])
@@ -100,7 +102,7 @@ impl<T: Item + ?Sized> Dataset<T> {
         self.concatenated(Operation::here("concat"), Some(other), |_, record, out, next: &Next<T>| next(record, out))
     }
 
-    /// Each record with this probability. The same seed and input give the same records.
+    /// Keeps each record with the probability `fraction`. The same seed and input give the same records.
     ///
     /// # Panics
     /// If `fraction` is not from 0 to 1.
@@ -114,7 +116,8 @@ impl<T: Item + ?Sized> Dataset<T> {
         })
     }
 
-    /// The records of [`Dataset::take`]. An action holds them in memory before it goes on, and an app cannot use them.
+    /// The first `n` records, as for [`Dataset::take`]. An action first collects them in memory and then continues. An
+    /// app cannot use this operation.
     #[track_caller]
     pub fn limit(&self, n: usize) -> Self {
         let (operation, records) = (Operation::here("limit"), self.clone());

@@ -1,4 +1,4 @@
-//! Sums, extremes, `show` and other short forms of operations that exist.
+//! Sums, extremes, `show` and other shorthands built on the basic operations.
 
 use std::io::{self, Write as _};
 use std::iter::Sum;
@@ -37,7 +37,7 @@ impl<T: Record> Dataset<T> {
         Ok(self.reduce(|a, b| [a, b].into_iter().sum())?.into_iter().sum())
     }
 
-    /// The least record, if there is one. A NaN wins.
+    /// The least record, if there is one. If any record is NaN, the result is NaN.
     #[track_caller]
     pub fn min(&self) -> Result<Option<T>, Error>
     where
@@ -46,7 +46,7 @@ impl<T: Record> Dataset<T> {
         self.reduce(least)
     }
 
-    /// The greatest record, if there is one. A NaN wins.
+    /// The greatest record, if there is one. If any record is NaN, the result is NaN.
     #[track_caller]
     pub fn max(&self) -> Result<Option<T>, Error>
     where
@@ -81,7 +81,8 @@ impl<K: Record, V: Record> Dataset<(K, V)> {
 }
 
 impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
-    /// Each key with its values added to copies of `zero`, and these merged as by [`Dataset::reduce_by_key`].
+    /// Aggregates the values of each key: `add` adds each value to its own clone of `zero`, and `merge` combines the
+    /// results as in [`Dataset::reduce_by_key`].
     #[track_caller]
     pub fn aggregate_by_key<U: Record + Clone + Send + Sync>(
         &self,

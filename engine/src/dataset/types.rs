@@ -1,8 +1,9 @@
-//! What a job must do beyond encoding its records, so that their types keep their meaning.
+//! Detects and handles record types whose encoding does not preserve their values or their order.
 //!
-//! Most types are plain: they decode to what was encoded, and their encodings sort as they do. Nothing tells whether serde's
-//! traits and `Ord` were derived, so each type is tried with [`samples`]. The records of a type that fails are checked one
-//! by one, and its keys are compared by their own [`Order`].
+//! Most types are plain: they decode to what was encoded, and their encodings sort as they do. There is no way to know
+//! whether serde's traits and `Ord` were derived, so each type is tested with [`samples`]. If a type fails the
+//! round-trip trial, its records are checked one by one. If it fails the order trial, its keys are compared by their
+//! own [`Order`].
 
 use std::any::{Any, TypeId, type_name};
 use std::borrow::Borrow;
@@ -48,7 +49,7 @@ fn round_trip<T: Item + ?Sized>(record: &T) -> Result<(), binary::Error> {
     binary::encode(record, &mut first)?;
     binary::encode::<T>(T::decode(&first)?.borrow(), &mut second)?;
     if first != second {
-        // A collection may have another order now.
+        // Decoding may have reordered a collection, so compare the bytes regardless of order.
         first.sort_unstable();
         second.sort_unstable();
     }
@@ -72,7 +73,7 @@ pub(super) fn fail(message: String) -> ! {
 /// A decoded key.
 pub(super) type Key = Box<dyn Any>;
 
-/// The comparison of a type of keys whose encodings do not sort as they do.
+/// Compares keys of a type whose order differs from the order of its encodings.
 #[derive(Clone, Copy)]
 pub(super) struct Order {
     pub(super) decode: fn(&[u8]) -> Key,
@@ -126,7 +127,7 @@ fn sorts_as_encoded<T: Item + ?Sized>(has_two_zeros: bool, compare: fn(&T, &T) -
         && is_sorted(&encoded, &|a, b| compare(all[a].borrow(), all[b].borrow()))
 }
 
-/// Whether `compare` orders the numbers of values as their encodings are ordered.
+/// Whether `compare`, which takes the indices of two values, agrees with the order of their encodings.
 fn is_sorted(encoded: &[Vec<u8>], compare: &dyn Fn(usize, usize) -> Ordering) -> bool {
     let mut numbers = Vec::from_iter(0..encoded.len());
     compact::sort_by(&mut numbers, |a, b| encoded[*a].cmp(&encoded[*b]));

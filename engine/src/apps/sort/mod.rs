@@ -217,7 +217,8 @@ impl SortBy {
         }
     }
 
-    /// A key as `order` reads it. If `--decimal-mark` applies, it is rewritten into `buffer`.
+    /// Normalises the number in `key` into `buffer` if `--decimal-mark` is set and `order` is numeric. Otherwise
+    /// returns `key` unchanged.
     #[inline]
     fn with_plain_number<'k>(&self, order: Order, key: &'k [u8], buffer: &'k mut Vec<u8>) -> &'k [u8] {
         let Some(mark) = self.decimal_mark.filter(|_| order.is_numeric()) else { return key };

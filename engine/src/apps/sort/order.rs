@@ -32,7 +32,7 @@ pub(super) enum Kind {
     Version,
 }
 
-/// Names of the options, equal to the flags, and their letters in GNU `sort`.
+/// The name of each ordering option, as in the flags, and its letter in GNU `sort`.
 const NAMES: [(&str, char); 5] =
     [("numeric", 'n'), ("human", 'h'), ("version", 'V'), ("ignore-case", 'f'), ("reverse", 'r')];
 
@@ -76,8 +76,8 @@ impl Order {
         matches!(self.kind, Kind::Number | Kind::Size)
     }
 
-    /// Whether a key is compared as a number that people would read otherwise, such as 1,5, $3 or 40-. A unit may
-    /// follow a number.
+    /// Whether a numeric order would parse this key differently than a person would, such as 1,5, $3 or 40-. A unit
+    /// after the number is fine.
     pub(super) fn misreads(self, key: &[u8]) -> bool {
         let key = key.trim_ascii();
         if !self.is_numeric() || key.is_empty() {
@@ -93,7 +93,7 @@ impl Order {
     /// Appends the encoding of a key.
     pub(super) fn encode(self, key: &[u8], out: &mut Vec<u8>) {
         let from = out.len();
-        // The case of a letter after a number tells whether it is a unit.
+        // Numeric keys keep their case, because it decides whether a letter after the number is a unit.
         let key = if self.ignore_case && self.kind != Kind::Number { upper_case(key) } else { key.into() };
         match self.kind {
             Kind::Text => text(&key, out),
@@ -113,7 +113,7 @@ fn upper_case(key: &[u8]) -> Cow<'_, [u8]> {
     }
     let mut upper = Vec::with_capacity(key.len());
     for part in key.utf8_chunks() {
-        // As in GNU sort, a letter stays unchanged if its upper case is several letters, as of ß.
+        // As in GNU sort, a letter stays unchanged if its upper case is several letters, as with ß.
         let one = |c: char| c.to_uppercase().next().filter(|_| c.to_uppercase().len() == 1).unwrap_or(c);
         upper.extend_from_slice(part.valid().chars().map(one).collect::<String>().as_bytes());
         upper.extend_from_slice(part.invalid());

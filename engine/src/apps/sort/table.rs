@@ -1,4 +1,4 @@
-//! Sorting of tables: rows of CSV by their cells, and a check for lines that should have been read as such rows.
+//! Sorts CSV rows by their cells, and warns about plain lines that should have been read as CSV.
 
 use std::borrow::Cow;
 
@@ -10,7 +10,8 @@ use crate::row::Value;
 
 /// Bytes at the start of a chunk of lines that are searched for quotes.
 const SEARCHED: usize = 64 << 10;
-/// Lines of a chunk that are examined for quoted fields, and again for numbers. More would slow down plain sorts.
+/// Number of lines per chunk that are checked for quoted fields, and likewise for odd numbers. More would slow down
+/// plain sorts.
 const EXAMINED: usize = 32;
 
 impl SortBy {
@@ -61,7 +62,8 @@ impl SortBy {
         }
     }
 
-    /// The columns of a chunk, by `--separator` or else by the header. A sample has no header: its rows must do.
+    /// The CSV dialect of a chunk, from `--separator` or else from the header. A sample has no header, so its separator
+    /// is detected from its rows.
     fn columns(&self, csv: Csv, chunk: &Chunk<'_>) -> Csv {
         let given = match self.separator {
             Separator::Byte(byte) if self.separator != Separator::default() => csv.with_separator(byte).ok(),
@@ -71,7 +73,8 @@ impl SortBy {
         given.map_or_else(shown, |given| given.spaced_as(chunk.header()))
     }
 
-    /// Examines some lines of a chunk for keys that their cells or their numbers would sort differently.
+    /// Checks some lines of a chunk, and raises a warning if a sort field is quoted as in CSV or holds a number that
+    /// would be misread.
     #[inline(never)]
     pub(super) fn check_lines(&self, chunk: &Chunk<'_>) {
         let Separator::Byte(separator @ (b',' | b';' | b'\t' | b'|')) = self.separator else { return };
@@ -107,8 +110,8 @@ impl SortBy {
     }
 }
 
-/// The cells of a row under their names, as [`Output::record`](crate::app::Output::record) takes them for `--output-format`.
-/// Cells without a name of their own are named by their number.
+/// Encodes a row as a struct of named cells, which [`Output::record`](crate::app::Output::record) expects with
+/// `--output-format`. A cell whose name is missing, empty or a duplicate is named by its column number.
 fn encode<'b>(names: &[Vec<u8>], cells: Cells<'_>, buffer: &'b mut Vec<u8>) -> &'b [u8] {
     let name = |n: usize| match names.get(n).filter(|name| !name.is_empty() && !names[..n].contains(name)) {
         Some(name) => Cow::from(name),

@@ -1,5 +1,5 @@
-//! A table whose keys are numbers close to each other, and index an array of values: a perfect hash join. A lookup takes
-//! one load, and those of a loop overlap.
+//! A table for a perfect hash join: its keys are numbers in a dense range, which index an array of values. A lookup
+//! takes one load, so the lookups of a loop overlap in the CPU.
 
 use std::mem::MaybeUninit;
 use std::sync::Mutex;
@@ -20,7 +20,7 @@ pub(super) struct Dense {
     first: u64,
     /// A bit for each number from `first` on: whether it is a key.
     present: Vec<u64>,
-    /// The value of each such number.
+    /// One value slot for each number from `first` on.
     values: Pages<u8>,
     value_len: usize,
 }
@@ -37,13 +37,14 @@ fn number(key: &[u8]) -> u64 {
 struct Room<'r> {
     keys: &'r mut [MaybeUninit<u8>],
     values: &'r mut [MaybeUninit<u8>],
-    /// The next key, while each is one more than the one before.
+    /// The expected next key; `None` once the keys are not consecutive.
     next: Option<u64>,
     is_full: bool,
 }
 
 impl Room<'_> {
-    /// Copies the pairs of a slice. They fill the room only if they are valid and have these lengths.
+    /// Copies the pairs of a slice. Sets `is_full` only if all pairs are valid, have the given lengths, and fill the
+    /// room.
     #[inline(always)]
     fn fill(&mut self, slice: &[u8], (key_len, value_len): (usize, usize), is_valid: IsValid) {
         let (mut keys, mut values, mut next) = (&mut *self.keys, &mut *self.values, self.next);
@@ -64,7 +65,8 @@ impl Room<'_> {
 }
 
 impl Dense {
-    /// Reads a dataset within `most` bytes of memory. `None` if its pairs are not of this kind, or damaged.
+    /// Reads a dataset into at most `most` bytes of memory. `None` if its pairs do not fit a dense table or are
+    /// damaged.
     pub(super) fn read(slices: &[Slice<'_>], is_valid: IsValid, most: u64, exec: &dyn Exec) -> Option<Self> {
         let facts = |pair: Pair<'_>| (number(pair.key), pair.key.len(), pair.value().len());
         let (first, key_len, value_len) = slices.iter().find_map(|slice| dataset::first(slice.bytes, facts))?;
@@ -94,7 +96,7 @@ impl Dense {
         if is_consecutive { Some(in_order) } else { in_order.indexed(most - bytes as u64) }
     }
 
-    /// Moves the values from the order of the dataset to the places of their keys, within `most` more bytes.
+    /// Moves each value from its position in the dataset to the index of its key, using at most `most` more bytes.
     fn indexed(self, most: u64) -> Option<Self> {
         let numbers = || self.keys().chunks_exact(self.key_len).map(number);
         let (first, last) = numbers().fold((u64::MAX, 0), |(first, last), key| (first.min(key), last.max(key)));
@@ -108,7 +110,7 @@ impl Dense {
             }
             present[at / 64] |= 1 << (at % 64);
             match (&mut values[at * self.value_len..], self.value(n)?) {
-                // A constant length spares the call of `memcpy`.
+                // A constant length avoids a call to `memcpy`.
                 (room, value @ [_, _, _, _, _, _, _, _]) => room[..8].write_copy_of_slice(value),
                 (room, value) => room[..value.len()].write_copy_of_slice(value),
             };
@@ -121,11 +123,11 @@ impl Dense {
         unsafe { self.keys[..self.len * self.key_len].assume_init_ref() }
     }
 
-    /// The value in a place, if one is present.
+    /// The value at index `at`, if present.
     #[inline(always)]
     fn value(&self, at: usize) -> Option<&[u8]> {
         let is_present = self.present.get(at / 64)? >> (at % 64) & 1 == 1;
-        // SAFETY: a value was written to each place that is present.
+        // SAFETY: a value was written at each index whose `present` bit is set.
         is_present.then(|| unsafe {
             self.values.get_unchecked(at * self.value_len..(at + 1) * self.value_len).assume_init_ref()
         })

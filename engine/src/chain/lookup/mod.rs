@@ -11,7 +11,7 @@ use crate::exec::Exec;
 use crate::mem::multimap::{Builder, Multimap};
 use dense::Dense;
 
-/// Maximum bytes of a table, whose offsets have 32 bits.
+/// Maximum size of a table in bytes, because its offsets have 32 bits.
 pub(super) const MAX_BYTES: u64 = u32::MAX as u64;
 
 /// The pairs of a dataset by their keys, with values of type `V`.
@@ -83,7 +83,7 @@ pub(crate) enum Table {
 impl Table {
     pub(super) const EMPTY: Self = Self::Hashed(Multimap::EMPTY);
 
-    /// Maximum memory of a dataset.
+    /// Upper bound on the memory of a dataset's table, in bytes.
     pub(super) fn size(slices: &[Slice<'_>]) -> u64 {
         let (pairs, bytes) = totals(slices);
         Multimap::size(pairs as u64, bytes as u64)
@@ -100,12 +100,12 @@ impl Table {
     }
 }
 
-/// The pairs and the bytes of a dataset.
+/// The number of pairs in a dataset, and its size in bytes.
 fn totals(slices: &[Slice<'_>]) -> (usize, usize) {
     slices.iter().fold((0, 0), |(pairs, bytes), slice| (pairs + slice.pairs, bytes + slice.bytes.len()))
 }
 
-/// The table of any dataset. `None` if it is damaged.
+/// Builds a hash table, which works for any dataset. `None` if the dataset is damaged.
 fn hashed(slices: &[Slice<'_>], is_valid: IsValid) -> Option<Multimap> {
     let (pairs, bytes) = totals(slices);
     let mut table = Builder::with_capacity(pairs, bytes);

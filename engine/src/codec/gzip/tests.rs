@@ -1,4 +1,4 @@
-//! Compares the decoder of gzip with zlib-rs, on all that an encoder can write and on damaged files.
+//! Compares the decoder of gzip with zlib-rs, on any valid encoder output and on damaged files.
 
 use std::io::{self, Read, Write};
 
@@ -10,7 +10,7 @@ use proptest::test_runner::RngSeed;
 use super::HAS_CRC;
 use crate::codec::{Compression, Decoder};
 
-/// Gives at most this many bytes at a time, as a pipe does.
+/// Returns at most this many bytes per read, as a pipe does.
 struct Trickle<'b>(&'b [u8], usize);
 
 impl Read for Trickle<'_> {

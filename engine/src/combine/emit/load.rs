@@ -16,7 +16,7 @@ pub(super) unsafe fn load_within(key: &[u8]) -> [u64; 2] {
         }
         masks
     };
-    // SAFETY: passed on to the caller.
+    // SAFETY: guaranteed by the caller.
     let words = unsafe { key.as_ptr().cast::<[u64; 2]>().read_unaligned() };
     [u64::from_le(words[0]) & MASKS[0][key.len()], u64::from_le(words[1]) & MASKS[1][key.len()]]
 }

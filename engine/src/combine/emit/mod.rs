@@ -24,8 +24,8 @@ use crate::mem::prefetch::{LINE, prefetch};
 use crate::stats::Tally;
 use crate::value::{Stable, Value};
 
-/// Batch size: number of pairs with inline keys, and of those with long keys, that wait for their probe. Enough to
-/// hide memory latency, few enough for the L1 cache.
+/// Number of pairs that wait for their probe; inline keys and long keys each have a batch of this size. Large enough to
+/// hide memory latency, small enough for the L1 cache.
 const BATCH: usize = 128;
 /// Number of long keys whose entries are prefetched together.
 const BURST: usize = 8;
@@ -134,7 +134,7 @@ impl<'j, A: App, M: Slots<Value = Stored<A>>> Mapper<'j, A, M> {
         }
     }
 
-    /// Number of keys in the table, and of those that were drained from it.
+    /// Number of keys in the table, plus those that were drained from it.
     pub(crate) fn keys(&self) -> usize {
         self.table.used + self.drained.len()
     }
@@ -307,7 +307,7 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
         for pending in &waiting.short[..n] {
             // SAFETY: the first `n` were written.
             let home = start.wrapping_add((unsafe { pending.assume_init_ref() }.key.tag >> shift) as usize);
-            // The entry after the home too, which may lie in the next cache line.
+            // Also prefetch the entry after the home, which may lie in the next cache line.
             [home.addr(), home.wrapping_add(2).addr() - 1].into_iter().for_each(prefetch);
         }
         if A::SHUFFLE == Shuffle::Group {
@@ -338,8 +338,8 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
                 }
                 if !(*at).is_empty() {
                     slots.add((*at).slot.assume_init_mut(), *value);
-                    // Frequent keys end up at their homes, where the first branch is predictable. Without the limit,
-                    // chosen keys could push another one ever further from its home.
+                    // Swap the key into its home, so that frequent keys take the predictable first branch. Without the
+                    // limit, crafted keys could push another key ever further from its home.
                     if at.offset_from_unsigned(home_of(&(*home).key)) <= NEAR {
                         std::ptr::swap(at, home);
                     }
@@ -363,7 +363,7 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
         self.after();
     }
 
-    /// Follows a probe, which may have reseeded or spilled the table.
+    /// Updates the state after a probe, which may have reseeded or spilled the table.
     #[inline(always)]
     fn after(&mut self) {
         let mapper = &mut *self.mapper;
@@ -412,8 +412,8 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
         }
     }
 
-    /// Probes all waiting pairs with long keys. Each burst of them takes three steps, with other bursts in between:
-    /// its home entries are prefetched, then the table's keys that it may equal, and then it is added.
+    /// Probes all waiting pairs with long keys. Bursts of pairs go through three pipelined steps: prefetch their home
+    /// entries, prefetch the stored keys that they may equal, and add them.
     #[inline(never)]
     fn flush_long(&mut self) {
         let n = self.mapper.waiting.long.len();

@@ -1,5 +1,5 @@
-//! Emits many words with one value. Unlike a loop around `emit`, this keeps the emitter's state in registers, and checks
-//! once for all words whether they can be loaded whole.
+//! Emits many words with the same value. Unlike a loop around `emit`, this keeps the emitter's state in registers, and
+//! checks once per batch which words can be read with a 16-byte load.
 
 use super::load::load_within;
 use super::{BATCH, Emitter, Pending};
@@ -27,7 +27,7 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
         }
     }
 
-    /// Only for apps that leave partitions to the hash, and whose values refer to nothing.
+    /// Only for apps that partition by the stable hash, and whose stored values refer to no other memory.
     #[inline(always)]
     fn emit_batch(&mut self, mut batch: Batch<'_, '_>, value: <A::Value as Value>::Ref<'_>) {
         let stored = A::Value::store(value, self.0.stable, &mut self.0.mapper.values);
@@ -39,7 +39,7 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
                 if word.len() > INLINE {
                     break;
                 }
-                // SAFETY: the word is among those that have room.
+                // SAFETY: the word is among the first `loadable`, so 16 bytes are readable at its start.
                 let words = unsafe { load_within(word) };
                 pending.write(Pending { key: Key::short(words, word.len(), hash_short(words, seed)), value: stored });
                 n += 1;
@@ -48,7 +48,7 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
             if self.0.waiting == BATCH {
                 self.flush();
             } else if let Some(word) = batch.skip(n).iter().next() {
-                // It is long, or near the end of the chunk.
+                // Slow path: the word is long, or near the end of the chunk.
                 self.emit(word, value);
                 n += 1;
             }

@@ -154,7 +154,7 @@ impl<'b> de::Deserializer<'b> for &mut Decoder<'b> {
     }
 }
 
-/// The fields of a tuple or a struct, whose type knows their number.
+/// Reads the fields of a tuple or a struct. Their number is not encoded, because the type determines it.
 impl<'b> de::SeqAccess<'b> for Decoder<'b> {
     type Error = Error;
 

@@ -15,13 +15,13 @@ pub(super) struct Encoder<W> {
 type Done = Result<(), Error>;
 
 impl<W: Write> Encoder<W> {
-    /// Only a slice can be full, whose size was measured from the type.
+    /// Writes raw bytes. Fails only if `out` is a fixed-size slice that the value does not fit into.
     #[inline(always)]
     fn put(&mut self, bytes: &[u8]) -> Done {
         self.out.write_all(bytes).map_err(|_| MISMATCH)
     }
 
-    /// Writes the start of a value that has others inside.
+    /// Writes the start of a compound value.
     #[inline(always)]
     fn open(&mut self, bytes: &[u8]) -> Result<&mut Self, Error> {
         self.is_whole = false;

@@ -1,5 +1,5 @@
-//! The encoding of records between the steps of a dataset. Encodings sort by their bytes as the values do, so that the
-//! engine can sort keys of any type. They have no names of fields and no types.
+//! The encoding of records between the steps of a dataset. The encoded bytes sort in the same order as the values, so
+//! that the engine can sort keys of any type. They contain neither field names nor types.
 //!
 //! | value | bytes |
 //! |---|---|
@@ -28,7 +28,7 @@ pub(super) use samples::samples;
 
 /// Maximum bytes of a value with a [`fixed_size`].
 pub(super) const MAX_FIXED: usize = 32;
-/// Follow a 0 in a string: for a 0 of the string, and for its end.
+/// The byte after a 0 in an encoded string: `ESCAPED` for a literal 0, `END` for the end of the string.
 const ESCAPED: u8 = u8::MAX;
 const END: u8 = 0;
 
@@ -37,7 +37,7 @@ const END: u8 = 0;
 #[error("{0}")]
 pub struct Error(pub(super) Cow<'static, str>);
 
-/// The error for bytes that are no value of the type.
+/// The error for bytes that do not decode to a value of the type.
 pub(super) const MISMATCH: Error = Error(Cow::Borrowed(
     "it does not deserialize what it has serialized, as with `deserialize_with` alone or a skipped variant; map it to a \
      plain struct or tuple first",
@@ -63,7 +63,7 @@ impl serde::de::Error for Error {
 /// Whether a collection that serde passes on is a hash table, whose order differs from run to run.
 #[inline(always)]
 pub(super) fn is_hashed<I: IntoIterator>() -> bool {
-    // The first test is a constant, and spares vectors the second.
+    // The size check is a compile-time constant, so vectors skip the comparison of type names.
     size_of::<I::IntoIter>() > 2 * size_of::<usize>() && {
         let name = std::any::type_name::<I>().split('<').next().unwrap_or_default();
         name.ends_with("HashSet") || name.ends_with("HashMap")
@@ -102,7 +102,7 @@ pub(crate) fn decode<'b, T: Deserialize<'b>>(bytes: &'b [u8]) -> Result<T, Error
     if decoder.rest.is_empty() { Ok(value) } else { Err(MISMATCH) }
 }
 
-/// The size of all values of a type that has only integers, up to [`MAX_FIXED`] bytes.
+/// The encoded size of a type that consists only of integers. `None` for other types, and above [`MAX_FIXED`] bytes.
 pub(super) fn fixed_size<T: Record>() -> Option<usize> {
     let mut decoder = Decoder::new(&[0; MAX_FIXED]);
     T::deserialize(&mut decoder).ok().filter(|_| decoder.has_only_integers).map(|_| MAX_FIXED - decoder.rest.len())

@@ -1,11 +1,11 @@
-//! Makes values of any serde type, to learn before a job how the type behaves. They depend only on the type, so all machines
-//! of a cluster learn the same.
+//! Generates sample values of any serde type, to test how the type behaves before a job runs. The samples depend only
+//! on the type, so all machines of a cluster reach the same conclusion.
 
 use serde::de::{self, DeserializeOwned, DeserializeSeed, IntoDeserializer as _, Visitor};
 
 use super::{Error, NEEDS_NAMES};
 
-/// Number of values that are varied. Each choice within one is changed in turn.
+/// Number of base values. Further samples are derived from each by changing one choice at a time.
 const BASES: usize = 5;
 /// Maximum number of choices within one value. It bounds recursive types.
 const MAX_CHOICES: usize = 300;
@@ -15,10 +15,12 @@ const VARIED: usize = 64;
 /// Strings that differ by their case, their spaces, their digits or their folders.
 const TEXTS: [&str; 13] = ["", "a", "A", "b", "B", "a ", " a", "ab", "9", "10", "09", "a/b", "a-b"];
 const INTEGERS: [i128; 13] = [0, 1, 2, 3, 10, 12, 60, 100, 361, 100_000, 999_999_999, -1, -10];
-/// Only keys with `Ord` get the last.
+/// The last value, `-0.0`, is used only with `has_two_zeros`. The `PartialOrd` trial omits it, as it equals `0.0`
+/// there.
 const FLOATS: [f32; 6] = [0.0, 1.0, 1.25, 19.5, -2.5, -0.0];
 
-/// Values that differ in little. `None` if the type rejects one, as a type does that parses a string.
+/// Sample values that differ only slightly. `None` if the type rejects a sample, for example because it parses a
+/// string.
 pub(crate) fn samples<T: DeserializeOwned>(has_two_zeros: bool) -> Option<Vec<T>> {
     let mut all = Vec::new();
     each_sample(has_two_zeros, &mut |sampler| T::deserialize(sampler).map(|value| all.push(value)))?;
@@ -105,7 +107,7 @@ impl<'d> de::Deserializer<'d> for &mut Sampler {
     fn deserialize_string<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, Error> {
         self.deserialize_str(visitor)
     }
-    /// They have the length of a UUID.
+    /// Returns 16 bytes, the length of a UUID.
     fn deserialize_bytes<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, Error> {
         visitor.visit_bytes(&[[*self.choose(b"aAb\0")?; 8], [*self.choose(b"aAb\0")?; 8]].concat())
     }
@@ -144,7 +146,7 @@ impl<'d> de::Deserializer<'d> for &mut Sampler {
     }
 }
 
-/// This many further items, or entries of a map.
+/// Yields the given number of sequence items or map entries.
 struct Items<'s>(usize, &'s mut Sampler);
 
 impl<'d> de::SeqAccess<'d> for Items<'_> {
