@@ -1,7 +1,7 @@
-//! The columns of an output, from all of its rows and batches.
+//! Infers the columns of an output from all of its rows and batches.
 //!
-//! A column keeps the type that batches declare for it, such as `int8`, if all batches with values in it agree, and no row has
-//! a value there. Otherwise it gets the [`Type`] that holds all values.
+//! A column keeps the Arrow type that batches declare for it, such as `int8`, if all batches with values in the column
+//! agree on the type, and no plain row has a value in it. Otherwise it gets the [`Type`] that holds all of its values.
 
 use std::collections::BTreeMap;
 
@@ -12,9 +12,9 @@ use super::schema::{Fields, Type};
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Columns {
     pub(crate) fields: Fields,
-    /// The declared types of the first fields.
+    /// The declared type of each field, by position. May be shorter than `fields`.
     declared: Vec<Option<Declared>>,
-    /// Batches without rows give columns only to an output without rows.
+    /// Whether any row was seen. The columns of an empty batch are used only if the whole output is empty.
     has_rows: bool,
     /// The metadata of all schemas. A key maps to `None` if the schemas disagree on its value.
     metadata: BTreeMap<String, Option<String>>,
@@ -26,7 +26,7 @@ impl Columns {
         Self { has_rows: !fields.all.is_empty(), fields, ..Self::default() }
     }
 
-    /// The columns of a batch: the name of each, an example of its values, and its type.
+    /// The columns of a batch. `all` yields each column's name, an example value and its declared type.
     pub(crate) fn of_batch<'v>(
         all: impl Iterator<Item = (&'v [u8], Value<'v>, Option<Declared>)>,
         has_rows: bool,
@@ -45,18 +45,18 @@ impl Columns {
         Self { metadata: all.into_iter().map(|(key, value)| (key, Some(value))).collect(), ..self }
     }
 
-    /// The entries in which the schemas agree.
+    /// The metadata entries on which all schemas agree.
     #[cfg(feature = "parquet")]
     pub(crate) fn metadata(&self) -> impl Iterator<Item = (&str, &str)> {
         self.metadata.iter().filter_map(|(key, value)| Some((key.as_str(), value.as_deref()?)))
     }
 
-    /// Whether they come from a batch without rows.
+    /// Whether these columns come from an empty batch.
     pub(crate) fn are_of_empty_batch(&self) -> bool {
         !self.has_rows && !self.fields.all.is_empty()
     }
 
-    /// The type that field number `n` keeps.
+    /// The declared type of field `n`, if the field keeps one.
     pub(crate) fn declared(&self, n: usize) -> Option<&Declared> {
         self.declared.get(n)?.as_ref()
     }
@@ -93,7 +93,7 @@ impl Columns {
         self.declared = self.fields.all.iter().enumerate().map(merged).collect();
     }
 
-    /// The columns with these names, and the others.
+    /// Splits the columns into those listed in `names` and the rest.
     pub(crate) fn split(&self, names: &[String]) -> [Self; 2] {
         [true, false].map(|is_named| {
             let all = self.fields.all.iter().enumerate();
@@ -103,12 +103,12 @@ impl Columns {
         })
     }
 
-    /// Whether a Parquet file of these columns gives their values back as they were.
+    /// Whether the values of all columns survive a round trip through Parquet unchanged.
     pub(crate) fn are_read_back(&self) -> bool {
         self.fields.all.iter().enumerate().all(|(n, (_, of))| self.declared(n).is_some() || of.is_read_back())
     }
 
-    /// The columns as a value. For those of rows, it is an example of a row.
+    /// Serialises the columns as a value. For columns inferred from plain rows, this is just an example row.
     pub(crate) fn to_value(&self) -> Value<'static> {
         if self.declared.iter().all(Option::is_none) && !self.are_of_empty_batch() && self.metadata.is_empty() {
             return self.fields.example();
@@ -132,7 +132,7 @@ impl Columns {
             fields
         };
         let Value::Tuple(items) = value else { return Some(Self::of_rows(fields(value))) };
-        // Earlier releases have stored no metadata.
+        // Values stored by earlier releases lack the metadata.
         let [example, Value::List(declared), Value::Bool(has_rows), metadata @ ..] = &items[..] else { return None };
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let entry = |(key, value): &(super::Text<'_>, _)| {

@@ -4,7 +4,7 @@ use unicode_width::UnicodeWidthStr as _;
 
 use super::Value;
 
-/// Maximum characters of a cell that shows a value.
+/// Maximum length of a displayed value, in characters.
 const WIDTH: usize = 40;
 
 /// Formats rows as a table. Each column is as wide as its widest cell.
@@ -19,7 +19,7 @@ pub fn table(rows: &[Vec<String>]) -> String {
     rows.iter().map(line).collect()
 }
 
-/// Text on one line, without characters that would steer a terminal.
+/// Formats text as one line: escapes control characters, and truncates it to `WIDTH`.
 fn cell(text: &[u8]) -> String {
     let escaped = |c: char| if c.is_control() { c.escape_debug().collect() } else { vec![c] };
     let mut shown = Vec::from_iter(String::from_utf8_lossy(text).chars().flat_map(escaped).take(WIDTH + 1));
@@ -39,7 +39,7 @@ fn columns<'r>(record: &'r Value<'r>) -> Vec<(Vec<u8>, &'r Value<'r>)> {
     }
 }
 
-/// Formats records as a table below the names of their columns.
+/// Formats records as a table with a header of column names.
 pub(crate) fn records(records: &[Value<'_>]) -> String {
     let (mut names, mut rows) = (Vec::<Vec<u8>>::new(), Vec::new());
     for record in records {

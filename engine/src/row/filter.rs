@@ -1,22 +1,23 @@
-//! Conditions on the columns of Parquet files, with the meaning that `filters=` has in pyarrow: a comparison with a missing
-//! value is false, and `not in` is the opposite of `in`.
+//! Conditions on the columns of Parquet files, with the semantics of pyarrow's `filters=`: a comparison with a missing
+//! value is false, and `not in` is the negation of `in`.
 
 use std::cmp::Ordering;
 
 use super::schema::Type;
 use super::{Value, start_of};
 
-/// A column from the name of a folder: its name, its value, and whether its values are numbers.
+/// A partition column, parsed from a folder name such as `year=2026`: its name, its value, and whether it is numeric.
 pub(crate) type FolderColumn = (String, Value<'static>, bool);
 
-/// What a job of user code reads of its Parquet inputs, apart from the choice of columns.
+/// How a job of user code reads its Parquet inputs. Columns are selected separately.
 #[derive(Clone, Debug, Default)]
 pub struct Scan {
     /// A row is read if it meets all conditions of one of these lists, or if there is no list.
     pub filter: Vec<Vec<Condition>>,
     /// Whether only the number of rows is needed. Batches then have no columns.
     pub only_counts: bool,
-    /// The rows that a batch should have, if they are not too large. By default its bytes decide. With 0, no rows are read.
+    /// Requested rows per batch; large rows give fewer. If `None`, batches are sized by bytes. With 0, no rows are
+    /// read.
     pub batch_rows: Option<u64>,
     /// Whether batches without rows are passed on, so that an empty input has columns.
     pub keeps_empty: bool,
@@ -49,7 +50,7 @@ pub enum Operator {
 pub struct Condition {
     pub(crate) column: String,
     operator: Operator,
-    /// In ascending order, without a missing value and NaN.
+    /// The values to compare with, in ascending order. Null and NaN are left out, and recorded in the flags below.
     values: Vec<Value<'static>>,
     has_null: bool,
     has_nan: bool,
@@ -73,7 +74,7 @@ impl Condition {
         Ok(Self { column, operator, values, has_null, has_nan })
     }
 
-    /// Whether a cell meets the condition. Fails if it has a type that the values cannot be compared with.
+    /// Whether a cell meets the condition. Fails if the cell's type cannot be compared with the condition's values.
     pub(crate) fn holds(&self, cell: &Value<'_>) -> Result<bool, String> {
         let is_member = match cell {
             Value::Null if !matches!(self.operator, Operator::In | Operator::NotIn) => return Ok(false),
@@ -116,7 +117,8 @@ impl Condition {
         self.values.get(self.values.partition_point(|value| compare(value, bound) == Some(Ordering::Less)))
     }
 
-    /// Whether a cell from `least` to `most`, a missing one or NaN may meet the condition. A bound may be unknown.
+    /// Whether any cell between `least` and `most`, a null or a NaN might meet the condition. A null or NaN bound is
+    /// treated as unknown.
     #[cfg_attr(not(feature = "parquet"), expect(dead_code, reason = "only Parquet has statistics"))]
     pub(crate) fn may_hold(&self, least: &Value<'_>, most: &Value<'_>) -> bool {
         let holds = |bound: &Value<'_>| *bound == Value::Null || is_nan(bound) || self.holds(bound) != Ok(false);
@@ -131,13 +133,14 @@ impl Condition {
     }
 }
 
-/// Whether values have one order among themselves.
+/// Whether two values can be sorted together: they have the same type, or each is an integer or a float.
 fn is_alike(a: &Value<'_>, b: &Value<'_>) -> bool {
     let is_number = |value: &Value<'_>| matches!(value, Value::Int(_) | Value::Float(_));
     std::mem::discriminant(a) == std::mem::discriminant(b) || (is_number(a) && is_number(b))
 }
 
-/// `None` for NaN, and for types without a common order. Folders have dates as text, so such text compares with dates.
+/// Compares two values. Returns `None` for NaN and for incomparable types. Folder names hold dates as text, so text in
+/// the form of a date can be compared with dates.
 fn compare(a: &Value<'_>, b: &Value<'_>) -> Option<Ordering> {
     let text = |value: &Value<'_>| {
         let mut text = Vec::new();
@@ -175,7 +178,7 @@ fn compare(a: &Value<'_>, b: &Value<'_>) -> Option<Ordering> {
 
 /// Compares the digits of two [`Value::Decimal`]s.
 fn compare_digits(a: &str, b: &str) -> Ordering {
-    /// The sign, and what orders the magnitude.
+    /// The sign, and a sort key for the magnitude.
     fn parts(digits: &str) -> (i8, (usize, &str, &str)) {
         let magnitude = digits.trim_start_matches('-');
         let (whole, fraction) = magnitude.split_once('.').unwrap_or((magnitude, ""));
@@ -193,7 +196,7 @@ impl Scan {
         self.only_counts || self.batch_rows == Some(0) || !self.filter.is_empty()
     }
 
-    /// Whether the values of these columns from folders fail the filter, whatever the other columns have.
+    /// Whether the partition values in `folders` alone fail the filter, so that no row of the file can pass.
     pub(crate) fn excludes(&self, folders: &[(String, Value<'_>, bool)]) -> bool {
         let fails = |one: &Condition| {
             folders.iter().any(|(name, value, _)| *name == one.column && one.holds(value) == Ok(false))

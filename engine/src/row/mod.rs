@@ -1,9 +1,9 @@
-//! Typed rows: those of Parquet inputs, and those that jobs write for `--output-format`.
+//! Typed rows, which jobs read from Parquet inputs and write for `--output-format`.
 //!
-//! A row is a [`Value::Struct`]. `stored` is its form between passes, `text` writes it as JSON or CSV, and `parquet` reads
-//! and writes Parquet files, and has batches of Arrow. `schema` and `columns` find the one type of each column. `filter` chooses
-//! rows, and `display` shows them in a terminal.
-//! `docs/reference/formats.md` has the table of conversions.
+//! A row is a [`Value::Struct`]. `stored` encodes rows between passes, `text` writes them as JSON or CSV, and `parquet`
+//! reads and writes Parquet files and Arrow batches. `schema` and `columns` infer a single type for each column.
+//! `filter` selects rows, and `display` formats them for a terminal. `docs/reference/formats.md` has the table of
+//! conversions.
 
 #![warn(missing_docs)]
 
@@ -30,9 +30,9 @@ pub use parquet::{Batch, Unpacker};
 
 /// Deepest nesting of lists and structs.
 pub const MAX_DEPTH: usize = 64;
-/// The value of a folder that holds the rows without one, as Hive and Spark name it.
+/// The value in the name of the partition folder for nulls, as in Hive and Spark.
 pub(crate) const NO_VALUE: &str = "__HIVE_DEFAULT_PARTITION__";
-/// Nanoseconds of a day.
+/// Nanoseconds per day.
 const DAY: i128 = 86_400 * SECOND;
 const SECOND: i128 = 1_000_000_000;
 
@@ -82,7 +82,7 @@ impl<'v> Value<'v> {
         Self::Text(bytes.into())
     }
 
-    /// The fields of a struct; none for other values.
+    /// The fields of a struct; empty for other values.
     pub fn fields(&self) -> &[(Text<'v>, Self)] {
         if let Self::Struct(fields) = self { fields } else { &[] }
     }
@@ -93,7 +93,7 @@ impl<'v> Value<'v> {
     }
 }
 
-/// A level of the lists in a column, for [`Batch::of_numbers`].
+/// One nesting level of a list column, for [`Batch::of_numbers`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Level {
@@ -106,7 +106,7 @@ pub enum Level {
 /// The year, month, day, hour, minute, second and nanosecond that lie `nanos` after the start of 1970.
 ///
 /// # Errors
-/// Fails outside of the years 1 to 9999, which are those of Python and of most readers of ISO 8601.
+/// Fails outside of the years 1 to 9999, the range that Python and most ISO 8601 parsers support.
 pub fn calendar(nanos: i128) -> Result<[i32; 7], String> {
     let day = i32::try_from(nanos.div_euclid(DAY)).ok().and_then(|days| UnixEpochDay::new(days).ok());
     let date = day.map(UnixEpochDay::to_date).filter(|date| date.year() > 0);
@@ -115,7 +115,7 @@ pub fn calendar(nanos: i128) -> Result<[i32; 7], String> {
     Ok([date.year().into(), date.month().into(), date.day().into(), second / 3600, second / 60 % 60, second % 60, nano])
 }
 
-/// Nanoseconds from the start of 1970 to that of a [`Value::Date`].
+/// Nanoseconds from the start of 1970 to the start of a [`Value::Date`].
 pub fn start_of(days: i32) -> i128 {
     i128::from(days) * DAY
 }
@@ -137,7 +137,7 @@ impl OutputFormat {
     /// All formats.
     pub(crate) const ALL: [Self; 3] = [Self::Jsonl, Self::Csv, Self::Parquet];
 
-    /// The format's name, which is also the ending of its files.
+    /// The format's name, which is also its file extension.
     pub fn name(self) -> &'static str {
         match self {
             Self::Jsonl => "jsonl",
@@ -146,7 +146,7 @@ impl OutputFormat {
         }
     }
 
-    /// The format of a part, by its name.
+    /// Detects the format of a part from its file name.
     pub fn of_part(name: &str) -> Option<Self> {
         let ending = name.rsplit('/').next()?.split('.').nth(1)?;
         Self::ALL.into_iter().find(|format| format.name() == ending)
@@ -165,20 +165,20 @@ pub(crate) struct Group {
     skipped: u64,
     /// Offset of its first byte. Slices divide the bytes of their group evenly.
     pub(crate) offset: u64,
-    /// Numbers of its first row in the file, and of its rows.
+    /// Index of its first row in the file, and its row count.
     pub(crate) first_row: u64,
     pub(crate) rows: u64,
 }
 
 impl Group {
-    /// Extends a slice by the next one, if that is of the same row group. Returns whether it is.
+    /// Appends the `next` slice if it belongs to the same row group. Returns whether it was appended.
     pub(crate) fn absorb(&mut self, next: &Self) -> bool {
         let is_same = self.number == next.number;
         self.rows += if is_same { next.rows } else { 0 };
         is_same
     }
 
-    /// Its `rows` rows after the first `skipped`.
+    /// The slice of `rows` rows that follows the first `skipped` rows.
     #[cfg(feature = "parquet")]
     fn part(&self, skipped: u64, rows: u64) -> Self {
         Self { skipped: self.skipped + skipped, first_row: self.first_row.saturating_add(skipped), rows, ..*self }

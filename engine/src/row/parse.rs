@@ -7,7 +7,7 @@ use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visi
 use super::{MAX_DEPTH, Value};
 
 impl Value<'_> {
-    /// The row of a record of JSON. A value that is no object becomes the column `value`.
+    /// Parses a JSON record as a row. A value other than an object becomes the column `value`.
     pub(crate) fn of_json(record: &[u8]) -> serde_json::Result<Self> {
         let mut text = serde_json::Deserializer::from_slice(record);
         let value = Depth(1).deserialize(&mut text)?;

@@ -1,7 +1,8 @@
-//! The type of each column of an output, found from all of its rows.
+//! Infers the type of each column of an output from all of its rows.
 //!
-//! A type widens to hold each value that it sees, if it can. Otherwise it stays, and the writer rejects the value with its
-//! row. Types are passed on as [examples](Type::example), so seeing an example merges two types.
+//! A type widens to hold each value that is added to it. If it cannot, it stays unchanged, and the writer later rejects
+//! the value and reports its row. Types are exchanged as [example values](Type::example), so adding an example merges
+//! two types.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +39,7 @@ pub(crate) enum Type {
     Struct(Fields),
 }
 
-/// The nanoseconds of the coarsest unit that holds all values: microseconds, unless one needs more digits.
+/// A time unit, in nanoseconds: microseconds, unless a value needs nanosecond precision.
 pub(crate) type Unit = i128;
 pub(crate) const MICRO: Unit = 1000;
 
@@ -50,13 +51,13 @@ pub(crate) struct Fields {
 }
 
 impl Fields {
-    /// The number of a field. Rows mostly have the same fields, so the one at `likely` is tried first.
+    /// The index of a field. Most rows have the same fields, so the index `likely` is tried first.
     pub(crate) fn find(&self, name: &[u8], likely: usize) -> Option<usize> {
         let is_likely = self.all.get(likely).is_some_and(|(own, _)| own == name);
         if is_likely { Some(likely) } else { self.numbers.get(name).copied() }
     }
 
-    /// The value of each field in a struct.
+    /// The values of a struct, in the order of these fields. Missing fields are null.
     pub(crate) fn arrange<'r, 'v>(&self, row: &'r Value<'v>) -> Result<Vec<&'r Value<'v>>, String> {
         let mut cells = vec![&Value::Null; self.all.len()];
         for (n, (name, value)) in row.fields().iter().enumerate() {
@@ -148,7 +149,7 @@ impl Type {
         }
     }
 
-    /// The values of this type, for a message.
+    /// Describes the values of this type, for error messages.
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Null => "missing values",
@@ -170,7 +171,8 @@ impl Type {
         }
     }
 
-    /// Whether Parquet gives such values back as they were. It has neither tuples, nor structs without fields.
+    /// Whether values of this type survive a round trip through Parquet unchanged. Parquet has neither tuples nor empty
+    /// structs.
     pub(crate) fn is_read_back(&self) -> bool {
         match self {
             Self::Tuple(_) => false,
@@ -191,7 +193,7 @@ impl Type {
         }
     }
 
-    /// The type that holds as many of these as it can.
+    /// The common type of `types`. A type that conflicts with earlier ones is ignored.
     pub(crate) fn common(types: &[Self]) -> Self {
         let mut common = Self::Null;
         types.iter().for_each(|of| common.add(&of.example()));

@@ -1,4 +1,4 @@
-//! Rows and batches between the pass that makes them and those that read them. Each is a record of a dataset.
+//! The binary encoding of rows and batches between passes. Each row or batch is one record of a dataset.
 //!
 //! A value is a letter for its type, then its content. Numbers and lengths are LEB128, signed ones after zigzag encoding.
 
@@ -52,7 +52,7 @@ impl<'v> Value<'v> {
         }
     }
 
-    /// The value that [`Value::encode`] has written; `None` for other bytes.
+    /// Reverses [`Value::encode`]. `None` if the bytes are not a valid encoding.
     pub(crate) fn decode(bytes: &'v [u8]) -> Option<Self> {
         let mut reader = Reader(bytes);
         reader.value(0).filter(|_| reader.0.is_empty())
@@ -75,7 +75,7 @@ impl Batch {
         record.first() == Some(&BATCH)
     }
 
-    /// The batch of such a record.
+    /// Decodes a stored batch.
     ///
     /// # Errors
     /// Fails if it is damaged.
@@ -91,15 +91,15 @@ impl TypedRows for Batch {
 
     fn json(&self, row: usize) -> Vec<u8> {
         let mut json = Vec::new();
-        // The start of a row is enough for a message.
+        // Ignore errors: partial JSON is good enough for a message.
         let _ = (row < self.len()).then(|| self.row(row).and_then(|row| row.json(&mut json)));
         json
     }
 }
 
-/// Begins a batch, whose bytes are in Arrow's IPC format.
+/// First byte of a stored batch. The rest is in Arrow's IPC format.
 const BATCH: u8 = b'A';
-/// Begins each row. No text does.
+/// Tag of a struct, and so the first byte of every row. Text does not begin with this control character.
 const STRUCT: u8 = 1;
 
 fn tagged(tag: u8, n: u128, out: &mut Vec<u8>) {
@@ -134,7 +134,7 @@ impl<'v> Reader<'v> {
         self.number().map(|n| (n >> 1) as i128 ^ -((n & 1) as i128))
     }
 
-    /// A number of bytes or items, which cannot exceed the bytes that are left.
+    /// Reads a count of bytes or items. `None` if it exceeds the remaining bytes.
     fn len(&mut self) -> Option<usize> {
         usize::try_from(self.number()?).ok().filter(|len| *len <= self.0.len())
     }

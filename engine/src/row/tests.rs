@@ -1,4 +1,5 @@
-//! Tests of rows in their stored form, as text and as Parquet. `tests/it/code/tables` has outside readers.
+//! Tests of rows in their stored form, as text and as Parquet. `tests/it/code/tables` checks the output with
+//! third-party readers.
 
 use proptest::collection::vec;
 use proptest::prelude::*;

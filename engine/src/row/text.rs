@@ -19,7 +19,7 @@ macro_rules! put {
 }
 
 impl Value<'_> {
-    /// Appends the value as JSON, or says why it has no such form.
+    /// Appends the value as JSON. Fails if JSON cannot represent it.
     pub(crate) fn json(&self, out: &mut Vec<u8>) -> Result<(), String> {
         match self {
             Self::Null => out.extend_from_slice(b"null"),
@@ -83,7 +83,8 @@ impl Value<'_> {
         out.extend(is_formula.then_some(b'\''));
         self.plain(out)?;
         let text = str::from_utf8(&out[start..]).map_err(|_| format!("it has {NOT_UTF8}"))?;
-        // Readers that guess the separator may take any of these for it, and some trim spaces or skip comments.
+        // Readers that guess the separator may pick any of these characters. Some also trim spaces or skip comment
+        // lines.
         let has_marks = text.bytes().any(|byte| matches!(byte, b',' | b';' | b'\t' | b'"' | b'\n' | b'\r'));
         let is_odd = text.is_empty() || text.starts_with([' ', '#', '\u{feff}']);
         if has_marks || is_formula || (is_odd && *self != Self::Null) {
@@ -112,7 +113,7 @@ fn is_formula(text: &[u8]) -> bool {
 
 /// Appends a row of CSV.
 pub(crate) fn csv_row(cells: &[&Value<'_>], escapes_formulas: bool, out: &mut Vec<u8>) -> Result<(), String> {
-    // Readers skip empty lines, and some skip lines of separators.
+    // Quote the first cell of an all-null row: readers skip empty lines, and some skip lines with only separators.
     if cells.iter().all(|cell| **cell == Value::Null) {
         out.extend_from_slice(b"\"\"");
     }
@@ -128,7 +129,7 @@ fn date([year, month, day, ..]: [i32; 7], out: &mut Vec<u8>) {
     put!(out, "{year:04}-{month:02}-{day:02}");
 }
 
-/// As Python's `isoformat` writes it, with more digits if the time has nanoseconds.
+/// Appends a time of day as Python's `isoformat` does, with more digits if the time has nanoseconds.
 fn time([.., hour, minute, second, nano]: [i32; 7], out: &mut Vec<u8>) {
     put!(out, "{hour:02}:{minute:02}:{second:02}");
     match nano {
@@ -153,14 +154,15 @@ fn enclosed<T>(
     Ok(())
 }
 
-/// Appends a string of JSON. Half of a surrogate pair, which Python encodes like a character, stays an escape.
+/// Appends a JSON string. A lone surrogate, which Python encodes like an ordinary character, is written as a `\u`
+/// escape.
 fn string(mut text: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
     out.push(b'"');
     loop {
         let valid = text.utf8_chunks().next().map_or("", |chunk| chunk.valid());
         let start = out.len();
         serde_json::to_writer(&mut *out, valid).map_err(|e| e.to_string())?;
-        // Remove its quotes.
+        // Remove the quotes that `serde_json` added.
         out.remove(start);
         out.pop();
         match text[valid.len()..] {

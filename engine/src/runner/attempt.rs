@@ -41,7 +41,7 @@ pub(crate) struct Work<'w> {
     context: &'w Context<'w>,
     /// Set once another task has failed the job.
     halt: &'w AtomicBool,
-    /// Receives the number of input bytes that the code was given in total.
+    /// Receives the total number of input bytes sent to the code so far.
     progress: &'w dyn Fn(u64),
     /// Set if the code opens files.
     pub(super) files: Option<&'w ReadWanted<'w>>,
@@ -79,7 +79,8 @@ impl<'w> Work<'w> {
         Ok(Self { session, context, halt, progress, files, out, line, given, task, told })
     }
 
-    /// Precedes each call of the session. It waits while that pauses, and answers code that has asked for the bytes of a file.
+    /// Runs before each call of the session. Fails if the job has stopped, waits while the session is paused, and
+    /// serves a pending request for the bytes of a file.
     fn attend(&mut self) -> Result<(), Error> {
         check_running(self.context, self.halt)?;
         while self.session.pauses() {
@@ -132,7 +133,7 @@ impl<'w> Work<'w> {
         Ok(())
     }
 
-    /// Offers a batch as it is. See [`Session::take_batch`].
+    /// Offers a batch to the session without encoding it. See [`Session::take_batch`].
     pub(crate) fn give_batch(&mut self, batch: &Batch, take: &mut Take<'_>) -> Result<bool, AttemptError> {
         self.attend()?;
         let is_taken = self.session.take_batch(batch, &mut self.out)?;

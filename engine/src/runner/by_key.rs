@@ -28,7 +28,7 @@ pub(super) struct ByKey<'k> {
     separator: &'k [u8],
     scratch: &'k dyn Scratch,
     keys: BTreeMap<Vec<u8>, Values>,
-    /// Bytes of values in memory, and the most that may be.
+    /// Bytes of values in memory, and their limit.
     held: (u64, u64),
     /// The temporary file, and its length.
     spilled: Option<(Box<dyn Temporary>, u64)>,
@@ -137,7 +137,7 @@ fn folder_of(key: &[u8]) -> String {
     names.join("/")
 }
 
-/// The name of one folder: bytes that it cannot have are written as `%XX`, and the empty name as `%`.
+/// Escapes one folder name: forbidden bytes are written as `%XX`, and the empty name as `%`.
 fn escaped(name: &[u8]) -> String {
     let mut text = String::new();
     let escape = |text: &mut String, bytes: &[u8]| {

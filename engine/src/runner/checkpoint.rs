@@ -1,8 +1,10 @@
-//! `--checkpoint`: keeps the output of each task of user code, and gives it to a later run in place of that task.
+//! `--checkpoint`: saves the output of each task of user code, so that a later run can reuse it instead of running the
+//! task.
 //!
-//! A task's file has a [`Head`] as a line of JSON, the output, and the digest of both. It is used only if the code has
-//! the same fingerprint and the input the same digest. So nothing is synced: a file that a power cut has torn is noticed
-//! like any other damage. The output is kept before it is sorted, so that it stays valid when more input means more parts.
+//! A task's file holds a [`Head`] as a line of JSON, the output, and the digest of both. It is reused only if the
+//! code's fingerprint and the input's digest are unchanged. Files are not synced, because the digest detects a write
+//! torn by a power cut like any other damage. The output is saved before it is sorted, so that it stays valid when more
+//! input means more parts.
 
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "this module reads and writes checkpoints")]
 
@@ -23,11 +25,11 @@ use crate::scratch::Spool;
 use crate::sizes::counted;
 use crate::sync::lock;
 
-/// Ending of a task's file, and of one that is being written.
+/// Extension of task files, including temporary ones that are still being written.
 const TASK: &str = ".task";
-/// The file with the bytes of input for each map task.
+/// The file that stores the size of map tasks, in bytes of input.
 const TASK_BYTES: &str = "task-bytes";
-/// The file with the argument of [`Checkpoint::compare`].
+/// The file that stores the dependencies last passed to [`Checkpoint::compare`].
 const DEPENDENCIES: &str = "dependencies.json";
 /// Maximum dependencies that a note names.
 const NAMED: usize = 5;
@@ -42,7 +44,7 @@ pub struct Checkpoint {
     folder: PathBuf,
     /// Whether this is the job's last pass of user code, which reports the tally.
     is_last: bool,
-    /// Whether the size of tasks is that of the run before, even if the input has grown.
+    /// Whether to reuse the previous run's task size, even if the input has grown.
     keeps_task_size: bool,
     tally: Arc<Mutex<Tally>>,
 }
@@ -54,7 +56,7 @@ struct Tally {
     all: [u64; 2],
     reused: [u64; 2],
     damaged: u64,
-    /// Numbers of kept tasks that were of no use: because of their code, and because of their input.
+    /// Numbers of saved tasks that were stale because their code changed, and because their input changed.
     other_code: u64,
     other_input: u64,
     is_compared: bool,
@@ -66,7 +68,7 @@ impl Checkpoint {
         Self { folder, is_last: true, keeps_task_size: true, tally: Arc::default() }
     }
 
-    /// For a job whose result depends on the borders of its tasks: it divides its input as it would without a checkpoint.
+    /// Divides the input as a run without a checkpoint would. For jobs whose result depends on the boundaries of tasks.
     #[must_use]
     pub fn with_usual_tasks(self) -> Self {
         Self { keeps_task_size: false, ..self }
@@ -79,19 +81,20 @@ impl Checkpoint {
         Self { folder: self.folder.join(name), is_last: *writes == Writes::Output, ..self.clone() }
     }
 
-    /// Tells the user which dependencies of the job's code have changed since the last run. `now` has a digest for the
-    /// name of each. This only explains: the fingerprints of tasks decide. Later calls do nothing.
+    /// Tells the user which dependencies of the job's code have changed since the last run. `now` maps the name of each
+    /// dependency to its digest. The note is informational: only the fingerprints of tasks decide what is reused. Calls
+    /// after the first do nothing.
     pub fn compare(&self, now: &BTreeMap<String, String>, observer: &dyn Observer) {
         if std::mem::replace(&mut lock(&self.tally).is_compared, true) {
             return;
         }
         let path = self.folder.join(DEPENDENCIES);
         let before = fs::read(&path).ok().and_then(|json| serde_json::from_slice(&json).ok());
-        // If the folder cannot be written, opening it says so.
+        // Ignore errors: `open` reports a folder that cannot be written.
         let _ = fs::create_dir_all(&self.folder).and_then(|()| fs::write(&path, serde_json::json!(now).to_string()));
         let Some::<BTreeMap<String, String>>(before) = before else { return };
         let names = before.keys().chain(now.keys()).filter(|name| before.get(*name) != now.get(*name));
-        // Dependencies that come and go mostly follow from an edit of those that stay.
+        // Prefer to name modified dependencies. Added and removed ones are usually a result of those edits.
         let (changed, others): (BTreeSet<_>, _) =
             names.map(String::as_str).partition(|name| before.contains_key(*name) && now.contains_key(*name));
         let changed = Vec::from_iter(if changed.is_empty() { others } else { changed });
@@ -126,7 +129,8 @@ pub(super) struct Kept<'k> {
 }
 
 impl Kept<'_> {
-    /// The bytes of input for each map task: those of the run before, so that a new file changes no other task.
+    /// Bytes of input per map task. Reuses the previous run's size if it is close to `wanted`, so that a new file does
+    /// not invalidate other tasks.
     pub(super) fn task_bytes(&self, wanted: u64) -> Result<u64, Error> {
         let path = self.checkpoint.folder.join(TASK_BYTES);
         let before = fs::read_to_string(&path).ok().filter(|_| self.checkpoint.keeps_task_size);
@@ -153,7 +157,7 @@ impl Kept<'_> {
         let (Checkpoint { folder, is_last, tally, .. }, used) = (self.checkpoint, lock(&self.used));
         for path in fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()) {
             if path.to_string_lossy().ends_with(TASK) && !used.contains(&path) {
-                // The next run tries again.
+                // If this fails, the next run tries again.
                 let _ = fs::remove_file(path);
                 lock(tally).other_input += 1;
             }
@@ -175,7 +179,7 @@ impl Kept<'_> {
     }
 }
 
-/// What a task has reported beside its output.
+/// A task's results other than its output.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Outcome {
     pub(super) counters: Counters,
@@ -202,7 +206,8 @@ pub(super) struct KeptTask<'t> {
 }
 
 impl KeptTask<'_> {
-    /// Writes the task's output to `out`, if it is kept and not stale. `input` gives the digest of its input.
+    /// Loads the task's saved output into `out`. Returns `None` if it is missing, damaged or stale. `input` computes
+    /// the digest of the current input.
     pub(super) fn load(
         &self,
         out: &mut Spool,
@@ -245,7 +250,7 @@ impl KeptTask<'_> {
         Ok(serde_json::from_slice(&head)?)
     }
 
-    /// Keeps the task's output. `input` is the digest of its input.
+    /// Saves the task's output. `input` is the digest of its input.
     pub(super) fn save(&self, input: Digest, outcome: Outcome, output: &Spool) -> Result<(), Error> {
         let failed = |e| Error::write("write", &self.path)(e);
         let folder = self.path.parent().unwrap_or(&self.path);
@@ -258,7 +263,7 @@ impl KeptTask<'_> {
     }
 }
 
-/// Copies packed records, and divides them by their keys' hashes among `after` parts instead of `before`.
+/// Copies packed records, and repartitions them by the hash of their keys from `before` parts to `after` parts.
 pub(super) fn divide_again(records: &Spool, (before, after): (u32, u32), out: &mut Spool) -> Result<(), Error> {
     let (mut key, mut made) = (Vec::new(), Vec::new());
     packed::whole_records(records, |whole| {

@@ -51,7 +51,8 @@ pub(crate) struct UserCodeRun<'c> {
     pub(super) spilled: Arc<AtomicU64>,
     /// Bytes of input that were mapped.
     pub(super) read: AtomicU64,
-    /// Whether the combiner runs for each part of a map task: set once it has changed keys or their order.
+    /// Whether the combiner must run separately for each part of a map task. Set once a combiner has changed keys or
+    /// their order.
     pub(super) by_part: AtomicBool,
     /// Whether lines with equal keys get Hadoop's order (`ties`).
     pub(super) orders_ties: bool,
@@ -61,7 +62,7 @@ pub(crate) struct UserCodeRun<'c> {
     unfinished: Mutex<[i64; 2]>,
     /// The tasks of the job's checkpoint.
     pub(super) kept: Option<&'c Kept<'c>>,
-    /// Takes the files that the code adds to the output.
+    /// Receives the files that the code adds to the output.
     pub(super) files: &'c dyn SideFiles,
 }
 
@@ -104,7 +105,8 @@ impl<'c> UserCodeRun<'c> {
         let run = Pipeline::new(&app, &options, &context, &source, parts, self.scratch.clone());
         let run = if self.is_task && !self.which.keep { run.of_task() } else { run };
         let mut done = match self.job.reduces {
-            // A task that small files share is repeated for debugging. It has one part, which its first unit writes.
+            // The user is debugging a task with several small files. Its first unit writes the output of all files as
+            // one part.
             _ if self.which.reduces == 0 && self.is_task && input.count() > 1 => run.run_units(&|n| match n {
                 0 => self.write_all_mapped(&source, input.count(), store),
                 _ => Ok(PartSummary::default()),
@@ -180,7 +182,7 @@ impl<'c> UserCodeRun<'c> {
         Ok((written, counters))
     }
 
-    /// The place of a task with this name in the checkpoint, if it has one.
+    /// The checkpoint entry of the task with this name. `None` without a checkpoint, or if the code has no fingerprint.
     pub(super) fn kept_task(&self, attempt: &Attempt<'_>, name: &str) -> Option<KeptTask<'c>> {
         Some(self.kept?.task(attempt.stage, name, self.job.runner.fingerprint(attempt)?))
     }
@@ -228,7 +230,7 @@ impl<'c> UserCodeRun<'c> {
         counters::check(all.keys())
     }
 
-    /// Adds to the numbers of unfinished map and reduce tasks. On one machine, threads that have none become helpers.
+    /// Adjusts the counts of unfinished map and reduce tasks. On one machine, threads without a task become helpers.
     pub(super) fn count_tasks(&self, more: [i64; 2]) {
         let Some(sharing) = self.job.runner.sharing().filter(|_| !self.is_task) else { return };
         let [maps, reduces] = &mut *lock(&self.unfinished);

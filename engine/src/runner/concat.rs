@@ -10,7 +10,7 @@ use crate::graph::Pass;
 use crate::report::Context;
 
 impl RunnerJob {
-    /// The job of such a pass. Without a number of `parts`, the size of the datasets chooses one.
+    /// Creates the job of such a pass. If `parts` is `None`, the number of parts depends on the size of the datasets.
     pub fn concatenating(pass: &Pass, parts: Option<u32>) -> Self {
         let mut job = Self::new(Box::new(Copying), Shape::Packed, Reduces::None, None, false);
         (job.reads_records, job.writes_records, job.has_even_tasks) = (true, true, true);

@@ -1,4 +1,4 @@
-//! How a job of user code divides its input into map tasks, if its settings say so.
+//! Settings and layouts that divide the input of a job of user code into map tasks.
 
 use std::sync::atomic::AtomicBool;
 
@@ -68,9 +68,11 @@ pub enum Layout {
     /// As the job's [`Division`] says.
     #[default]
     Divided,
-    /// Like that, and then neighbouring small files share a task. Its [`Session`](super::Session) learns where each begins.
+    /// Like `Divided`, but neighbouring small files share a task. Its [`Session`](super::Session) is notified when the
+    /// next file begins.
     JoinsFiles,
-    /// The datasets of a pass, one after the other, in tasks of even size: this many, or as many as their size needs.
+    /// Concatenates the datasets of a pass, and cuts them into tasks of even size. Without a number of tasks, their
+    /// total size determines it.
     Even(Pass, Option<u32>),
 }
 
@@ -78,7 +80,7 @@ pub enum Layout {
 pub(super) type Listed<'l> = (&'l str, Option<u64>);
 
 impl Layout {
-    /// The tasks for these inputs, from those that dividing them into tasks of `bytes` has given.
+    /// Rearranges `divided`, the result of dividing `inputs` into tasks of `bytes` bytes, according to this layout.
     pub(super) fn apply(&self, divided: Vec<Vec<Split>>, inputs: &[Listed<'_>], bytes: u64) -> Vec<Vec<Split>> {
         match self {
             Self::Divided => divided,

@@ -1,4 +1,4 @@
-//! The job over a [`Runner`]: its settings, and how each way to run it sets up the code.
+//! The job that wraps a [`Runner`]: its settings, and how local runs and a cluster's tasks set up the user code.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
@@ -70,7 +70,7 @@ pub struct RunnerJob {
     pub writes_records: bool,
     /// The columns of Parquet inputs to read; all if empty.
     pub columns: Vec<String>,
-    /// What else is chosen of these inputs.
+    /// The filter and the batch settings for Parquet inputs.
     pub scan: Scan,
     /// If set, the code reads only these of the `columns`. The others may then stay [undecoded](crate::row::Batch::has_unread_columns).
     pub decoded: Option<Vec<String>>,
@@ -84,13 +84,13 @@ pub struct RunnerJob {
     pub compression: Option<Compression>,
     /// How the input is divided into map tasks.
     pub division: Division,
-    /// What then becomes of these tasks.
+    /// How the tasks from `division` are then joined or cut again.
     pub layout: Layout,
     /// Size map tasks by the input alone, from 1 MiB, so that `run` and `submit` cut it at the same offsets.
     pub has_even_tasks: bool,
     /// Encoding of the input, whatever the options say.
     pub encoding: Option<Encoding>,
-    /// Keeps the tasks of a run on one machine.
+    /// Saves finished tasks for later runs. Only used on one machine.
     pub checkpoint: Option<Checkpoint>,
     /// Notes for the user about the job's settings.
     pub notes: Vec<String>,
@@ -99,7 +99,7 @@ pub struct RunnerJob {
 }
 
 impl RunnerJob {
-    /// The job over a runner.
+    /// Creates a job that wraps `runner`.
     pub fn new(runner: Box<dyn Runner>, shape: Shape, reduces: Reduces, parts: Option<u32>, lazy: bool) -> Self {
         Self {
             runner,
@@ -165,7 +165,7 @@ impl RunnerJob {
         (reading.takes_batches, reading.scan) = (self.runner.batches().is_some(), self.scan.clone());
         (reading.is_raw, reading.skips) = (self.reads_raw, reading.skips && self.skips_damage);
         reading.decoded = self.decoded.clone();
-        // A damaged row group shows only when it is read.
+        // Damage in a row group is detected only by decoding it, so a job that skips damage cannot just count rows.
         reading.scan.only_counts &= !reading.skips;
         reading.named.take_if(|_| !self.runner.reads_partitions());
         reading
@@ -252,7 +252,7 @@ impl RunnerJob {
             (which.number, which.maps) =
                 (task.ranges.first().map_or(0, |first| first.object), task.inputs.len() as u32);
             splits = task.ranges.chunks(1).collect();
-            // The limits of a worker's slot are for one mapper at a time.
+            // Map the files one by one: a worker's slot has resources for only one mapper.
             context.exec = &Inline;
         }
         OnScratch::during(scratch, task.file, |files| {
@@ -267,8 +267,8 @@ impl RunnerJob {
         self.reduces != Reduces::None && self.division == Division::default() && matches!(self.layout, Layout::Divided)
     }
 
-    /// Whether the job's plan went through [`TaskPlan::share_tasks`]. Otherwise it has a map task for each input at least,
-    /// or none if the job only reduces.
+    /// Whether [`TaskPlan::share_tasks`] joined tasks of this job. If it did not, the job has at least one map task per
+    /// input, or none if it only reduces.
     fn shares_tasks(&self, which: TaskInfo<'_>, inputs: usize) -> bool {
         self.may_share_tasks() && (1..inputs).contains(&(which.maps as usize))
     }

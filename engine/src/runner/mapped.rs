@@ -81,14 +81,15 @@ impl<'m> Mapped<'m> {
         let mut attempt = code.attempt(Stage::Map, n, Some(of));
         let first = self.input.split(n).input;
         attempt.format = self.format_of(first);
-        // A dataset is in another folder in each run, so only its part names its task.
+        // A dataset's folder changes with each run, so name the task by the part's file name only.
         let name = of.name.rsplit_once('/').filter(|_| code.job.reads_records).map_or(of.name, |(_, part)| part);
         let kept = code.kept_task(&attempt, &format!("{:?} {start}", [name])).filter(|_| self.input.lasts(n));
         if let Some(mapping) = kept.as_ref().map_or(Ok(None), |kept| self.reuse(n, kept, input))? {
             return Ok(mapping);
         }
         let mut written = code.spool(code.share());
-        // Start of the current stretch after `start`, bytes sent before it, and progress reported so far.
+        // `at` holds the current block's offset from `start`, and the bytes sent before that block. `told` is the
+        // progress reported so far.
         let (at, told) = (Cell::new((0, 0)), Cell::new(0));
         let progress = |given: u64| {
             let (start, before) = at.get();
@@ -125,7 +126,8 @@ impl<'m> Mapped<'m> {
                     work.next_input(&self.input.names()[position.0 as usize], self.format_of(position.0));
                     return Ok(());
                 }
-                // Without skipping, only a line or a row of CSV can be a bad record, and lines are sent as they are.
+                // Record the block's position, to locate bad records. Without skipping, only a line or a CSV row can be
+                // bad. Lines are sent unchanged, so they need only one position per file.
                 let may_be_bad = attempt.skip_bad_records > 0 || matches!(attempt.format, Format::Csv(_));
                 if may_be_bad || bases.last().is_none_or(|((input, _), _)| *input != position.0) {
                     bases.push(base);
@@ -142,17 +144,17 @@ impl<'m> Mapped<'m> {
                 Ok((read, counters, bad, digester.0.finish()))
             });
             if done.is_err() {
-                // The code may be some files behind.
+                // The code may still be reading an earlier file than the one being sent.
                 let own = bases[..bases.partition_point(|(_, before)| *before <= work.read())].last();
                 let ((input, offset), before) = own.filter(|own| own.0.0 != base.0.0).copied().unwrap_or(base);
                 let name = &self.input.names()[input as usize];
                 *place = match attempt.format {
-                    // The user does not know the files of a dataset.
+                    // A dataset's files are internal, so their names would not help the user.
                     _ if code.job.reads_records => String::new(),
                     format if format.is_lines() => {
                         format!(" in {name} near byte {}", (offset + work.read()).saturating_sub(before))
                     }
-                    // Records of other formats are sent in another form than in the input, so their offsets differ.
+                    // Records of other formats are re-encoded for the code, so its offsets do not match the file's.
                     _ => format!(" in {name}"),
                 };
             }
@@ -167,7 +169,7 @@ impl<'m> Mapped<'m> {
             input(&mut Vec::new(), &mut |at, block| write_to(to, self.bytes(at, block, &mut Vec::new())?)).map(drop)
         });
         let (read, counters, bad, digest) = until_done(&*code.job.runner, (attempt, most), once, again)?;
-        // A kept bad record does not name its input.
+        // Checkpoints do not store the input of a bad record, so save the task only if all are in its first input.
         if let Some(kept) = kept.filter(|_| bad.iter().all(|(input, _)| *input == first)) {
             let bad = bad.iter().map(|(_, bad)| (bad.at, bad.reason.clone(), bad.record.clone())).collect();
             kept.save(digest, Outcome { counters: counters.clone(), bad, parts: attempt.reduces }, &written)?;
@@ -177,7 +179,7 @@ impl<'m> Mapped<'m> {
         Ok(Mapping { written, bad, read })
     }
 
-    /// A block as a mapper reads it. A batch is encoded into `made`.
+    /// The bytes that a mapper reads for a block. A batch is encoded into `made`.
     fn bytes<'b>(&self, (input, _): At, block: Block<'b>, made: &'b mut Vec<u8>) -> Result<&'b [u8], Error> {
         let batch = match block {
             Block::Bytes(bytes) => return Ok(bytes),
@@ -203,7 +205,7 @@ impl<'m> Mapped<'m> {
         }
     }
 
-    /// Adds a block to a digest, after the name of its input if that is another than the last.
+    /// Adds a block to a digest. If the block starts a new input, adds that input's name first.
     fn digest(
         &self,
         (digester, last): &mut (Digester, InputId),
@@ -224,7 +226,7 @@ impl<'m> Mapped<'m> {
         Ok(())
     }
 
-    /// The mapping that a checkpoint has kept of `input`, unless it is stale.
+    /// Loads the mapper's result for `input` from the checkpoint. `None` if it is missing or stale.
     fn reuse(&self, n: u32, kept: &KeptTask<'_>, input: &Give<'_>) -> Result<Option<Mapping>, Error> {
         let code = self.code;
         let first = self.input.split(n).input;
@@ -245,7 +247,7 @@ impl<'m> Mapped<'m> {
     }
 
     /// Passes the input of a split to `take` in the form that mappers read, each block with its position in the input.
-    /// What is damaged and skipped is added to `bad`.
+    /// Adds skipped damage to `bad`.
     fn lines(
         &self,
         n: u32,
@@ -369,7 +371,7 @@ impl<'m> Mapped<'m> {
         Ok(packed.into_inner().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Runs the combiner once, and packs what it writes for `part`, or for the parts of its keys.
+    /// Runs the combiner once, and packs its output for `part`. If `part` is `None`, each key determines its part.
     fn combine(
         &self,
         n: u32,
@@ -424,7 +426,8 @@ impl KeySequence {
     }
 }
 
-/// A bad record with its place in the input. `bases` has the position of each block, and the bytes that were sent before it.
+/// Translates a bad record's offset among the bytes sent into a position in the input. `bases` holds the position of
+/// each block, and the number of bytes sent before it.
 fn placed(bad: Bad, bases: &[(At, u64)]) -> (InputId, Bad) {
     let block = bases[..bases.partition_point(|(_, before)| *before <= bad.at as u64)].last();
     let ((input, offset), before) = block.copied().unwrap_or_default();
@@ -457,7 +460,7 @@ impl InputSource for Mapped<'_> {
     }
     fn bad_records(&self, unit: u64) -> Vec<(InputId, &str, Bad)> {
         let named = |(input, bad)| match self.code.job.reads_records {
-            // The user does not know the files of a dataset, and a cluster has others.
+            // A dataset's files are internal, and differ between local and cluster runs, so omit file and offset.
             true => (input, "the result of a step", Bad { at: 0, ..bad }),
             false => (input, &*self.names()[input as usize], bad),
         };

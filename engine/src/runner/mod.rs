@@ -169,8 +169,8 @@ pub trait Runner: Send + Sync {
     /// Maximum number of attempts per task; at least one.
     fn attempts(&self, stage: Stage) -> u32;
 
-    /// Called after an attempt has failed. If the runner now runs its tasks in a way that avoids this failure, it says how. The
-    /// task then starts again, and the attempt does not count.
+    /// Called after an attempt has failed. If the runner has switched to a way of running tasks that avoids this
+    /// failure, returns a description of it. The task then restarts, and the failure does not use up an attempt.
     fn precaution(&self, attempt: &Attempt<'_>) -> Option<&'static str> {
         let _ = attempt;
         None
@@ -183,9 +183,9 @@ pub trait Runner: Send + Sync {
         even_share(all)
     }
 
-    /// Whether mappers of packed records parse CSV and JSON. Each record of CSV is then a block of whole rows, except
-    /// the first record of a task: the separator of the cells, as one byte, and the header row.
-    /// [`Table`](crate::format::chunk::Table) splits them into cells. Such mappers can report bad records. Mappers that do
+    /// Whether mappers of packed records parse CSV and JSON themselves. For CSV, a task's first record then holds the
+    /// cell separator, as one byte, and the header row. Each further record is a block of whole rows, which
+    /// [`Table`](crate::format::chunk::Table) splits into cells. Such mappers can report bad records. Mappers that do
     /// not parse get each row as a record, and JSON as lines.
     fn parses(&self) -> bool {
         false
@@ -207,8 +207,8 @@ pub trait Runner: Send + Sync {
         None
     }
 
-    /// How mappers get the typed rows of Parquet inputs, if they do. Their attempts then have the format [`BATCHES`].
-    /// Other mappers get lines.
+    /// The encoder for the typed rows of Parquet inputs, if mappers accept them. Their attempts then have the format
+    /// [`BATCHES`]. Other mappers get lines.
     fn batches(&self) -> Option<&dyn EncodeBatch> {
         None
     }
@@ -218,8 +218,8 @@ pub trait Runner: Send + Sync {
         packed::Meaning::default()
     }
 
-    /// A digest of all that shapes the output of an attempt, apart from its input. Without one, no [`Checkpoint`] keeps
-    /// the task. It leaves out the number of parts if the job chooses these by the size of its input.
+    /// A digest of everything that affects an attempt's output, apart from its input. With `None`, no [`Checkpoint`]
+    /// saves the task. The digest omits the number of parts if the job derives that number from the size of its input.
     fn fingerprint(&self, attempt: &Attempt<'_>) -> Option<Digest> {
         let _ = attempt;
         None
@@ -232,10 +232,11 @@ pub trait Runner: Send + Sync {
     /// needs.
     fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError>;
 
-    /// Ends what the attempts of a job on one machine have shared, before its output is published. A worker only drops the runner.
+    /// Shuts down resources that the attempts of a local job shared, before the output is published. Workers do not
+    /// call this; they only drop the runner.
     ///
     /// # Errors
-    /// Fails if the code fails meanwhile.
+    /// Fails if user code fails during the shutdown.
     fn end(&self, context: &Context<'_>) -> Result<(), Error> {
         let _ = context;
         Ok(())
@@ -246,7 +247,7 @@ pub trait Runner: Send + Sync {
     fn keep(&self, attempt: &Attempt<'_>, input: &mut Input<'_>) -> Option<String>;
 }
 
-/// The format of an attempt whose input is what [`EncodeBatch`] has written.
+/// The format of an attempt whose input was encoded by [`EncodeBatch`].
 pub const BATCHES: Format = Format::Delimited(Delimiter::of_byte(0xf7));
 
 /// Encodes the rows of Parquet inputs for mappers.
@@ -254,7 +255,7 @@ pub trait EncodeBatch {
     /// Appends a batch. A mapper reports a bad row at the offset of these bytes plus the row's number in the batch.
     ///
     /// # Errors
-    /// Says why the code cannot get a row.
+    /// Fails if a row cannot be converted for the code.
     fn encode(&self, batch: &Batch, observer: &dyn Observer, out: &mut Vec<u8>) -> Result<(), String>;
 }
 
@@ -281,8 +282,9 @@ pub trait Session {
     /// Returns the failure if the code has failed.
     fn finish(&mut self, out: &mut Vec<u8>) -> Result<Option<Counters>, Failed>;
 
-    /// Appends the output for a batch of a Parquet input, if that needs no code. Returns whether it did; otherwise the batch
-    /// is [encoded](EncodeBatch) for `exchange`. The session may keep the batch, so that its encoding need not have all columns.
+    /// Processes a batch of a Parquet input directly if that needs no user code, and appends the output to `out`.
+    /// Returns whether it did; otherwise the batch is [encoded](EncodeBatch) and passed to `exchange`. The session may
+    /// keep the batch, so that the encoded form can omit columns.
     ///
     /// # Errors
     /// Fails if the batch cannot be written.
@@ -296,17 +298,17 @@ pub trait Session {
         let _ = (name, format);
     }
 
-    /// Whether the attempt must wait for a reader of its output. If so, the call has waited briefly.
+    /// Whether the attempt must wait for the reader of its output to catch up. Sleeps briefly before it returns `true`.
     fn pauses(&self) -> bool {
         false
     }
 
-    /// Takes the range that a mapper has asked for, if its job [opens files](RunnerJob::opens_files).
+    /// Takes the mapper's pending request for a byte range, if its job [opens files](RunnerJob::opens_files).
     fn wanted(&mut self) -> Option<Wanted> {
         None
     }
 
-    /// Gives a mapper the bytes of that range.
+    /// Sends a mapper the bytes that it requested through `wanted`.
     fn supply(&mut self, bytes: &[u8]) {
         let _ = bytes;
     }

@@ -1,6 +1,7 @@
-//! Inputs that a mapper opens as files. Each is one record, and the mapper asks for the ranges that it needs of a large one.
+//! Inputs that a mapper opens as files. Each file is one record. For a large file, the mapper requests only the byte
+//! ranges that it needs.
 //!
-//! A record begins with [`CONTENT`] and has the file's bytes, or it begins with [`LENGTH`] and has their number (64 bits,
+//! A record is either [`CONTENT`] followed by the file's bytes, or [`LENGTH`] followed by the file's length (64 bits,
 //! little-endian).
 
 use super::splits::Splits;
@@ -23,7 +24,7 @@ pub struct Wanted {
     pub file: usize,
     /// The offset of the first byte.
     pub offset: u64,
-    /// The number of bytes. The answer may have fewer, but none only at the end of the file.
+    /// The number of bytes. The reply may be shorter, but is empty only at the end of the file.
     pub len: u64,
 }
 
@@ -33,7 +34,7 @@ impl Wanted {
         Self { file, offset, len }
     }
 
-    /// Reads it from the files of task `n`. A mapper can reach no others.
+    /// Reads the requested bytes from a file of task `n`. A mapper cannot request files of other tasks.
     pub(super) fn read(self, input: &dyn Splits, n: u32, loader: &mut Loader) -> Result<Vec<u8>, Error> {
         let Some(file) = input.ranges(n).nth(self.file).filter(|file| self.offset < file.end) else {
             return Ok(Vec::new());
@@ -43,8 +44,8 @@ impl Wanted {
     }
 }
 
-/// The record of a large file, after its length. If the task `is_kept` in a checkpoint, a digest of the content follows,
-/// so that the task runs again when the file changes.
+/// Builds the length-prefixed record for a large file. If the task `is_kept` in a checkpoint, the record ends with a
+/// digest of the content, so that the task runs again when the file changes.
 pub(super) fn reference(input: &dyn Splits, file: Split, is_kept: bool, loader: &mut Loader) -> Result<Vec<u8>, Error> {
     let mut record = [&[LENGTH][..], &file.end.to_le_bytes()].concat();
     if is_kept {

@@ -1,5 +1,6 @@
-//! A compressed file that several mappers share. A thread reads it and cuts it into slices, all idle threads map these,
-//! and their output is joined in order. So values and errors have the order of the input, as with one mapper.
+//! Shares a compressed file among several mappers. One thread reads the file and cuts it into slices, all idle threads
+//! map the slices, and their output is joined in order. Values and errors thus keep the order of the input, as with one
+//! mapper.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
@@ -17,7 +18,7 @@ use crate::sync::lock;
 /// A slice ends with the first record that ends at or after this many bytes.
 const SLICE: usize = 4 << 20;
 
-/// What a mapper has made of its input.
+/// The result of one mapper.
 pub(super) struct Mapping {
     pub(super) written: Spool,
     pub(super) bad: Vec<(InputId, Bad)>,
@@ -50,7 +51,7 @@ impl Slice {
 
 type Mapped = Result<Mapping, Error>;
 
-/// Maps the input that `read` gives, in slices. `map` maps one.
+/// Cuts the input from `read` into slices, and calls `map` for each.
 pub(super) fn map(
     code: &UserCodeRun<'_>,
     read: &(impl Fn(&mut Vec<(InputId, Bad)>, &mut TakeAt<'_>) -> Result<u64, Error> + Sync),
@@ -58,7 +59,7 @@ pub(super) fn map(
 ) -> Mapped {
     let ((queue, slices), mappers) = (mpsc::channel(), &AtomicUsize::new(0));
     let slices = Mutex::new(slices);
-    // Its slices count as tasks in place of the file.
+    // Count the slices as unfinished tasks, instead of the file.
     code.count_tasks([-1, 0]);
     let mapped = std::thread::scope(|scope| {
         let reader = move || {
@@ -68,7 +69,7 @@ pub(super) fn map(
         };
         let reader = std::thread::Builder::new().spawn_scoped(scope, reader);
         let reader = reader.map_err(Error::write("start a thread for", "a compressed input"))?;
-        // The limits of a worker's slot are for one mapper at a time.
+        // A worker's slot has resources for only one mapper.
         code.context.exec.run(if code.is_task { 1 } else { code.context.exec.threads() }, &|_| {
             mappers.fetch_add(1, Ordering::Relaxed);
             for (slice, done) in std::iter::from_fn(|| lock(&slices).recv().ok()) {
@@ -88,10 +89,10 @@ pub(super) fn map(
 struct Slicer<'s> {
     code: &'s UserCodeRun<'s>,
     queue: Sender<(Slice, Sender<Mapped>)>,
-    /// Number of threads that take slices. Two are read ahead for each, which bounds memory.
+    /// Number of threads that map slices. At most two slices per thread are read ahead, which bounds memory.
     mappers: &'s AtomicUsize,
     slice: Slice,
-    /// The first block of CSV, with which each slice begins.
+    /// The header block of a CSV input, which is repeated at the start of each slice.
     header: Option<Vec<u8>>,
     pending: VecDeque<Receiver<Mapped>>,
     all: Mapping,
@@ -125,7 +126,8 @@ impl Slicer<'_> {
             }
         }
         while !block.is_empty() {
-            // Lines arrive in chunks, whose size must not shape the slices. Other blocks are one record each.
+            // Lines arrive in chunks. Cut inside them, so that slices do not depend on the chunk size. Other blocks are
+            // one record each, and stay whole.
             let last = (SLICE - 1).saturating_sub(self.slice.len);
             let rest = block.get(last..).filter(|_| format.is_lines()).unwrap_or_default();
             let len = memchr::memchr(b'\n', rest).map_or(block.len(), |end| last + end + 1);
@@ -163,7 +165,7 @@ impl Slicer<'_> {
         Ok(())
     }
 
-    /// Whether the job fails for its bad records, so that the rest of the input does not matter.
+    /// Whether there are more bad records than the job may skip, so that the rest of the input need not be read.
     fn has_too_many_bad(&self) -> bool {
         self.all.bad.len() as u64 > self.code.options.skip_bad_records
     }

@@ -31,7 +31,7 @@ pub(super) enum Block<'b> {
 /// Like [`TakeAt`], also for the batches of Parquet files.
 pub(super) type TakeBlock<'t> = dyn FnMut(At, Block<'_>) -> Result<(), Error> + 't;
 
-/// Passes the input of a mapper on, and adds what is damaged and skipped to the list. Returns the number of bytes read.
+/// Passes a mapper's input to the callback, and adds skipped damage to the list. Returns the number of bytes read.
 pub(super) type Give<'g> = dyn Fn(&mut Vec<(InputId, Bad)>, &mut TakeBlock<'_>) -> Result<u64, Error> + 'g;
 
 /// Inputs that are read in splits. Each split is a map task.
@@ -45,7 +45,7 @@ pub(crate) trait Splits: Sync {
     /// The inputs and byte ranges of split `n`.
     fn ranges(&self, n: u32) -> Box<dyn Iterator<Item = Split> + '_>;
 
-    /// The first of these ranges, extended to the length of all.
+    /// The first range of split `n`, extended to the total length of all its ranges.
     fn split(&self, n: u32) -> Split {
         let mut ranges = self.ranges(n);
         let first = ranges.next().unwrap_or(Split { input: 0, start: 0, end: 0 });
@@ -58,7 +58,7 @@ pub(crate) trait Splits: Sync {
     /// Passes the records of one of these ranges to `visit`, in order. Returns the number of input bytes read.
     fn load(&self, range: Split, loader: &mut Loader, stop: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error>;
 
-    /// Exactly these bytes of one of its inputs, as they are stored.
+    /// Reads a byte range of an input as it is stored, without decoding it.
     fn read(&self, range: Split, loader: &mut Loader) -> Result<Vec<u8>, Error>;
 
     /// Whether an input is a Parquet file.
@@ -148,13 +148,13 @@ impl Splits for TaskSplits<'_> {
     }
 }
 
-/// Passes the rows of a CSV input to mappers that parse them. Each record that they read is a block of whole rows,
-/// except the first: the separator of the cells, as one byte, and the header. The blocks do not depend on the chunks.
+/// Passes the rows of a CSV input to mappers that parse them. The first record holds the cell separator, as one byte,
+/// and the header. Each further record is a block of whole rows. The blocks do not depend on the chunk size.
 #[derive(Default)]
 pub(super) struct Rows {
     begun: bool,
     block: Vec<u8>,
-    /// A whole record: a block after its length.
+    /// The record being sent: a block, prefixed with its length.
     made: Vec<u8>,
     /// Position of the block.
     at: At,
@@ -230,12 +230,13 @@ pub(super) fn fed_text(fed: &Fed, chunk: &Chunk<'_>, made: &mut Vec<u8>, take: &
     Ok(())
 }
 
-/// The byte order mark of a whole file. Its chunk begins after that.
+/// The byte order mark that precedes the chunk of a whole file; empty if the file has none.
 fn mark_of(chunk: &Chunk<'_>) -> &'static [u8] {
     &MARK[..MARK.len().min(chunk.offset() as usize)]
 }
 
-/// Passes a whole file to `take` as one record, after its length and a `tag`. A mapper refuses one whose length does not fit.
+/// Passes a whole file to `take` as one record, prefixed with its length and a `tag`. A length beyond 32 bits is sent
+/// as `u32::MAX`, which the mapper rejects.
 pub(super) fn raw_record(chunk: &Chunk<'_>, tag: &[u8], take: &mut TakeAt<'_>) -> Result<(), Error> {
     let len = u32::try_from(tag.len() + mark_of(chunk).len() + chunk.bytes().len()).unwrap_or(u32::MAX);
     take((chunk.input(), 0), &[&len.to_le_bytes(), tag, mark_of(chunk)].concat())?;
@@ -284,7 +285,7 @@ impl Fed {
 mod tests {
     use super::*;
 
-    /// What a mapper that parses reads of a split, after the lengths of its records.
+    /// The records that a parsing mapper gets for a split, without their length prefixes.
     fn read(text: &[u8], split: std::ops::Range<usize>, size: usize) -> Vec<String> {
         let (mut rows, mut all) = (Rows::default(), Vec::new());
         let mut take = |_: At, record: &[u8]| {

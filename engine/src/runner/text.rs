@@ -20,7 +20,8 @@ pub(crate) const LONGEST_LINE: usize = 256 << 20;
 pub struct Fields {
     /// The separator between fields, of one byte or more.
     pub separator: Vec<u8>,
-    /// Number of fields that form the key. A line with no more fields is a key with an empty value.
+    /// Number of fields that form the key. If a line has at most this many fields, all of it is the key, and the value
+    /// is empty.
     pub keys: u32,
 }
 
@@ -141,7 +142,7 @@ impl Default for Between {
     }
 }
 
-/// Calls `f` with each line. Lines end at LF, CR or CRLF; the last one need not.
+/// Calls `f` with each line. Lines end at LF, CR or CRLF; the last line may lack a terminator.
 #[inline(always)]
 pub(crate) fn lines<'b>(mut bytes: &'b [u8], mut f: impl FnMut(&'b [u8])) {
     while !bytes.is_empty() {

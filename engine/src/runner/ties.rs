@@ -23,8 +23,8 @@ const MIN_SPLIT: u64 = 256 << 10;
 const BLOCK: usize = 256 << 10;
 
 impl RunnerJob {
-    /// Whether the job has Hadoop's order for `bytes` bytes of input. It has not if its settings divide the input,
-    /// because one machine and a cluster then cut at different places.
+    /// Whether the job gets Hadoop's order of equal keys, for `bytes` bytes of input. It does not if its settings
+    /// divide the input, because a local run and a cluster would then cut the input at different offsets.
     pub(super) fn orders_ties(&self, bytes: u64) -> bool {
         let division = &self.division;
         let by_files = !division.combines && division.lines.is_none();
@@ -37,13 +37,14 @@ impl RunnerJob {
 struct Entry {
     /// The first bytes of the encoded key, padded with zeros.
     head: u64,
-    /// Offset of the encoded key, which the line follows.
+    /// Offset of the encoded key. The line is stored right after it.
     at: u32,
     /// Length of the encoded key.
     len: u32,
 }
 
-/// Sorts the lines of a mapper as Hadoop does, by the keys that `pairs` gives them. Leaves too many lines as they are.
+/// Sorts a mapper's lines as Hadoop does, by the keys that `pairs` encodes. Does nothing if the output exceeds the
+/// limits above.
 pub(super) fn sort(written: &mut Spool, pairs: &ShuffleApp) -> Result<(), Error> {
     let Some((mut index, held)) = indexed(written, pairs)? else {
         return Ok(());

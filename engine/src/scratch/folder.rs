@@ -157,7 +157,7 @@ struct Mapped {
     /// The file's path, device and inode, if it has a name. It is not kept open: a task may map more files than a process
     /// may open.
     named: Option<(PathBuf, (u64, u64))>,
-    /// Whether the file is on scratch, where no mapped file is written again.
+    /// Whether this is a scratch file. Scratch files are never written after they are mapped.
     is_final: bool,
 }
 
@@ -223,7 +223,8 @@ impl Mapping for Mapped {
     }
 
     fn is_intact(&self) -> bool {
-        // Reading zeros within the last page of a truncated file causes no fault.
+        // Reads past the end of a truncated file return zeros without a fault if they stay within its last page, so the
+        // guard misses them. Check the file's length too.
         let has_shrunk = |(path, id): &(PathBuf, (u64, u64))| {
             fs::metadata(path).is_ok_and(|now| (now.dev(), now.ino()) == *id && now.len() < self.map.len() as u64)
         };

@@ -84,7 +84,7 @@ impl Mapping for Slice {
     }
 }
 
-/// For data with checksums, such as segments. It saves the system call of [`Mapping::is_intact`].
+/// For data with its own checksums, such as segments. Skips [`Mapping::is_intact`], which costs a system call.
 impl ReadAt for Slice {
     fn read_exact_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
         self.bytes().read_exact_at(buf, offset)
@@ -188,7 +188,7 @@ pub struct Error {
 }
 
 impl Error {
-    /// An error of this action on this file.
+    /// Returns a function for `map_err` that adds the action and the path to an I/O error.
     pub fn at(action: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
         let path = path.into();
         move |source| Self { action, path, source }

@@ -1,5 +1,5 @@
-//! A buffer that moves from memory to an unnamed file once it exceeds a limit. Holds output that waits for its turn,
-//! and the input and output of user code.
+//! A buffer that moves from memory to an unnamed file once it exceeds a limit. Holds output that must wait until
+//! earlier output is written, and the input and output of user code.
 
 use std::io::Write;
 use std::sync::Arc;

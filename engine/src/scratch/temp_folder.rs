@@ -15,7 +15,8 @@ use std::path::{Path, PathBuf};
 use super::remove_folder;
 
 const PREFIX: &str = "gristmill-";
-/// Sets these folders apart from those that are kept on purpose, and from the unlocked ones of earlier releases.
+/// Distinguishes temporary folders from folders that are kept on purpose, and from the folders of earlier releases,
+/// which are not locked.
 const SUFFIX: &str = ".tmp";
 /// Maximum attempts to create a folder. An attempt fails if another process removes the folder before it is locked.
 const TRIES: usize = 100;
@@ -38,7 +39,8 @@ impl TempFolder {
         for _ in 0..TRIES {
             let folder = builder.tempdir_in(parent)?;
             match File::open(folder.path()) {
-                // Where the file system has no locks, no other process gets one either.
+                // Other lock errors are harmless: on a file system without locks, no other process can lock the folder
+                // in order to remove it.
                 Ok(lock) if !matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) && folder.path().exists() => {
                     return Ok(Self { path: folder.keep(), _lock: lock });
                 }

@@ -46,7 +46,8 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    /// The address of the pair's value, or of its key if the value is `()`. Not so for a pair in the arena.
+    /// The address of the pair's value, or of its key if the value is `()`. For a pair in the arena, the address of its
+    /// `Head`.
     #[inline(always)]
     pub(crate) fn address(&self) -> *const u8 {
         std::ptr::with_exposed_provenance((self.place >> SHAPE_BITS) as usize)
@@ -242,7 +243,8 @@ impl SortBuffer {
         self.ranges().into_iter().flatten().flatten()
     }
 
-    /// Adds entries to their ranges. Each range is written in another page, so the writes get a tight loop (`prefetch`).
+    /// Adds entries to their ranges. Each range writes to a different page, so the writes run in a tight loop, where
+    /// their TLB misses overlap (see `prefetch`).
     #[inline(never)]
     fn add(&mut self, batch: &[(Entry, usize)]) {
         let (mut places, is_small) = ([std::ptr::null_mut(); TOUCHED], self.next.len() <= FEW_RANGES);
@@ -292,7 +294,8 @@ impl SortBuffer {
     }
 }
 
-/// The `impl Emit` that is passed to `App::map` in a sorting job. The sort buffer has all pairs once it is dropped.
+/// The `impl Emit` that is passed to `App::map` in a sorting job. It batches pairs, and flushes the last batch to the
+/// sort buffer when it is dropped.
 pub(crate) struct SortBufferEmitter<'e, 'c> {
     log: &'e mut SortBuffer,
     tally: &'e mut Tally,
@@ -350,8 +353,8 @@ impl<'e, 'c> SortBufferEmitter<'e, 'c> {
         *slot
     }
 
-    /// The address and shape number for a pair's entry. A pair outside of the input that stays mapped is first copied
-    /// into the arena.
+    /// The address and shape number for a pair's entry. The pair is first copied into the arena unless it lies in input
+    /// that stays mapped.
     #[inline(always)]
     fn place<V: Value>(&mut self, key: &[u8], value: V::Ref<'_>) -> u64 {
         if size_of::<V::Stored>() == 0 && self.stable.holds(key) {

@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 /// Like `slice::sort_by`.
 pub(crate) fn sort_by<T>(items: &mut [T], compare: impl Fn(&T, &T) -> Ordering) {
     let mut sources = sorted_positions(items.len(), &|a, b| compare(&items[a], &items[b]));
-    // Follows each cycle of the permutation. A position that has its item becomes its own source.
+    // Apply the permutation cycle by cycle. A finished position is marked by making it its own source.
     for first in 0..items.len() {
         let mut at = first;
         while sources[at] != first {

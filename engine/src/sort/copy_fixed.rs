@@ -1,7 +1,7 @@
 //! Writes sorted records of one length without calling the reducer, for apps whose reducer changes nothing.
 //!
-//! Such a sort waits for memory, because it reads its records in random order. This loop is short enough for the
-//! processor to copy some records while it waits for the next.
+//! Such a sort is bound by memory latency, because it reads its records in random order. This loop is short enough for
+//! the processor to copy some records while it waits for the next.
 
 use super::buffer::{Entry, ShapeTable};
 use super::radix::Prefixed;
@@ -10,11 +10,11 @@ use crate::output::{Output, copy};
 
 /// Longest record, in bytes. Longer ones take more time to copy than to find.
 const LONGEST: usize = 3 * LINE;
-/// Number of records by which prefetches are ahead of the copies.
+/// Prefetch distance, in records.
 const AHEAD: usize = 24;
 
-/// Does for sorted entries what `reduce_entries` does with an [`App::is_identity`](crate::app::App::is_identity).
-/// Returns false, and does nothing, unless their records are short and of one length.
+/// A fast path that replaces `reduce_entries` if [`App::is_identity`](crate::app::App::is_identity) holds. Returns
+/// `false`, and writes nothing, unless all records are short and have the same length.
 ///
 /// # Safety
 /// As for [`ShapeTable::key`].
@@ -34,7 +34,7 @@ pub(crate) unsafe fn copy_entries(entries: &[Entry], known: &ShapeTable, out: &m
     true
 }
 
-/// Writes the records of `entries`, and prefetches as many of `later`.
+/// Writes the records of `entries`, and prefetches one record of `later` for each.
 ///
 /// # Safety
 /// Each of `entries` must have `len` readable bytes at its address.
@@ -67,7 +67,7 @@ mod tests {
     use crate::stats::Tally;
     use crate::value::Stable;
 
-    /// Sorts slices of `input` by their first bytes. Returns what was copied.
+    /// Sorts slices of `input` by their first bytes. Returns the output, or `None` if the fast path does not apply.
     fn copied(input: &[u8], records: &[&[u8]], separator: Option<u8>) -> Option<Vec<u8>> {
         let (chunk, ranges, scratch) = (Chunk::new(input, Format::Lines, 0, ""), Ranges::one(), Memory::default());
         let (mut log, mut tally, shapes) = (SortBuffer::new(&ranges), Tally::default(), Shapes::default());

@@ -2,7 +2,8 @@
 //!
 //! Maps append references to their records to a `buffer`, already divided into key `ranges`. `work` divides the buffers
 //! among threads, each of which runs the `radix` sort. `copy_fixed` writes records that the reducer would not change.
-//! `scatter` and `buckets` also serve the tables of `combine`. `compact` is a sort for all that need not be quick.
+//! `scatter` and `buckets` also serve the tables of `combine`. `compact` is a sort with little code, for callers that
+//! do not need speed.
 
 pub(crate) mod buckets;
 pub(crate) mod buffer;

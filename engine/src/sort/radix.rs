@@ -23,7 +23,8 @@ const INDEX_BITS: u32 = 17;
 /// Sorts the entries of a range. Its buffers are reused.
 pub(crate) struct Sorter<E> {
     unsorted: Vec<E>,
-    /// Indexes into `unsorted`: by the low digit, with the high one above them, and then by both.
+    /// Indexes into `unsorted`. `by_low` is sorted by the low digit, and stores the high digit in the bits above each
+    /// index. `by_both` is sorted by both digits.
     by_low: Vec<u32>,
     by_both: Vec<u32>,
     sorted: Vec<E>,
@@ -48,12 +49,12 @@ impl<E: Prefixed + Copy> Sorter<E> {
             sort_from(&mut self.sorted, key, from, 0);
             return &mut self.sorted;
         }
-        // A radix sort by the first bits in which the prefixes differ. Text uses few values of each byte, so it takes far
-        // more bits than the number of entries has to set most of them apart.
+        // Radix sort by the leading bits in which the prefixes differ. Text uses few of the values of a byte, so
+        // separating most entries takes far more than log2(n) bits.
         let (bits, shift) = ((n.ilog2() / 2 + 4).min(DIGIT_BITS), (high - low).leading_zeros());
         let top = |e: &E, bits: u32| ((e.prefix() - low) << shift >> (64 - bits)) as u32;
         let sorted_bits = if n <= 1 << INDEX_BITS {
-            // Indexes move instead of entries, because they fit the cache.
+            // Move indexes instead of entries, because the indexes fit the cache.
             concat(blocks, n, &mut self.unsorted);
             let digits = || self.unsorted.iter().zip(0..).map(|(e, index)| (top(e, 2 * bits), index));
             distribute(
@@ -84,8 +85,8 @@ fn concat<E: Copy>(blocks: &[&[E]], n: usize, to: &mut Vec<E>) {
     blocks.iter().for_each(|block| to.extend_from_slice(block));
 }
 
-/// Replaces the contents of `to` by items, sorted stably by the lowest `bits` bits of their numbers. Both calls of
-/// `numbered` must give the same.
+/// Counting sort: replaces the contents of `to` with the items, sorted stably by the lowest `bits` bits of their
+/// numbers. `numbered` is called twice, and must yield the same sequence both times.
 #[inline(always)]
 fn distribute<T, I: Iterator<Item = (u32, T)>>(numbered: impl Fn() -> I, bits: u32, to: &mut Vec<T>) {
     let mut places = [0_u32; 1 << DIGIT_BITS];
@@ -105,7 +106,7 @@ fn distribute<T, I: Iterator<Item = (u32, T)>>(numbered: impl Fn() -> I, bits: u
     unsafe { to.set_len(n as usize) };
 }
 
-/// Gives entries with equal keys a prefix that no others of their slice get.
+/// Marks a run of equal keys: sets their prefixes to the run's address, which no other run has.
 #[inline(always)]
 fn mark_equal<E: Prefixed>(entries: &mut [E]) {
     let mark = entries.as_ptr().addr() as u64;
@@ -124,12 +125,12 @@ fn sort_from<E: Prefixed + Copy, K: Fn(&E) -> *const [u8]>(entries: &mut [E], ke
     }
 }
 
-/// Sorts entries by their prefixes, stably. Quick if each is only a few places from its own.
+/// Stable insertion sort by prefix. Fast if each entry is close to its final position.
 #[inline]
 fn insert<E: Prefixed + Copy>(entries: &mut [E]) {
     let Some(mut greatest) = entries.first().copied() else { return };
     for i in 1..entries.len() {
-        // Most entries move by at most one place, which takes no branch.
+        // Most entries move by at most one place. Handle that case without a branch.
         let is_less = entries[i].prefix() < greatest.prefix();
         let entry = select_unpredictable(is_less, entries[i], greatest);
         greatest = select_unpredictable(is_less, greatest, entries[i]);

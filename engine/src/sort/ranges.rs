@@ -26,7 +26,7 @@ impl Ranges {
         Self { common: Vec::new(), buckets: Buckets::fit(&[], 0, 1) }
     }
 
-    /// Fits ranges of about `each` of `n` keys to a sorted sample of them.
+    /// Fits ranges to a sorted sample of `n` keys, for about `each` keys per range.
     pub(crate) fn fit(sample: &[Vec<u8>], n: usize, each: usize) -> Self {
         let (Some(first), Some(last)) = (sample.first(), sample.last()) else { return Self::one() };
         let same = first.iter().zip(last).take_while(|(a, b)| a == b).count().min(LONGEST_COMMON);
@@ -62,7 +62,7 @@ impl Ranges {
         }
     }
 
-    /// Short prefixes take no call of `memcmp`.
+    /// Whether `start` equals the common prefix. Avoids calling `memcmp` for short prefixes.
     #[inline(always)]
     fn is_common(&self, start: &[u8]) -> bool {
         if start.len() <= INLINE { pack(start) == pack(&self.common) } else { start == self.common }

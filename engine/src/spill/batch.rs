@@ -114,7 +114,7 @@ pub(crate) struct Batcher<'r> {
     added: u64,
     /// Segments up to this length are batched.
     small: u64,
-    /// Bytes from which a batch is full.
+    /// A batch is flushed once it reaches this many bytes.
     full: usize,
     /// Bytes of memory that are left for runs. Further runs go to scratch.
     pub(crate) room: u64,
@@ -124,7 +124,7 @@ pub(crate) struct Batcher<'r> {
 }
 
 impl<'r> Batcher<'r> {
-    /// For this many segments. Runs may take `room` bytes of memory, and a batch a quarter of that.
+    /// Creates a batcher for `segments` segments. Runs may use `room` bytes of memory, and one batch a quarter of that.
     pub(crate) fn new(runs: &'r Runs, segments: usize, room: u64) -> Self {
         let small = if segments > knob!(FEW, 0, 2) { knob!(SMALL, input / 64) } else { 0 };
         let full = MAX_BYTES.min(room / 4).max(4 << 10) as usize;

@@ -17,7 +17,7 @@ use crate::sort::radix::{Prefixed, Sorter};
 use crate::sort::ranges::Ranges;
 use crate::value::Value;
 
-/// Number of keys that a merge reduces between two checks.
+/// Number of keys that `reduce_merge` reduces between two calls of its `check`.
 const UNCHECKED_KEYS: u64 = 16;
 
 /// Spills the tables of one span.
@@ -61,7 +61,7 @@ impl<A: App, M: Slots<Value = Stored<A>>> Spill<M> for TableSpill<'_, A> {
                     pushed = window.iter().try_for_each(&mut push);
                 }
             };
-            // SAFETY: as above. Only a table that folds is drained, so that equal keys need no order.
+            // SAFETY: as above. Only folding tables are drained, so the order of equal keys does not matter.
             unsafe { Sort { place: &|_| 0, visit: &mut visit }.buckets(&mut items, &[]) };
             pushed?;
         }
@@ -69,7 +69,8 @@ impl<A: App, M: Slots<Value = Stored<A>>> Spill<M> for TableSpill<'_, A> {
     }
 }
 
-/// The entries of each part, for a table that places keys by a secret seed.
+/// Groups a table's entries by part. Needed once the table hashes with a secret seed, because a part is then not a
+/// range of slots.
 fn apart<A: App, S: Copy>(app: &A, table: &Table<S>, parts: u32) -> Vec<Vec<Item<S>>> {
     let mut apart = vec![Vec::new(); parts as usize];
     let mut inline = [0; INLINE];
@@ -143,7 +144,7 @@ impl MergedValues<'_> {
             return false;
         }
         match self.merge.advance() {
-            // Neighbouring keys mostly differ in their last bytes, which saves the call that compares all.
+            // Neighbouring keys usually differ in their last byte, so checking it first often avoids a full comparison.
             Ok(true) if self.merge.key().last() == self.key.last() && self.merge.key() == self.key => {
                 self.count += 1;
                 true
@@ -176,7 +177,7 @@ impl<V: Value> Values<V> for MergedValues<'_> {
 /// Reduces one key of a merge.
 type ReduceKey<'f> = dyn Fn(&[u8], &mut MergedValues<'_>, &mut Output<'_>) + 'f;
 
-/// Reduces all keys of a merge. Calls `check` now and then, and ends with its error.
+/// Reduces all keys of a merge. Calls `check` periodically, and stops if it returns an error.
 pub(crate) fn reduce_merge(
     reduce: &ReduceKey<'_>,
     mut merge: Merged,

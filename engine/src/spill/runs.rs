@@ -20,7 +20,7 @@ use crate::sync::lock;
 
 /// Maximum number of runs that one merge reads. More runs take several passes.
 const FAN_IN: usize = 1024;
-/// A merge reads this many runs however little memory it has.
+/// Minimum number of runs that one merge may read, even if memory is short.
 const MIN_FAN_IN: usize = 8;
 /// Bytes that a merge holds for each run: two blocks.
 const OPEN_RUN: usize = 128 << 10;

@@ -1,7 +1,7 @@
-//! The bounds of a job's counters, which are the same on one machine and on a cluster. A job beyond them fails.
+//! The limits on a job's counters, which are the same on one machine and on a cluster. A job that exceeds them fails.
 //!
-//! A cluster keeps the counters in its replicated state, whose records have at most 1 MiB. The record of a job with
-//! steps has them twice. Changing a bound needs a new feature level.
+//! A cluster keeps the counters in its replicated state, whose records are limited to 1 MiB. The record of a job with
+//! steps stores the counters twice. Changing a limit needs a new feature level.
 
 use std::collections::BTreeMap;
 
@@ -57,7 +57,7 @@ fn bytes_in_json(byte: u8) -> usize {
     }
 }
 
-/// Counters in two's complement, as the results of tasks have them.
+/// Converts counters to two's complement, the form that task results use.
 pub fn to_bits(counters: Counters) -> BTreeMap<String, u64> {
     cast(counters, i64::cast_unsigned)
 }
@@ -67,7 +67,7 @@ pub fn from_bits(counters: BTreeMap<String, u64>) -> Counters {
     cast(counters, u64::cast_signed)
 }
 
-/// Unlike `collect`, this compiles no sort.
+/// Converts the values of a map. Avoids `collect`, which would compile a copy of the sort for each type.
 fn cast<A, B>(counters: BTreeMap<String, A>, cast: fn(A) -> B) -> BTreeMap<String, B> {
     let mut all = BTreeMap::new();
     all.extend(counters.into_iter().map(|(name, n)| (name, cast(n))));

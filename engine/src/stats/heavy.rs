@@ -14,7 +14,7 @@ pub const KEY_BYTES: usize = 64;
 /// A key with more than one value.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct HeavyKey {
-    /// The key as the user knows it, cut to [`KEY_BYTES`] bytes.
+    /// The key in its user-visible form, truncated to [`KEY_BYTES`] bytes.
     pub key: Vec<u8>,
     /// Number of values that the reducer got, after combining.
     pub values: u64,
@@ -28,8 +28,7 @@ pub(crate) struct Heaviest {
     kept: Vec<(u64, Vec<u8>)>,
     /// Only keys with more values than this are kept.
     bar: u64,
-    /// Whether the app reports heavy keys itself, because the keys that it emits differ from the keys that the user
-    /// knows.
+    /// Whether the app reports heavy keys itself, because it emits keys in an encoding that users would not recognise.
     said: bool,
 }
 
@@ -49,7 +48,7 @@ impl Heaviest {
         }
     }
 
-    /// Whether [`Heaviest::see`] has any use for a key with this many values.
+    /// Whether [`Heaviest::see`] would keep a key with this many values.
     #[inline(always)]
     pub(crate) fn would_keep(&self, values: u64) -> bool {
         values > self.bar && !self.said

@@ -1,5 +1,5 @@
-//! Flags of apps that may have steps. Those whose ids begin with `job.` are for whoever runs the passes: they are not
-//! sent to workers.
+//! Flags of apps that may have steps. Flags whose ids begin with `job.` are read by the process that schedules the
+//! passes, and are not sent to workers.
 
 use std::collections::BTreeMap;
 
@@ -41,7 +41,7 @@ fn folder(text: &str) -> Result<String, String> {
     if text.is_empty() || text.contains("://") { Err("name a folder, not a URL".into()) } else { Ok(text.into()) }
 }
 
-/// What the user asks of a job with steps.
+/// The user's flags for a job with steps.
 #[derive(Debug, Default)]
 pub struct Request {
     /// The files, folders and globs of each input, by its name.
@@ -79,9 +79,9 @@ impl Request {
     }
 }
 
-/// The error of earlier releases for `--skip-bad-records`.
+/// The error message that earlier releases gave for `--skip-bad-records`.
 #[doc(hidden)]
 pub const NO_SKIPPING: &str =
     "a job with steps cannot skip bad records; leave --skip-bad-records out, and skip them in map";
-/// The error for a folder of `--keep-steps` whose results would get in the way.
+/// The error for a `--keep-steps` folder whose results would lie inside the output, or would replace inputs.
 pub const KEPT_APART: &str = "--keep-steps needs a folder outside of the output, and without inputs of the job";

@@ -34,7 +34,8 @@ pub struct LocalJob<'j> {
     pub steps: &'j Steps,
     /// The files of each of the graph's inputs.
     pub inputs: Vec<Vec<Input>>,
-    /// The options. Those that shape the output apply to the last pass, those about inputs to the job's inputs.
+    /// The job's options. Output options apply to the last pass, and input options to the passes that read the job's
+    /// inputs.
     pub options: &'j Options,
     /// The folder for the results of the steps, and whether earlier results there may be replaced.
     pub keep: Option<(&'j Path, bool)>,
@@ -47,7 +48,8 @@ impl LocalJob<'_> {
     /// Returns the first error. Errors of user code name their step.
     pub fn run(&self, target: Target, context: &Context<'_>) -> Result<Report, Error> {
         self.check(&target)?;
-        // On a thread of `exec`: from another one, each phase of a short pass would wait for two threads to wake up.
+        // Run the passes on a thread of `exec`. From an outside thread, each phase of a short pass would wait for two
+        // thread wake-ups.
         let (target, done) = (Mutex::new(Some(target)), Mutex::new(Err(Error::Interrupted)));
         context.exec.run(1, &|_| *lock(&done) = self.run_passes(lock(&target).take(), context));
         done.into_inner().unwrap_or_else(PoisonError::into_inner)
@@ -56,18 +58,20 @@ impl LocalJob<'_> {
     fn run_passes(&self, target: Option<Target>, context: &Context<'_>) -> Result<Report, Error> {
         let scratch = &self.options.scratch;
         let folder = TempFolder::new(scratch, "steps").map_err(Error::write("create a folder in", scratch))?;
-        // The command line sets one reducer for standard output by default, so there only more than one is a request.
+        // The command line defaults to one reducer when it writes to standard output, so in that case only a larger
+        // number means that the user chose it.
         let has_reducers = self.options.reducers.is_some_and(|n| n > 1 || !matches!(target, Some(Target::Writer(_))));
         let (held, bad, report) = Default::default();
         let mut passes = Passes { job: self, folder: folder.path(), held, bad, target, context, report };
         let (graph, mut progress) = (&self.steps.graph, Progress::new(self.keep.is_some()).with_reducers(has_reducers));
         context.observer.steps(graph, &progress);
         while let Some(call) = progress.next(graph) {
-            // As on a cluster. After the last pass it is too late to fail, because the output is published.
+            // Check the counters before each pass, as a cluster does. After the last pass it is too late to fail,
+            // because the output is published.
             counters::check(progress.counters.keys())?;
             for dataset in progress.take_obsolete(graph) {
                 passes.held.remove(&dataset);
-                // What is left is removed with the whole folder.
+                // Ignore errors: leftovers are removed with the temporary folder.
                 let _ = remove_folder(&folder.path().join(dataset));
             }
             progress.advance(graph, &passes.run(&call)?);
@@ -139,7 +143,7 @@ impl Passes<'_> {
         let (in_memory, bytes) = (self.in_memory(), inputs.iter().map(|input| input.len).sum());
         let room = most_held(all.memory).saturating_sub(in_memory);
         options.chunk = options.chunk.min(even_chunk(bytes));
-        // The output of a pass is seldom much smaller than its input.
+        // Keep the output in memory only if the input would fit: the output of a pass is seldom much smaller.
         let holds = job.writes_only_parts() && bytes <= room && skip_bad_records == 0 && call.folder != ROWS;
         let held =
             Arc::new(MemoryDataset::new(self.folder.join(&call.folder), room, bytes.min(even_share(bytes)) as usize));
@@ -183,7 +187,7 @@ impl Passes<'_> {
         let mut parts = Vec::new();
         for name in datasets {
             match self.held.get(name).cloned().map_or_else(|| input::list(&[self.folder.join(name).into()]), Ok) {
-                // Its pass has read an input without new files.
+                // The dataset is empty, because its pass read an input that had no new files.
                 Err(input::Error::EmptyFolder { .. }) => {}
                 listed => parts.extend(listed?),
             }
@@ -202,7 +206,7 @@ impl Passes<'_> {
     fn run(&mut self, call: &Call) -> Result<Outcome, Error> {
         self.context.observer.step(&call.label);
         let done = self.pass(call).map_err(|e| match e {
-            // The user has not written these steps.
+            // These steps are not the user's, so do not name them in errors.
             e if call.pass.is_whole_job() || call.pass.converts() => e,
             Error::Code(mut failed) => {
                 failed.task = format!("{}: {}", call.label, failed.task);

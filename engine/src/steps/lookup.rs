@@ -22,9 +22,9 @@ pub type Load = Box<dyn Fn(&[&[u8]], &Options, &dyn Exec) -> Result<Option<Box<d
 /// The job of a pass that looks up keys.
 pub struct LookupJob {
     pass: Pass,
-    /// Which of [`Pass::reads`] is looked up.
+    /// Index into [`Pass::reads`] of the dataset in which keys are looked up.
     dataset: usize,
-    /// The same job with nothing to look up. It plans and reduces.
+    /// The same job with an empty table, used for planning and reducing.
     unloaded: Box<dyn Job>,
     load: Load,
     /// The job that all map tasks of a worker share.
@@ -82,7 +82,8 @@ impl LookupJob {
         if let Some(job) = self.loaded.get() {
             return Ok((&**job, ranges));
         }
-        // Tasks that begin together each load the table: a waiting task could block a thread that the loading one needs.
+        // Tasks that start together each load the table instead of waiting for one another. A waiting task could block
+        // a thread that the loading task needs.
         let parts = (0..).zip(task.inputs).filter(|(_, object)| self.is_looked_up(&object.name));
         let job = self.load(parts.map(|(n, object)| (object.name.clone(), objects.map(n))), options, context)?;
         Ok((&**self.loaded.get_or_init(|| job), ranges))

@@ -1,8 +1,8 @@
-//! The bytes that a map task needs of an object that is not on its machine: the first bytes, which tell how the object is
-//! read, and the records or row groups that begin in the task's range.
+//! The bytes that a map task needs from a remote object: the first bytes, which determine how the object is read, and
+//! the records or row groups that begin in the task's range.
 //!
-//! The engine does not wait for a network. A read of bytes that are not there fails, the worker fetches them, and begins
-//! the task again. So all bytes are asked for here, before the task maps a record.
+//! The engine never waits for the network. Reading bytes that have not been fetched fails; the worker then fetches them
+//! and restarts the task. So this module requests all bytes before the task maps its first record.
 
 use std::io;
 use std::ops::Range;
@@ -17,24 +17,26 @@ use crate::row::ReadAt;
 use crate::row::parquet::Reader;
 use crate::scratch::{Mapping as _, Slice};
 
-/// Bytes on each side of a border in which its record is searched first. Each further search covers 16 times as many.
+/// Bytes on each side of a range's boundary that are searched first for the start of a record. Each further search
+/// covers 16 times as many.
 const MARGIN: u64 = 4 << 10;
-/// Like [`MARGIN`], for CSV: a little more than is scanned first, and than is scanned in a file without quotes.
+/// Like [`MARGIN`], for CSV. The first margin is slightly larger than the CSV reader's first scan for a row. The second
+/// is slightly larger than its longest scan, which a file without quotes needs.
 const CSV_MARGINS: [u64; 2] = [68 << 10, LONGEST_CELL as u64 + MARGIN];
 /// Column chunks of Parquet that are at most this many bytes apart are fetched as one range.
 const MAX_GAP: u64 = 16 << 10;
 
-/// An object of which only ranges are on this machine.
+/// A remote object, of which only some byte ranges have been fetched to this machine.
 ///
 /// Both methods fail for bytes that were not fetched. The caller of the task then fetches them, and runs it again.
 pub trait Ranges: Send + Sync {
-    /// Bytes that tell where records are.
+    /// Returns bytes that are read to locate records, such as a header or the bytes around a boundary.
     ///
     /// # Errors
     /// Fails if they were not fetched.
     fn peek(&self, range: Range<u64>) -> io::Result<Slice>;
 
-    /// Records, which other tasks may need too.
+    /// Returns bytes that hold records, which other tasks may need too.
     ///
     /// # Errors
     /// Fails if they were not fetched.
@@ -46,7 +48,7 @@ pub(super) struct Excerpt {
     pub(super) bytes: Slice,
     /// Offset of `bytes` in the object.
     pub(super) offset: u64,
-    /// The first bytes of the object; for CSV with its header.
+    /// The first bytes of the object. For CSV they include the header.
     pub(super) start: Slice,
     /// The format [of](Format::of) the object.
     pub(super) format: Format,
@@ -63,7 +65,7 @@ impl Remote {
         self.ranges.peek(0..self.len.min(HEAD as u64))
     }
 
-    /// The records that begin in a range. If it is `exact`, it consists of whole records.
+    /// The records that begin in `range`. If `exact` is set, the range is already aligned to records.
     pub(super) fn excerpt(&self, format: Format, range: Range<u64>, exact: bool) -> io::Result<Excerpt> {
         let start = self.start(format)?;
         let format = format.of(start.bytes());
@@ -71,7 +73,7 @@ impl Remote {
         Ok(Excerpt { offset: records.start, bytes: self.ranges.map(records)?, start, format })
     }
 
-    /// As many of the first bytes as tell the format.
+    /// The start of the object, long enough to determine its format.
     fn start(&self, format: Format) -> io::Result<Slice> {
         let (mut start, mut len) = (self.head()?, CSV_MARGINS[0]);
         while !format.is_known(start.bytes()) && (start.bytes().len() as u64) < self.len {
@@ -82,11 +84,11 @@ impl Remote {
 
     fn records(&self, format: Format, Range { start, end }: Range<u64>) -> io::Result<Range<u64>> {
         if !matches!(format, Format::Csv(_)) {
-            // Both are asked for before either fails.
+            // Request both boundaries before returning an error, so that the worker fetches them together.
             let (start, end) = (self.record_from(format, start), self.record_from(format, end));
             return Ok(start?..end?);
         }
-        // Rows are followed from the first one on, which spares a second look back.
+        // Find the end by scanning forward from the first row, which avoids a second backward search.
         let (start, mut margin) = (self.record_from(format, start)?, CSV_MARGINS[0]);
         if start >= end {
             return Ok(start..start);
@@ -123,7 +125,7 @@ impl Remote {
         }
     }
 
-    /// Asks for the selected columns of the row groups that begin in a range.
+    /// Requests the selected columns of the row groups that begin in a range.
     pub(super) fn row_groups(&self, file: &Reader, range: Range<u64>) -> io::Result<()> {
         let mut chunks = Vec::from_iter(file.groups(range).iter().flat_map(|group| file.chunks(group)));
         chunks.sort_by_key(|chunk| chunk.start);
@@ -134,11 +136,11 @@ impl Remote {
         });
         let within =
             chunks.into_iter().map(|chunk| chunk.start.min(self.len)..chunk.end.max(chunk.start).min(self.len));
-        // All are asked for before any fails.
+        // Request all chunks before returning an error, so that the worker fetches them together.
         Vec::from_iter(within.map(|chunk| self.ranges.map(chunk).map(drop))).into_iter().collect()
     }
 
-    /// Reads exact ranges.
+    /// A reader that requests exactly the bytes that are read, without a margin.
     pub(super) fn reader(&self) -> ReadAt {
         let ranges = self.ranges.clone();
         Arc::new(move |out, at| {

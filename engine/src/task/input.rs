@@ -34,21 +34,21 @@ pub(crate) struct TaskInput<'t> {
     ranges: &'t [Range],
     reading: ReadOptions,
     held: MappingPolicy,
-    /// Whether each range consists of whole records, so that it is one chunk as it is.
+    /// Whether each range is aligned to records, and is loaded as a single chunk.
     pub(crate) exact: bool,
     units: Vec<Unit>,
-    /// The ranges of objects that are not on this machine as a whole.
+    /// The task's ranges in objects that are only partly on this machine.
     partial: Vec<(Range, Partial)>,
     mapped: Mutex<HashMap<u32, Weak<dyn Mapping>>>,
-    /// Mappings that references into the input keep alive until the task ends.
+    /// Mappings that stay alive until the task ends, because emitted pairs refer into them.
     pinned: Mutex<Vec<Arc<dyn Mapping>>>,
 }
 
-/// What a task has of a range of an object.
+/// The data that was fetched for a range of a remote object.
 enum Partial {
     Records(Excerpt),
     Parquet,
-    /// The object is a stream, which the task with its start reads.
+    /// The object must be read from its start, so the task whose range begins at 0 reads all of it.
     Nothing,
 }
 
@@ -80,10 +80,10 @@ impl<'t> TaskInput<'t> {
         Ok(Self { objects, listing, names, ranges, reading, held, exact: false, units, partial, mapped, pinned })
     }
 
-    /// Asks for all bytes that the task will read of objects that are not on this machine. Call it before loading.
+    /// Requests all bytes that the task will read from remote objects. Call it before loading.
     pub(crate) fn find_excerpts(&mut self) -> Result<(), Error> {
         let find = |range: &Range| Some((*range, self.partial_of(*range, &self.remote(range.object)?)));
-        // All are asked for before any fails.
+        // Request all ranges before returning an error, so that the worker fetches them together.
         for (range, found) in Vec::from_iter(self.ranges.iter().filter_map(find)) {
             self.partial.extend(found?.map(|partial| (range, partial)));
         }
@@ -94,7 +94,7 @@ impl<'t> TaskInput<'t> {
         Some(Remote { ranges: self.objects.ranges(object)?, len: self.listing.get(object as usize)?.len })
     }
 
-    /// `None` if the task needs the whole object.
+    /// Requests the bytes for one range of a remote object. `None` if the task needs the whole object.
     fn partial_of(&self, Range { object, start, end }: Range, remote: &Remote) -> Result<Option<Partial>, Error> {
         let failed = |e| self.read_error(object, start, e);
         let access = match self.reading.excludes_folders(object, &self.names) {
@@ -117,7 +117,7 @@ impl<'t> TaskInput<'t> {
         }))
     }
 
-    /// The records that the task has of these objects.
+    /// The fetched excerpts, each with the number of its object.
     fn excerpts(&self) -> impl Iterator<Item = (u32, &Excerpt)> {
         self.partial.iter().filter_map(|(range, partial)| match partial {
             Partial::Records(excerpt) => Some((range.object, excerpt)),
@@ -181,7 +181,7 @@ impl<'t> TaskInput<'t> {
         Err(Error::Shrank { name: self.names[object as usize].clone(), offset: now })
     }
 
-    /// How an object is read. If that fails, loading it reports why.
+    /// How an object is read. `None` on an error, which is reported when the object is loaded.
     pub(crate) fn access(&self, object: u32) -> Option<Access> {
         match self.remote(object) {
             _ if object as usize >= self.names.len() => None,
@@ -210,8 +210,8 @@ impl<'t> TaskInput<'t> {
         }
         let all = self.bytes(object, &*mapping);
         if access == Access::Stream {
-            // The range at the start gets all records. There may be others: the plan splits an object if it does not
-            // know that it must be read from its start.
+            // The range that begins at 0 reads all records. The object may have other ranges, if the planner did not
+            // know that it is a stream and split it. These read nothing.
             let read = if start == 0 { self.reading.load(self.named(object), all, visit)? } else { 0 };
             self.check(object, &*mapping)?;
             return Ok(read);
@@ -220,7 +220,7 @@ impl<'t> TaskInput<'t> {
         self.load_text(range, whole, loader, visit, &|| self.check(object, &*mapping))
     }
 
-    /// A copy of these bytes of an object that the task has whole.
+    /// Copies a byte range of an object. The whole object must be on this machine.
     pub(crate) fn read_range(&self, range: Range, loader: &mut Loader) -> Result<Vec<u8>, Error> {
         let ((mapping, _), bytes) = (self.map(range.object, loader)?, range.start as usize..range.end as usize);
         let copy = self.bytes(range.object, &*mapping)[bytes.clone()].to_vec();
@@ -247,7 +247,8 @@ impl<'t> TaskInput<'t> {
         self.load_text(range, text, loader, visit, &|| if mapping.is_intact() { Ok(()) } else { Err(shrank()) })
     }
 
-    /// Passes the records that begin in a range to `visit`, chunk by chunk. `check` fails if the bytes were wrong.
+    /// Passes the records that begin in a range to `visit`, chunk by chunk. `check` runs after each chunk, and fails if
+    /// the file was truncated.
     fn load_text(
         &self,
         Range { object, start, end }: Range,
@@ -393,7 +394,8 @@ impl Sampled for TaskInput<'_> {
             let buf = &mut buf[..most];
             match (excerpt, &remote) {
                 _ if most == 0 => Ok(0),
-                // A map task asks for no more bytes. To its sample, the object ends where its excerpts do.
+                // A map task requests no extra bytes for its sample. Reads outside of the excerpt look like the end of
+                // the object.
                 (Some(of), _) => match at.checked_sub(of.offset) {
                     Some(within) => of.bytes.bytes().get(within as usize..).unwrap_or_default().read(buf),
                     None => of.start.bytes().get(at as usize..).unwrap_or_default().read(buf),

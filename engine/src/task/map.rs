@@ -101,7 +101,7 @@ pub(crate) fn map(
     )?;
     input.find_excerpts()?;
     let run = Pipeline::new(app, options, context, &input, task.parts, scratch.clone()).of_map_task(task.splitters);
-    // The segments of an app with few keys are small beside its input, so that LZ4 would cost more than it saves.
+    // An app with few keys writes tiny segments compared to its input, so LZ4 would cost more than it saves.
     let compresses = options.compress_segments && !app.folds_to_few_keys();
     write_segments(task, compresses, scratch, |store| run.run(store))
 }

@@ -43,7 +43,7 @@ pub struct TaskInfo<'t> {
     pub job: &'t str,
     /// Number of the map task or of the part.
     pub number: u32,
-    /// Number of this attempt among all at the task.
+    /// Number of this attempt among all attempts at the task.
     pub attempt: u32,
     /// Number of map tasks in the job.
     pub maps: u32,
@@ -73,7 +73,8 @@ pub trait Objects: Sync {
     /// Fails if the object cannot be fetched or opened.
     fn map(&self, number: u32) -> io::Result<Arc<dyn Mapping>>;
 
-    /// The object, unless all of it is on this machine. A task then reads only the ranges that it needs.
+    /// Access to byte ranges of a remote object, so that a task reads only the ranges that it needs. `None` if the
+    /// whole object is on this machine.
     fn ranges(&self, number: u32) -> Option<Arc<dyn Ranges>> {
         let _ = number;
         None

@@ -19,7 +19,7 @@ pub const TASK_BYTES: u64 = 64 << 20;
 pub const MAX_TASKS: u64 = 20_000;
 /// Maximum number of ranges of one task. Bounds the size of the message from master to worker.
 pub const MAX_RANGES: usize = 4096;
-/// Minimum number of map tasks that are left when small files share tasks, so that slow code still runs on many slots.
+/// When small files share tasks, at least this many map tasks remain, so that slow code still runs on many slots.
 const MIN_SHARED_TASKS: usize = 256;
 
 fn max_tasks() -> u64 {
@@ -108,7 +108,8 @@ impl TaskPlan {
     /// Lets small files of user code share tasks of up to `target` bytes, if the job allows it. The code still maps each
     /// file on its own, so the output is the same.
     ///
-    /// Only for workers of the planner's build: earlier releases would pass all files of a task to one mapper.
+    /// Use this only if the workers run the same build as the planner: earlier releases would pass all files of a task
+    /// to one mapper.
     pub fn share_tasks(&mut self, target: u64) {
         if !std::mem::take(&mut self.shareable) {
             return;
@@ -234,10 +235,11 @@ pub fn divide(objects: &[Object], format: Format, chunk: u64, target: u64) -> Ve
     // Bytes that still fit into the last task.
     let mut room = 0;
     for (number, object) in objects.iter().enumerate() {
-        // The first bytes of a dataset may look like text that must be read from its start.
+        // A dataset's first bytes may be mistaken for text that must be read from its start, so trust only its
+        // extension.
         let is_stream = if format == records::FORMAT { object.compression().is_some() } else { object.is_stream() };
         let splits = format != Format::Whole && !is_stream;
-        // An empty file is no valid compressed data: it gets a task, so that reading it reports the error.
+        // Skip empty files. An empty compressed file is invalid, so it gets a task, which reports the error.
         if object.len == 0 && object.compression().is_none() {
             continue;
         }
@@ -262,7 +264,8 @@ pub fn divide(objects: &[Object], format: Format, chunk: u64, target: u64) -> Ve
             }
         }
     }
-    // The worker that wrote a part of a dataset has a copy of it. A task over two parts would have to fetch one.
+    // Give each range of a dataset its own task, unless the ranges are small or too many. The worker that wrote a part
+    // has a copy of it, but a task over two parts would have to fetch one.
     let ranges = tasks.iter().map(Vec::len).sum::<usize>() as u64;
     if format == records::FORMAT && ranges <= MAX_PARTS.into() && total / ranges.max(1) >= target / 8 {
         return tasks.into_iter().flatten().map(|range| vec![range]).collect();

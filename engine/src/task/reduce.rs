@@ -32,11 +32,11 @@ use crate::spill::runs::Bytes;
 use crate::spill::segment::FOOTER_LEN;
 use crate::stats::heavy::HeavyKey;
 
-/// Streamed segments and batches of small ones may take 1/4 of the memory together. Further ones go to scratch.
+/// Streamed segments and batches of small segments may together use 1/4 of the memory. The rest go to scratch.
 const IN_MEMORY: u64 = 4;
 /// Size of the copy buffer in bytes.
 const COPY: usize = 256 << 10;
-/// Lines of the cache that are asked for ahead of a segment's turn.
+/// Number of cache lines to prefetch from the end of the next segment.
 const PREFETCHED: usize = 48;
 
 /// The segment that one map task made for a part.
@@ -155,7 +155,7 @@ pub fn empty_part(to: (u32, &str), scratch: &Arc<dyn Scratch>, options: &Options
     write_part(to, scratch, options, |_| Ok(Report { parts: vec![PartSummary::default()], ..Report::default() }))
 }
 
-/// Keeps the bad records of a map task that has written a part, and returns its report.
+/// Saves the bad records of a map-only task as a side file, and returns the task's report.
 pub(crate) fn keep_bad_records(Finished { report, bad }: Finished, files: &dyn SideFiles) -> Result<Report, Error> {
     if !bad.is_empty() {
         files.add(BAD_RECORDS, &mut |file| file.write_all(&bad).map(|()| None))?;
@@ -179,7 +179,7 @@ pub(crate) fn merge(
     let mut runs = Batcher::new(&run.shared.runs, task.segments.len(), room);
     let mut segments = task.segments.into_iter().peekable();
     while let Some(segment) = segments.next() {
-        // Small segments lie far apart, and each is read from its footer.
+        // Prefetch the end of the next segment: small segments are scattered in memory, and their footer is read first.
         if let Some(Segment { bytes: SegmentBytes::Mapped(next), .. }) = segments.peek() {
             next.bytes().rchunks(LINE).take(PREFETCHED).for_each(|line| prefetch(line.as_ptr().addr()));
         }

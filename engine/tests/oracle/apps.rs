@@ -134,7 +134,7 @@ kind!(
     Places, (u32, f64), Group, |r, _| (r.input, r.offset as f64), |p| format!("{p:?}").into_bytes()
 );
 kind!(
-    /// The inputs that hold a key. Equal neighbours are combined where they meet.
+    /// The inputs that hold a key. Adjacent equal values are combined.
     Inputs, u32, Group, |r, _| r.input, |n| n.to_string().into_bytes(),
     fn combine(last: &mut u32, input: u32) -> bool {
         *last == input

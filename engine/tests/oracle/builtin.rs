@@ -121,8 +121,8 @@ fn check_also(
     Ok(())
 }
 
-/// Unicode words: letters and digits with marks behind them, also around an apostrophe between two letters or two
-/// digits.
+/// Matches Unicode words: letters and digits, each with its combining marks. A word may contain an apostrophe between
+/// two letters or two digits.
 static UNICODE_WORDS: LazyLock<regex::Regex> = LazyLock::new(|| {
     let group = |class: &str| format!(r"{class}\p{{M}}*(?:'\p{{M}}*{class}\p{{M}}*)*");
     regex::Regex::new(&format!("(?:{}|{})+", group(r"\p{Alphabetic}"), group(r"\p{N}"))).unwrap()

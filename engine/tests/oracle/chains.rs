@@ -175,7 +175,7 @@ fn the_values_of_a_key_may_be_larger_than_memory() {
     assert_eq!(run(build, &text, Run::tight()).1, b"k\t199990000\t1124250\n");
 }
 
-/// Numbers by their text.
+/// Parses each line as a number, and sums the numbers with the line's text as the key.
 fn numbers(chain: &mut Chain) -> Dataset<u64> {
     let lines = chain.input("in").map(|chunk, out: &mut Pairs<u64>| {
         chunk.records().for_each(|line| out.emit(line, str::from_utf8(line).unwrap().parse().unwrap()));
@@ -304,7 +304,7 @@ fn failures_name_their_step() {
         let (left, right) = sides(chain);
         chain.map("both", left.map_with(right, |_, _, _, _: &mut Pairs<()>| ()));
     };
-    // With its index, but not without, this exceeds a third of 16 MiB.
+    // The table exceeds a third of 16 MiB only when its index is counted.
     let e = failure(of_lookup, &b"Rk v\n".repeat(300_000)).to_string();
     assert!(e.starts_with("step both: the result of step right is too large to look up keys in"), "{e}");
     let rejecting = |chain: &mut Chain| {

@@ -40,7 +40,7 @@ struct Functions {
     map: Code,
     combine: Option<Code>,
     reduce: Code,
-    /// Number of further reduce attempts that fail.
+    /// Number of upcoming reduce attempts that will fail.
     failures: AtomicU32,
     /// Name of a file that each attempt leaves for the output. `{}` stands for the stage and number of the task.
     leaves: Option<&'static str>,

@@ -1,4 +1,5 @@
-//! Typed datasets equal plain code over vectors, read and write rows as structs, and say why a record is bad.
+//! Tests that typed datasets give the same results as plain code over vectors, read and write rows as structs, and
+//! report why a record is bad.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -30,7 +31,7 @@ fn mixed((left, right): (Option<i64>, Option<i64>)) -> i64 {
     (3 * left.unwrap_or(7) + right.unwrap_or(11)) % 100
 }
 
-/// A join that keeps the unmatched pairs of these sides.
+/// A naive join. `keeps` says whether unmatched pairs of the left and of the right side are kept.
 fn joined(left: &[Pair], right: &[Pair], keeps: [bool; 2]) -> Vec<Pair> {
     let lacks = |side: &[Pair], key: &String| side.iter().all(|pair| pair.0 != *key);
     let both = left.iter().flat_map(|l| right.iter().filter(|r| r.0 == l.0).map(|r| (&l.0, (Some(l.1), Some(r.1)))));
@@ -43,7 +44,7 @@ fn shorter((key, n): Pair) -> Pair {
     (key.chars().skip(1).collect(), n - 3)
 }
 
-/// Each operation over a dataset and the input, and over vectors.
+/// Each operation twice: on datasets, and on plain vectors. The second argument is the original input.
 const OPERATIONS: [Operation; 18] = [
     (|d, _| d.map(shorter), |v, _| v.into_iter().map(shorter).collect()),
     (|d, _| d.filter(|pair| pair.1 % 3 != 0), |v, _| v.into_iter().filter(|pair| pair.1 % 3 != 0).collect()),
@@ -102,7 +103,7 @@ proptest! {
         let text: String = pairs.iter().map(|(key, n)| format!("{key} {n}\n")).collect();
         let mut settings = Settings::default();
         settings.options.chunk = chunk;
-        // A line before them, because a file that begins with zeros is taken for UTF-16.
+        // Begin with a filler line, because a file that begins with zero bytes is detected as UTF-16.
         let lines = read_text(file(folder.path(), "in", format!("{}\n{text}", "#".repeat(5000)))).with(settings);
         let input = lines.flat_map(|line| line.split_once(' ').map(|(key, n)| (key.to_string(), n.parse::<i64>().unwrap())));
         let (dataset, mut plain) = operations.iter().fold((input.clone(), pairs.clone()), |(dataset, plain), n| {
@@ -191,7 +192,7 @@ fn the_keys_of_an_output_with_several_parts_spread_over_the_table() {
     settings.options.reducers = Some(10);
     let lines = read_text(file(folder.path(), "in", (0..100_000).map(|n| format!("{n}\n")).collect::<String>()));
     let report = lines.with(settings).count_by_value().write(folder.path().join("out")).unwrap();
-    // Crowded keys are taken for an attack, after which a table is spilled.
+    // If the keys clustered in the table, it would treat them as a collision attack, and spill.
     assert_eq!((report.output_records, report.spilled_runs), (100_000, 0));
 }
 

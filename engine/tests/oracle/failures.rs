@@ -100,7 +100,7 @@ fn told_to() {
     panic!("told to");
 }
 
-/// `line` in the middle of enough other lines that small chunks come before it.
+/// Text with `line` in the middle, far enough from the start that several small chunks precede it.
 pub fn lines_with(line: &str) -> Vec<u8> {
     let plain = |n: u32| format!("line {n}\n");
     ((0..2000).map(plain).collect::<String>() + line + "\n" + &(0..2000).map(plain).collect::<String>()).into_bytes()

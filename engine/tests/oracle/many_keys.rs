@@ -10,7 +10,7 @@ use crate::world::{Run, Shape, World, parts};
 
 #[test]
 fn drained_keys_are_counted_in_memory_in_the_input_and_in_runs() {
-    // Short, long and very long lines. A fifth of them come back after a drain.
+    // Short, long and very long lines. A fifth of them recur after the table was drained.
     let width = |n: usize| if n.is_multiple_of(1000) { 250 + n / 1000 % 10 } else { n % 40 };
     let lines = (0..360_000).map(|n| n % 300_000).map(|n| format!("{n:w$}", w = width(n)));
     let (mut text, mut counts) = (String::new(), BTreeMap::<String, u64>::new());

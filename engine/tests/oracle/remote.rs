@@ -1,4 +1,4 @@
-//! Objects as a worker has those of a bucket: only the ranges that a task has asked for are there.
+//! Simulates a worker's view of objects in a bucket: only the ranges that a task has requested are available.
 
 use std::io;
 use std::ops::Range;
@@ -25,7 +25,8 @@ impl Remote {
         Self(objects.iter().map(object).map(Arc::new).collect())
     }
 
-    /// Runs `task` until it misses no bytes. Records are searched from a few bytes around each border on.
+    /// Runs `task` repeatedly, and fetches the ranges that it missed, until it misses none. Uses a tiny margin, so that
+    /// the search for records at each boundary has to grow.
     pub fn settle<T>(&self, task: impl Fn() -> T) -> T {
         loop {
             let done = knob::with(Some(Rc::new(|knob| (knob.name == "MARGIN").then_some(2))), &task);

@@ -85,7 +85,7 @@ impl<'w> Tasks<'w> {
         }
     }
 
-    /// Runs a map task. Two of three get only the bytes that they ask for.
+    /// Runs a map task. Two out of three tasks read remote objects, and get only the bytes that they request.
     fn map(&self, number: usize, file: &str, run: Run) -> Result<MapOutput, Error> {
         let remote = Remote::new(&self.stored.0);
         let objects: &dyn Objects = if number.is_multiple_of(3) { &self.stored } else { &remote };

@@ -10,7 +10,7 @@ use gristmill_engine::job::{AppJob, Target};
 
 use crate::world::{Run, Shape, World, compressed, parts};
 
-/// Counts lines. The map of the first chunk waits until that of another has ended.
+/// Counts lines. Mapping the first chunk blocks until another chunk has been mapped.
 #[derive(Default)]
 struct Overtaken {
     is_overtaken: Mutex<bool>,
@@ -45,8 +45,8 @@ impl App for Overtaken {
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// The result for a gzip file of several chunks that begins with `first`, and lacks its last `cut` bytes. Each test
-/// names its own number of threads, and so has a pool to itself.
+/// Counts the lines of a gzip file of several chunks that begins with `first`, and lacks its last `cut` bytes. Each
+/// test passes a different number of threads, so that it does not share its pool.
 fn count(threads: usize, first: &str, cut: usize) -> Result<String, Error> {
     let packed = compressed(Compression::Gzip, [first, &"a\nbc\n".repeat(40_000)].concat().as_bytes());
     let world = World::named([("lines.gz", packed[..packed.len() - cut].to_vec())]);

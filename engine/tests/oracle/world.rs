@@ -114,7 +114,8 @@ impl World {
 
     /// Inputs with these names and bytes.
     pub fn named(files: impl IntoIterator<Item = (impl AsRef<Path>, Vec<u8>)>) -> Self {
-        // As the program does. Tests share their process, and a login session allows it 1,024 open files.
+        // Raise the limit on open files, as the program does. All tests share one process, and a login session allows
+        // only 1,024.
         let limit = getrlimit(Resource::Nofile);
         setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
         let dir = tempfile::tempdir().unwrap();
@@ -206,7 +207,7 @@ impl World {
     }
 }
 
-/// A remote input, which answers a read with 10,000 bytes at most.
+/// A remote input that returns at most 10,000 bytes per read.
 struct Remote(Vec<u8>);
 
 impl ReadRemote for Remote {

@@ -1,5 +1,5 @@
-//! Stands for batches, and for the Parquet reader and writer, in a build without the feature `parquet`. None of them can be
-//! created.
+//! Stubs for batches and for the Parquet reader and writer, in builds without the `parquet` feature. None of these
+//! types can be constructed.
 
 #![expect(missing_docs, reason = "the real items have the documentation")]
 
@@ -22,7 +22,7 @@ pub(crate) fn moment(_: &str) -> Option<Value<'static>> {
     None
 }
 
-/// Methods of a type that has no values.
+/// Defines stub methods for an uninhabited type.
 macro_rules! unreachable_methods {
     ($($vis:vis fn $name:ident($self:ident: $this:ty $(, $argument:ty)*) -> $result:ty;)*) => {$(
         $vis fn $name($self: $this $(, _: $argument)*) -> $result {

@@ -1,4 +1,4 @@
-//! A batch of rows in Arrow's columns, and its form in Arrow's IPC format.
+//! A batch of rows stored as Arrow columns, and its serialisation in Arrow's IPC format.
 
 use std::panic::{AssertUnwindSafe, RefUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -21,17 +21,18 @@ use crate::row::Value;
 use crate::row::columns::Columns;
 use crate::row::schema::{Fields, MAX_FIELDS, Type};
 
-/// Maximum rows of an untrusted batch. A column of nulls takes no bytes, so its size does not bound them.
+/// Maximum rows of an untrusted batch. A column of nulls takes no bytes, so the size of a batch does not bound its row
+/// count.
 pub(super) const MAX_ROWS: usize = 1 << 20;
 
-/// Consecutive rows in columns.
+/// Consecutive rows, stored by column.
 #[derive(Clone, Debug)]
 pub struct Batch(pub(super) RecordBatch, pub(super) Option<Origin>);
 
-// Arrays never change.
+// Arrow arrays are immutable, so a panic cannot leave a batch inconsistent.
 impl RefUnwindSafe for Batch {}
 
-/// Runs code of Arrow's crates, which panics on some damaged bytes.
+/// Calls into the Arrow crates, and turns panics into errors. They panic on some damaged input.
 pub(super) fn guarded<T>(decode: impl FnOnce() -> Result<T, ArrowError>) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(decode)).map_err(|_| "a batch is damaged")?.map_err(|e| e.to_string())
 }
@@ -40,7 +41,7 @@ pub(super) fn assembled(schema: Arc<Schema>, arrays: Vec<ArrayRef>, rows: usize)
     RecordBatch::try_new_with_options(schema, arrays, &RecordBatchOptions::new().with_row_count(Some(rows)))
 }
 
-/// An array to be written. A view refers to whole pages of its file, so its values are copied.
+/// Prepares an array for writing. A view array refers to whole pages of its source file, so its values are copied out.
 pub(super) fn compacted(array: &ArrayRef) -> ArrayRef {
     match array.data_type() {
         DataType::Utf8View => Arc::new(array.as_string_view().gc()),
@@ -49,7 +50,7 @@ pub(super) fn compacted(array: &ArrayRef) -> ArrayRef {
     }
 }
 
-/// Unlike values, their encodings are equal for NaN.
+/// Whether two values are identical. Falls back to comparing their encodings, so that NaN equals NaN.
 fn is_same((a, b): (&Value<'_>, &Value<'_>)) -> bool {
     let encoded = |value: &Value<'_>| {
         let mut bytes = Vec::new();
@@ -79,7 +80,7 @@ impl Batch {
         self.0.schema_ref().fields().iter().map(|field| field.name().as_str()).collect()
     }
 
-    /// The rows. One fails if a column has a type that no value has.
+    /// Iterates over the rows. A row is an error if a column's type cannot be converted to a `Value`.
     pub fn rows(&self) -> impl ExactSizeIterator<Item = Result<Value<'_>, String>> {
         (0..self.len()).map(|row| self.row(row))
     }
@@ -91,12 +92,12 @@ impl Batch {
     /// The cells of column number `n`.
     ///
     /// # Errors
-    /// Fails if it has a type that no value has.
+    /// Fails if the column's type cannot be converted to a `Value`.
     pub fn cells(&self, n: usize) -> Result<Vec<Value<'_>>, String> {
         values::cells(self.0.schema_ref().field(n), &**self.0.column(n))
     }
 
-    /// The digits of the decimals in column number `n` as integers, and their number of places, if all fit into 64 bits.
+    /// The unscaled integers of decimal column `n`, and its scale. `None` unless all of them fit into 64 bits.
     pub fn unscaled(&self, n: usize) -> Option<(Vec<Value<'static>>, u8)> {
         let array = self.0.column(n).as_primitive_opt::<Decimal128Type>()?;
         let fits = array.iter().flatten().all(|digits| i64::try_from(digits).is_ok());
@@ -104,12 +105,14 @@ impl Batch {
         Some((array.iter().map(|digits| digits.map_or(Value::Null, Value::Int)).collect(), places))
     }
 
-    /// The batch of some structs. `None` if a column mixes types, would change its values, or if most cells would be missing.
+    /// Builds a batch from struct rows. `None` if a column mixes types or would change its values, or if the batch
+    /// would have too many cells, counting missing ones.
     pub fn of_rows(rows: &[Value<'_>]) -> Option<Self> {
         Self::built(rows, |_| false)
     }
 
-    /// Like [`Batch::of_rows`], but also `None` if a nested value would get the fields of others, or a number further digits.
+    /// Like [`Batch::of_rows`], but also `None` if a value would be padded: a nested value with fields that only other
+    /// rows have, or a decimal with extra digits.
     pub fn of_unpadded_rows(rows: &[Value<'_>]) -> Option<Self> {
         Self::built(rows, |of| matches!(of, Type::List(_) | Type::Struct(_) | Type::Decimal(_)))
     }
@@ -121,7 +124,7 @@ impl Batch {
         rows.iter().all(has_same_names).then(|| Self::built(rows, |_| true))?
     }
 
-    /// `is_checked` chooses the columns that must give their cells back just as they are.
+    /// Builds a batch. Columns whose type passes `is_checked` must read back exactly as they were given.
     fn built(rows: &[Value<'_>], is_checked: fn(&Type) -> bool) -> Option<Self> {
         let mut fields = Fields::default();
         rows.iter().for_each(|row| fields.add(row, true));
@@ -149,18 +152,18 @@ impl Batch {
     /// The rows with these numbers.
     ///
     /// # Errors
-    /// Fails if it has no such row.
+    /// Fails if a row number is out of range.
     pub fn take(&self, rows: &[u32]) -> Result<Self, String> {
         guarded(|| take_record_batch(&self.0, &UInt32Array::from(rows.to_vec()))).map(Self::new)
     }
 
-    /// `len` rows from row `start` on, or as many of these as it has.
+    /// The `len` rows that begin at row `start`, or fewer if the batch ends first.
     pub fn slice(&self, start: usize, len: usize) -> Self {
         let start = start.min(self.len());
         Self::new(self.0.slice(start, len.min(self.len() - start)))
     }
 
-    /// The bytes that it holds.
+    /// Memory used by its arrays, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.0.get_array_memory_size()
     }

@@ -1,4 +1,4 @@
-//! Builds arrays of Arrow from values, and says why a type cannot hold a value.
+//! Builds Arrow arrays from values, and checks that values fit their column's type.
 
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use crate::row::Value;
 use crate::row::schema::{Fields, MAX_DIGITS, MICRO, Type};
 use crate::row::text::NOT_UTF8;
 
-/// An example of the type as Parquet can hold it. Tuples become lists if one type holds all of their items. Parquet has
-/// no structs without fields, so these get one that is always missing.
+/// An example value of a type, adjusted so that Parquet can store it. Tuples become lists if all their items fit one
+/// type. Parquet has no empty structs, so these get a placeholder field that is always null.
 pub(super) fn settle(of: &Type) -> Value<'static> {
     match of {
         Type::List(item) => Value::List(vec![settle(item)]),
@@ -109,7 +109,7 @@ fn structs(fields: &Fields, values: &[&Value<'_>]) -> Result<StructArray, ArrowE
     joined(columns.map(|((name, of), cells)| (String::from_utf8_lossy(name).into(), of, cells)), values)
 }
 
-/// The structs of `values`, from the name, the type and the cells of each field.
+/// Builds the struct array for `values`. `columns` yields the name, the type and the cells of each field.
 fn joined<'r, 'v: 'r>(
     columns: impl Iterator<Item = (String, &'r Type, Vec<&'r Value<'v>>)>,
     values: &[&Value<'_>],

@@ -1,7 +1,7 @@
 //! Counts the distinct values that dictionary columns have in a row group.
 //!
-//! A row group has one dictionary for each column, and readers number its values with the column's type of index. pandas
-//! gives a column of few categories indices of 8 bits, which cannot number the values of several such inputs together.
+//! A row group has one dictionary per column, and readers index it with the column's index type. pandas uses 8-bit
+//! indices for a column with few categories, and these overflow if several such inputs share a row group.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -19,7 +19,7 @@ use super::values;
 pub(super) struct Categories(Vec<BTreeSet<Vec<u8>>>);
 
 impl Categories {
-    /// Adds the values of a batch. Fails, naming the column, if there are now too many.
+    /// Adds the values of a batch. Fails, naming the column, if a dictionary outgrows its index type.
     pub(super) fn add(&mut self, batch: &RecordBatch) -> Result<(), String> {
         let mut count = 0;
         for (column, array) in batch.schema_ref().fields().iter().zip(batch.columns()) {
@@ -27,7 +27,7 @@ impl Categories {
                 count += 1;
                 self.0.resize_with(self.0.len().max(count), BTreeSet::new);
                 let seen = &mut self.0[count - 1];
-                // A `DictionaryChunk` also has the values that no row uses, if they fit.
+                // A `DictionaryChunk` also stores unused values if they fit, so count them too.
                 let is_whole =
                     DictionaryChunk::takes(column.data_type()) && array.as_any_dictionary().values().len() <= limit;
                 add_values(field, array, is_whole, seen)?;
@@ -39,7 +39,7 @@ impl Categories {
     }
 }
 
-/// Adds all values of a dictionary array, or those that its indices point to.
+/// Adds the values of a dictionary array to `seen`: all of them if `is_whole`, otherwise only those that rows use.
 fn add_values(field: &Field, array: &dyn Array, is_whole: bool, seen: &mut BTreeSet<Vec<u8>>) -> Result<(), String> {
     let dictionary = array.as_any_dictionary();
     if dictionary.values().is_empty() {
@@ -56,9 +56,10 @@ fn add_values(field: &Field, array: &dyn Array, is_whole: bool, seen: &mut BTree
     Ok(())
 }
 
-/// The number of values that the indices of a dictionary can number, if they have 8 or 16 bits.
+/// The maximum number of values in a dictionary with 8-bit or 16-bit indices; `None` for other types.
 ///
-/// The crate `parquet` also needs the number of values to fit the index: `set_dict` in `byte_array_dictionary.rs`.
+/// The `parquet` crate requires that the count itself fits the index type: see `set_dict` in
+/// `byte_array_dictionary.rs`.
 pub(super) fn narrow_limit(of: &DataType) -> Option<usize> {
     let DataType::Dictionary(index, _) = of else { return None };
     match **index {
@@ -70,7 +71,7 @@ pub(super) fn narrow_limit(of: &DataType) -> Option<usize> {
     }
 }
 
-/// A callback with a field, its dictionary array, and the maximum number of values that its indices can number.
+/// A callback that receives a field, its dictionary array, and the maximum number of values for its index type.
 type Visit<'v> = dyn FnMut(&Field, &dyn Array, usize) -> Result<(), String> + 'v;
 
 /// Visits the dictionaries in an array whose indices have 8 or 16 bits.

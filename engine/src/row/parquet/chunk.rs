@@ -1,6 +1,7 @@
-//! Writes a dictionary column of text or bytes as a column chunk of Parquet, with its values in their order.
+//! Writes a dictionary column of text or bytes as a Parquet column chunk, and preserves the order of its dictionary.
 //!
-//! The crate `parquet` numbers values as they first occur, and leaves out unused ones. Readers take that for the categories of pandas.
+//! The `parquet` crate orders a dictionary by first occurrence, and drops unused values. That would change the
+//! categories in pandas, which readers take from the dictionary.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -21,9 +22,9 @@ use parquet::schema::types::ColumnDescPtr;
 use super::values;
 use crate::row::Value;
 
-/// Rows of a page, as the crate has them.
+/// Rows per data page, the same as in the `parquet` crate.
 const PAGE_ROWS: usize = 20_000;
-/// Numbers in a run: 63 groups of 8, so that the header of a packed run is one byte.
+/// Values per run: 63 groups of 8, so that the header of a bit-packed run fits one byte.
 const RUN: usize = 504;
 /// Maximum bytes of a value in the statistics.
 const MAX_BOUND: usize = 64;
@@ -32,14 +33,14 @@ const MAX_BOUND: usize = 64;
 #[derive(Default)]
 pub(super) struct DictionaryChunk {
     numbers: BTreeMap<Vec<u8>, u32>,
-    /// The dictionary's page.
+    /// The encoded dictionary page.
     page: Vec<u8>,
-    /// The number of each row's value.
+    /// The dictionary index of each row; `None` for null.
     rows: Vec<Option<u32>>,
 }
 
 impl DictionaryChunk {
-    /// Whether it takes a column of this type.
+    /// Whether this writer supports a column of this type.
     pub(super) fn takes(of: &DataType) -> bool {
         use DataType::*;
         matches!(of, Dictionary(_, values) if matches!(**values, Utf8 | LargeUtf8 | Utf8View | Binary | LargeBinary | BinaryView))
@@ -49,7 +50,8 @@ impl DictionaryChunk {
         2 * self.page.len() + self.rows.len()
     }
 
-    /// Adds rows. `most` is the number of values that the column's indices can number; unused values are left out above it.
+    /// Adds rows. `most` is the number of values that the column's index type can address. A larger dictionary loses
+    /// its unused values.
     pub(super) fn add(&mut self, field: &Field, array: &dyn Array, most: usize) -> Result<()> {
         let (dictionary, nulls) = (array.as_any_dictionary(), array.logical_nulls());
         let cells = values::cells(field, dictionary.values()).map_err(ParquetError::General)?;
@@ -78,7 +80,7 @@ impl DictionaryChunk {
         })
     }
 
-    /// The statistics of the rows, and the bytes of all their values.
+    /// The chunk's statistics, and the total size of all rows' values in bytes.
     fn summary(&self) -> (Statistics, i64) {
         let mut counts = vec![0; self.numbers.len()];
         self.rows.iter().flatten().for_each(|n| counts[*n as usize] += 1);
@@ -156,7 +158,7 @@ impl DictionaryChunk {
     }
 }
 
-/// Appends numbers of `width` bits in the hybrid of repeated and packed runs.
+/// Appends numbers of `width` bits in Parquet's RLE/bit-packing hybrid encoding.
 fn write_runs(numbers: &[u32], width: u32, out: &mut Vec<u8>) {
     for run in numbers.chunks(RUN) {
         if run.iter().all(|n| *n == run[0]) {

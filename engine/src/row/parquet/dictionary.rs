@@ -1,6 +1,6 @@
-//! Dictionary arrays: makes them of plain arrays, and leaves out the values that they do not use.
+//! Dictionary arrays: builds them from plain arrays, and drops their unused values.
 //!
-//! The values of an ordered dictionary are its *categories*. They are part of its type, so none is ever left out.
+//! The values of an ordered dictionary are its *categories*. They are part of its type, so they are never dropped.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use arrow_select::take::take;
 use super::Batch;
 use crate::mem::hash::{Seed, seeded_hash};
 
-/// Bytes up to which a dictionary keeps values that no row has.
+/// A dictionary of up to this many bytes keeps its unused values.
 const SMALL: usize = 64 << 10;
 
 pub(super) fn converter<'t>(types: impl Iterator<Item = &'t DataType>) -> Result<RowConverter, ArrowError> {
@@ -29,7 +29,8 @@ pub(super) fn rows_of(columns: &[ArrayRef]) -> Result<Rows, ArrowError> {
     converter(columns.iter().map(Array::data_type))?.convert_columns(columns)
 }
 
-/// Numbers the distinct rows of these columns as they first occur. Returns the number of each row, and the first row of each number.
+/// Assigns ids to the distinct rows of these columns, in order of first occurrence. Returns the id of each row, and the
+/// first row with each id.
 pub(super) fn numbered(columns: &[ArrayRef]) -> Result<(Vec<u32>, Vec<u32>), ArrowError> {
     const FREE: u32 = u32::MAX;
     let (rows, seed, mut firsts) = (rows_of(columns)?, Seed::random(), Vec::new());
@@ -56,7 +57,7 @@ pub(super) fn categories<'a>(field: &Field, array: &'a dyn Array) -> Option<&'a 
 }
 
 impl Batch {
-    /// The name of a column whose categories have another order than their values.
+    /// The name of the first column whose categories are not in the natural order of their values.
     pub fn column_with_own_order(&self) -> Option<&str> {
         let is_sorted =
             |values: &ArrayRef| rows_of(std::slice::from_ref(values)).is_ok_and(|rows| rows.iter().is_sorted());
@@ -66,7 +67,7 @@ impl Batch {
     }
 }
 
-/// The dictionary array with the values of `plain`, and indices of this type. Its dictionary begins with the `known` values.
+/// Dictionary-encodes `plain`, with indices of type `index`. The dictionary begins with the `known` values.
 pub(super) fn encoded(plain: &ArrayRef, index: &DataType, known: Option<&ArrayRef>) -> Result<ArrayRef, ArrowError> {
     fn of<K: ArrowDictionaryKeyType>(
         indices: impl Iterator<Item = Option<u32>>,
@@ -78,7 +79,7 @@ pub(super) fn encoded(plain: &ArrayRef, index: &DataType, known: Option<&ArrayRe
     }
     let all = known.map_or_else(|| Ok(plain.clone()), |known| concat(&[&**known, &**plain]))?;
     let (numbers, mut firsts) = numbered(std::slice::from_ref(&all))?;
-    // A missing value has no entry.
+    // Null gets no dictionary entry.
     let missing = firsts.iter().position(|row| all.is_null(*row as usize)).inspect(|at| _ = firsts.remove(*at));
     let missing = missing.map_or(u32::MAX, |number| number as u32);
     let indices =
@@ -92,7 +93,8 @@ pub(super) fn encoded(plain: &ArrayRef, index: &DataType, known: Option<&ArrayRe
     downcast_integer!(index => (with_keys), _ => Err(ArrowError::DictionaryKeyOverflowError))
 }
 
-/// The same values with a smaller dictionary, if it is large. Otherwise each batch of a row group would store all of it.
+/// Drops the unused values of a large, unordered dictionary. Otherwise every batch of a row group would store the whole
+/// dictionary.
 pub(super) fn trimmed(field: &Field, array: &ArrayRef) -> Result<ArrayRef, ArrowError> {
     match array.as_any_dictionary_opt().filter(|_| field.dict_is_ordered() == Some(false)) {
         Some(own) if own.values().get_buffer_memory_size() > SMALL => garbage_collect_any_dictionary(own),
@@ -100,7 +102,8 @@ pub(super) fn trimmed(field: &Field, array: &ArrayRef) -> Result<ArrayRef, Arrow
     }
 }
 
-/// The values of these columns, one after the other. Equal dictionaries stay whole; the crate would leave out their unused values.
+/// Concatenates arrays. If all have the same dictionary, it is kept whole; Arrow's `concat` would drop its unused
+/// values.
 pub(super) fn concatenated(arrays: &[&dyn Array]) -> Result<ArrayRef, ArrowError> {
     let mut dictionaries =
         arrays.iter().filter_map(|array| array.as_any_dictionary_opt()).filter(|own| !own.values().is_empty());

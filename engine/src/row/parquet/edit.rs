@@ -1,4 +1,4 @@
-//! Batches that are made of the rows and columns of others, and of arrays of numbers.
+//! Builds batches from the rows and columns of other batches, and from arrays of numbers.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ fn invalid() -> ArrowError {
     ArrowError::InvalidArgumentError("the parts of a column do not fit together".into())
 }
 
-/// `len` bits, of which those with these numbers are set.
+/// A bitmap of `len` bits, with ones at the ascending positions in `set`.
 fn bits(len: usize, set: &[u32]) -> Result<BooleanBuffer, ArrowError> {
     (len <= MAX_ROWS && set.is_sorted_by(|a, b| a < b) && set.last().is_none_or(|last| (*last as usize) < len))
         .then_some(())
@@ -76,23 +76,23 @@ fn size_of_cells(array: &dyn Array) -> usize {
 }
 
 impl Batch {
-    /// The bytes of its cells.
+    /// Size of its cells in bytes.
     pub fn size(&self) -> usize {
         self.0.columns().iter().map(|array| size_of_cells(array)).sum()
     }
 
-    /// An estimate of the bytes that its dictionaries add if each row has its own value.
+    /// Estimates the additional bytes needed if its dictionary columns were expanded to one value per row.
     pub fn decoded_size(&self) -> usize {
         let values = self.0.columns().iter().filter_map(|array| Some(array.as_any_dictionary_opt()?.values()));
         values.map(|all| size_of_cells(all) / all.len().max(1) * self.len()).sum()
     }
 
-    /// Whether a column has a type, so that it can hold other values than missing ones.
+    /// Whether any column has a type other than Arrow's `Null`.
     pub fn has_types(&self) -> bool {
         self.0.columns().iter().any(|array| *array.data_type() != DataType::Null)
     }
 
-    /// The same rows, in columns that may have missing values.
+    /// The same batch with all columns marked as nullable.
     ///
     /// # Errors
     /// Fails only if it is damaged.
@@ -105,8 +105,8 @@ impl Batch {
         .map(Self::new)
     }
 
-    /// `rows` rows without values, with the columns of all these batches and their metadata. A column has the first type that one of
-    /// them gives it.
+    /// A batch of `rows` all-null rows, with the columns and metadata of all batches in `like`. Each column gets the
+    /// first type other than `Null` that it has in these batches.
     ///
     /// # Errors
     /// Fails if a type cannot have missing values.
@@ -121,7 +121,7 @@ impl Batch {
             }
         }
         let blank = |(field, array): &(&FieldRef, &ArrayRef)| match field.data_type() {
-            // It keeps its categories.
+            // Take nulls from the array, so that the column keeps its categories.
             DataType::Dictionary(..) => take(array, &UInt32Array::new_null(rows), None),
             of => Ok(new_null_array(of, rows)),
         };
@@ -134,16 +134,17 @@ impl Batch {
     /// The rows with these numbers.
     ///
     /// # Errors
-    /// Fails unless the numbers ascend, and it has such rows.
+    /// Fails unless the row numbers are strictly ascending and in range.
     pub fn only(&self, rows: &[u32]) -> Result<Self, String> {
         guarded(|| filter_record_batch(&self.0, &BooleanArray::new(bits(self.len(), rows)?, None)).map(Self::new))
     }
 
-    /// A batch of `rows` rows. Each of its columns is given by its new name, a batch, and its number in that batch. It has the metadata
-    /// of all these batches; where they differ, that of the first.
+    /// Assembles a batch of `rows` rows from columns of other batches. Each entry of `columns` is the new name, the
+    /// source batch, and the column's index in that batch. The metadata of all sources is merged; on a conflict, the
+    /// first source wins.
     ///
     /// # Errors
-    /// Fails if a column is missing, or has another number of rows.
+    /// Fails if a column is missing, or does not have `rows` rows.
     pub fn of_columns(rows: usize, columns: &[(&str, &Self, usize)]) -> Result<Self, String> {
         let column = |(name, from, n): &(&str, &Self, usize)| {
             let field = from.0.schema_ref().fields().get(*n)?;
@@ -159,9 +160,10 @@ impl Batch {
         })
     }
 
-    /// A batch of one column, whose cells are numbers in these `levels` of lists. The rows in `missing` have no value.
+    /// Builds a batch with one column of numbers, nested in lists as `levels` describes. The rows listed in `missing`
+    /// are null.
     ///
-    /// `kind` names the type of the numbers as NumPy does, such as `f4`. `bytes` has all of them, in this machine's byte order.
+    /// `kind` is NumPy's code for the number type, such as `f4`. `bytes` holds all numbers, in native byte order.
     ///
     /// # Errors
     /// Fails if the arguments do not fit together.

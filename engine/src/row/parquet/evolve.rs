@@ -1,4 +1,5 @@
-//! The schema of a table after more files were added. Columns and fields of structs may be new, but none changes its type.
+//! Evolves the schema of a table when files are added. Columns and struct fields may be added, but types may not
+//! change.
 
 use arrow_array::{RecordBatch, make_array, new_null_array};
 use arrow_schema::{DataType, Field, FieldRef, Fields, Schema};
@@ -9,14 +10,15 @@ use crate::row::columns::Columns;
 use crate::row::schema::Type;
 
 impl Batch {
-    /// Its columns as if each had a value, so that later rows are fitted to their types.
+    /// The batch's columns, typed as if each had a value, so that later rows are converted to these types.
     pub(crate) fn typed_columns(&self) -> Columns {
         let all = self.0.schema_ref().fields().iter().zip(self.0.columns());
         let all = all.map(|(field, array)| (field.name().as_bytes(), example(field), Declared::of(field, array)));
         Columns::of_batch(all, true).with_metadata(self.metadata())
     }
 
-    /// A batch without rows that has its columns, and then those that only `later` has. Fails if a column has two types.
+    /// An empty batch with this batch's columns, followed by the columns that only `later` has. Fails if the two
+    /// batches have incompatible types for a column.
     pub(crate) fn evolved(&self, later: &Self) -> Result<Self, String> {
         let (own, later) = (self.0.schema_ref(), later.0.schema_ref());
         let schema = Schema::new_with_metadata(all_evolved(own.fields(), later.fields(), "")?, later.metadata.clone());
@@ -39,7 +41,7 @@ fn example(field: &Field) -> Value<'static> {
         }
         DataType::Dictionary(_, values) => example(&field.clone().with_data_type(DataType::clone(values))),
         leaf => {
-            // A missing value is stored as zeros, so without its mark it is a zero, or empty text.
+            // A null is stored as zeros, so dropping the null bitmap turns it into a zero or an empty string.
             let zero = new_null_array(leaf, 1).to_data().into_builder().nulls(None).build().map(make_array);
             zero.map_or(Value::Null, |zero| Type::of(&values::example(field, &zero, 1)).example())
         }
@@ -84,7 +86,7 @@ fn evolved(own: &FieldRef, later: &FieldRef, path: &str) -> Result<FieldRef, Str
     Ok(Field::clone(own).with_data_type(of).with_nullable(own.is_nullable() || later.is_nullable()).into())
 }
 
-/// One type for all that Parquet stores alike.
+/// Normalises a type, so that types that Parquet stores in the same way compare equal.
 fn stored(of: &DataType) -> DataType {
     match of {
         DataType::Dictionary(_, values) => stored(values),

@@ -1,4 +1,4 @@
-//! Divides rows into the groups that have equal values in some columns.
+//! Groups the rows of a batch by the values of some columns.
 
 use arrow_array::cast::AsArray as _;
 use arrow_array::{Array, ArrayRef};
@@ -17,7 +17,7 @@ impl Batch {
             && self.0.columns().iter().zip(other.0.columns()).all(has_same_values)
     }
 
-    /// The rows of some batches with one schema. `None` if they are too many for the types of their columns.
+    /// Concatenates batches with the same schema. `None` if the result would overflow a column's type.
     pub fn concatenated(all: &[Self]) -> Option<Self> {
         let first = all.first()?;
         let column = |n| concatenated(&Vec::from_iter(all.iter().map(|batch| &**batch.0.column(n) as &dyn Array)));
@@ -28,8 +28,8 @@ impl Batch {
         guarded(whole).ok().map(Self::new)
     }
 
-    /// A batch for each combination of values in these columns, in the order of their first rows. `None` if there are more than `most`,
-    /// or if such a column is missing or cannot be compared.
+    /// Splits the batch into one batch per combination of values in the columns `names`, in order of first occurrence.
+    /// `None` if there are more than `most` groups, or if one of the columns is missing or cannot be compared.
     pub fn groups(&self, names: &[String], most: usize) -> Option<Vec<Self>> {
         let (numbers, firsts) = numbered(self.select(names)?.0.columns()).ok().filter(|own| own.1.len() <= most)?;
         if numbers.is_sorted() {

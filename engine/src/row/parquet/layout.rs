@@ -1,4 +1,4 @@
-//! The columns of an output as a schema of Arrow, and the conversion of rows and of other batches to it.
+//! The Arrow schema of an output, and the conversion of rows and batches to that schema.
 
 use std::sync::Arc;
 
@@ -52,7 +52,8 @@ impl Declared {
         }
     }
 
-    /// The type of a column that has both, unless they differ. It is ordered only if they have the same categories, or one has none.
+    /// Merges two declared types; `None` if they differ. The result is ordered only if both are, and their categories
+    /// are equal or one list is empty.
     pub(crate) fn agreed(&self, other: &Self) -> Option<Self> {
         let (a, b) = (&self.0, &other.0);
         if *a.data_type() == DataType::Null && a.data_type() != b.data_type() {
@@ -73,7 +74,7 @@ impl Declared {
         let (schema, mut bytes) = (Schema::new([self.field()]), Vec::new());
         let template =
             empty_column(&self.0, self.1.as_ref()).and_then(|array| assembled(schema.into(), vec![array], 0));
-        // Without bytes, it fails to decode.
+        // On failure `bytes` stays empty, and `decode` rejects it later.
         let _ = template.map(|template| Batch::new(template).write_arrow(&mut bytes));
         bytes
     }
@@ -84,9 +85,9 @@ impl Declared {
     }
 }
 
-/// The same field with the names that Parquet's standard gives the levels of lists and maps. Libraries differ in these.
+/// Renames the inner fields of lists and maps to the names in the Parquet standard. Libraries use different names.
 ///
-/// A dictionary is not marked as ordered, because only a [`DictionaryChunk`] keeps its order.
+/// Also clears the ordered flag of dictionaries, because only a [`DictionaryChunk`] preserves their order.
 fn with_usual_names(field: &FieldRef) -> FieldRef {
     let named = |field: &FieldRef, name| FieldRef::from(Field::clone(&with_usual_names(field)).with_name(name));
     let of = match field.data_type() {
@@ -104,7 +105,7 @@ fn with_usual_names(field: &FieldRef) -> FieldRef {
     Field::clone(field).with_data_type(of).into()
 }
 
-/// The same array with a type that differs from its own only in names, or in having dictionaries.
+/// Converts an array to the type `to`, which may differ from its own only in field names or dictionary encoding.
 pub(super) fn conformed(array: &ArrayRef, to: &DataType) -> Result<ArrayRef, ArrowError> {
     let inner = |field: &FieldRef, array| conformed(array, field.data_type());
     let nulls = array.nulls().cloned();
@@ -144,8 +145,9 @@ pub(super) fn conformed(array: &ArrayRef, to: &DataType) -> Result<ArrayRef, Arr
     })
 }
 
-/// Whether other tools read such a column from Parquet. The crate writes seconds and `Date64` as bare integers
-/// (`arrow_to_parquet_type` in its `arrow/schema/mod.rs`), and cannot write some other types.
+/// Whether other tools can read a column of this type back from Parquet. The `parquet` crate writes times in seconds
+/// and `Date64` as bare integers (`arrow_to_parquet_type` in its `arrow/schema/mod.rs`), and cannot write some other
+/// types.
 fn is_portable(of: &DataType) -> bool {
     match of {
         DataType::Timestamp(unit, _) | DataType::Time32(unit) => *unit != TimeUnit::Second,
@@ -173,7 +175,7 @@ pub(crate) struct Layout {
 /// Files with equal layouts have the same schema.
 impl PartialEq for Layout {
     fn eq(&self, other: &Self) -> bool {
-        // Fields are equal whether or not they are ordered.
+        // Arrow's comparison of fields ignores whether a dictionary is ordered, so compare that separately.
         let are_alike = |(a, b): (&FieldRef, &FieldRef)| a.dict_is_ordered() == b.dict_is_ordered();
         self.schema == other.schema && self.schema.fields().iter().zip(other.schema.fields()).all(are_alike)
     }
@@ -196,17 +198,17 @@ impl Layout {
         Ok(Self { schema: schema.into(), fields, most_rows })
     }
 
-    /// Says why the columns cannot hold a row.
+    /// Checks that a row fits the columns. The error names the column and the reason.
     pub(crate) fn check(&self, row: &Value<'_>) -> Result<(), String> {
         build::check_fields(&self.fields, row).map_err(|(path, why)| format!("column {path} {why}"))
     }
 
-    /// The batch of a row, if the columns can hold it.
+    /// Builds a batch of one row; `None` if the row does not fit the columns.
     pub(crate) fn batch_of_row(&self, row: &Value<'_>) -> Option<Batch> {
         self.check(row).ok().and_then(|()| self.batch(std::slice::from_ref(row)).ok()).map(Batch::new)
     }
 
-    /// The batch of rows that have passed [`Layout::check`].
+    /// Builds a batch from rows that have passed [`Layout::check`].
     pub(super) fn batch(&self, rows: &[Value<'_>]) -> Result<RecordBatch, ArrowError> {
         let columns = build::transposed(&self.fields, rows.iter()).into_iter().enumerate();
         let arrays = columns.map(|(n, cells)| self.array(n, &cells)).collect::<Result<_, _>>()?;
@@ -220,7 +222,7 @@ impl Layout {
         build::column("", &self.fields.all[n].1, cells).map(|(_, array)| array)
     }
 
-    /// The same rows with this schema. Otherwise the number of a row that does not fit, and why.
+    /// Converts a batch to this schema. The error holds the index of a row that does not fit, and the reason.
     pub(crate) fn fit(&self, batch: &Batch) -> Result<Batch, (usize, String)> {
         let (rows, wanted) = (batch.len(), self.schema.fields());
         let mut arrays: Vec<Option<ArrayRef>> = vec![None; wanted.len()];

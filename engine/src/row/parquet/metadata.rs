@@ -1,7 +1,8 @@
 //! The metadata of a schema, such as that of GeoParquet. It belongs to a table as a whole.
 //!
-//! Packed rows leave it out. It passes a shuffle once for each task, in a batch that has [only metadata](Batch::only_metadata).
-//! Large metadata of a column travels there too. Until the output, the column then has only the key of that entry.
+//! Packed rows omit it. Instead, each task sends it through a shuffle once, in a batch that has
+//! [only metadata](Batch::only_metadata). Large column metadata is moved into an entry of that batch too. The column
+//! holds only the entry's key until the output is written.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,10 +16,12 @@ use crate::mem::hash::stable_hash;
 
 /// The key that marks [`Batch::has_own_rows`].
 pub(super) const OWN_ROWS: &str = "gristmill.own_rows";
-/// The key that replaces a column's large metadata, and how the key of its entry begins. Up to this many bytes stay with the column.
+/// The key that replaces a column's large metadata, and the prefix of the schema entry that holds this metadata.
+/// Metadata of up to `MAX_OF_COLUMN` bytes stays with the column.
 const OF_COLUMN: &str = "gristmill.column";
 const MAX_OF_COLUMN: usize = 512;
-/// How the keys begin with which writers describe their own file. Readers trust these above its columns, which a job changes.
+/// Prefixes of the keys under which writers describe their own file. These entries are dropped, because readers trust
+/// them over the actual columns, which a job may change.
 const OF_WRITERS: [&str; 10] = [
     "ARROW:",
     "avro.",
@@ -41,13 +44,14 @@ pub(super) fn kept(all: &Metadata) -> Metadata {
     kept
 }
 
-/// The same with the mark of a batch that [has its own rows](Batch::has_own_rows), if it has.
+/// Adds the marker for [own rows](Batch::has_own_rows) to `metadata` if `has_own_rows` is set.
 pub(super) fn marked(metadata: Metadata, has_own_rows: bool) -> Metadata {
     if has_own_rows { metadata.with(OWN_ROWS, "") } else { metadata }
 }
 
 impl Batch {
-    /// Whether the code that has made it would turn it into other rows than [`Batch::rows`] does, such as with time zones.
+    /// Whether the user code that produced this batch would convert it to different rows than [`Batch::rows`] does, for
+    /// example because a column has a time zone.
     pub fn has_own_rows(&self) -> bool {
         self.0.schema_ref().metadata.contains_key(OWN_ROWS)
     }
@@ -64,12 +68,12 @@ impl Batch {
             .then(|| Self::new(RecordBatch::new_empty(Arc::new(Schema::empty().with_metadata(metadata)))))
     }
 
-    /// Whether it is such a batch.
+    /// Whether the batch has metadata, but no rows and no columns.
     pub fn is_only_metadata(&self) -> bool {
         self.0.num_columns() == 0 && self.is_empty() && !self.metadata().is_empty()
     }
 
-    /// The same rows without what [`Batch::only_metadata`] has.
+    /// The same batch without the metadata that [`Batch::only_metadata`] extracts.
     pub fn without_metadata(&self) -> Self {
         let abridged = |field: &FieldRef| match entry_of(field) {
             Some((key, _)) => Field::clone(field).with_metadata(Metadata::new().with(OF_COLUMN, key)).into(),
@@ -81,7 +85,8 @@ impl Batch {
     }
 }
 
-/// The entry of the schema that stands for a column's metadata, if that is large. An extension type needs its own at all times.
+/// The schema entry that holds a column's metadata, if the metadata is large. `None` for an extension type, which
+/// cannot be interpreted without its metadata.
 fn entry_of(field: &Field) -> Option<(String, String)> {
     let bytes: usize = field.metadata().iter().map(|(key, value)| key.len() + value.len()).sum();
     (bytes > MAX_OF_COLUMN && field.extension_type_name().is_none()).then_some(())?;
@@ -89,7 +94,8 @@ fn entry_of(field: &Field) -> Option<(String, String)> {
     Some((format!("{OF_COLUMN}.{:016x}", stable_hash(json.as_bytes())), json))
 }
 
-/// The schema in which columns have their large metadata again. `Results` in `_client/arrow_results.py` does the same.
+/// Builds a schema, and moves large metadata back to its columns. `Results` in `_client/arrow_results.py` does the
+/// same.
 pub(super) fn restored(fields: Vec<FieldRef>, mut metadata: Metadata) -> Schema {
     let whole = |field: FieldRef| {
         let json = field.metadata().get(OF_COLUMN).and_then(|key| metadata.get(key));

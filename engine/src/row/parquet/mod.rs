@@ -1,10 +1,12 @@
-//! Batches of Arrow and Parquet files, by the crates `arrow-*` and `parquet`. Without the feature `parquet`, `absent` stands here.
+//! Arrow batches and Parquet files, built on the `arrow-*` and `parquet` crates. Without the `parquet` feature,
+//! `absent` replaces this module.
 //!
-//! `read` gives the row groups of a file as a `batch` each. `values` turns cells into values, and `build` values into arrays. `layout` gives
-//! batches the columns of an output, which `write` encodes, a dictionary column as its own `chunk`. `categories` ends a row group before a
-//! dictionary outgrows its indices.
-//! `packed` takes a batch apart into rows that can be sorted, `groups` divides it by keys, and `edit` makes batches of others.
-//! `dictionary`, `metadata` and `partition` keep what a table has besides its cells, `evolve` adds columns to it, and `moments` parses dates.
+//! `read` decodes the row groups of a file into batches (`batch`). `values` converts cells to values, and `build`
+//! converts values to arrays. `layout` converts batches to the schema of an output. `write` encodes them, and uses
+//! `chunk` for dictionary columns. `categories` detects when a row group must end because a dictionary would outgrow
+//! its indices. `packed` splits a batch into rows that can be sorted, `groups` splits it by key, and `edit` builds
+//! batches from other batches. `dictionary`, `metadata` and `partition` preserve a table's dictionaries, metadata and
+//! partition values. `evolve` adds columns to a table, and `moments` parses dates and times.
 
 mod batch;
 mod build;

@@ -4,7 +4,7 @@ use chrono::{DateTime, FixedOffset, NaiveDate, NaiveDateTime, NaiveTime};
 
 use crate::row::{SECOND, Value};
 
-/// The date, the time of day, or both, that a text names.
+/// Parses a date, a time of day, or a date with a time.
 pub(crate) fn moment(text: &str) -> Option<Value<'static>> {
     let nanos = |time: NaiveDateTime| {
         i128::from(time.and_utc().timestamp()) * SECOND + i128::from(time.and_utc().timestamp_subsec_nanos())

@@ -1,7 +1,9 @@
-//! The rows of a batch as separate records, which a shuffle can sort or divide, and the batches that such records give again.
+//! Packs the rows of a batch into separate records, which a shuffle can sort or partition, and unpacks such records
+//! into batches.
 //!
-//! Cells are in the format of the crate `arrow-row`. A *template* is a batch without rows that gives them their columns again.
-//! A reader may get any of the rows of a sort, so there each row describes its template.
+//! Cells use the format of the `arrow-row` crate, which stores no schema. A *template* is an empty batch that supplies
+//! the schema for unpacking. After a sort, a reader may get any subset of the rows, so each sorted row carries a
+//! description of its template.
 //!
 //! ```text
 //! row:         length of the description u32 | description | 1, cells  or  0 for a batch without rows
@@ -21,10 +23,11 @@ use super::{Batch, Layout};
 use crate::row::Value;
 use crate::row::columns::Columns;
 
-/// Rows and bytes from which an [`Unpacker`] is full.
+/// An [`Unpacker`] is full once it holds this many rows, or this many bytes.
 const FULL_ROWS: usize = 8192;
 const FULL_BYTES: usize = 1 << 20;
-/// Maximum bytes of a column's categories in a description. With more, the column is no longer ordered.
+/// Maximum bytes of a column's categories in a description. Larger categories are omitted, and the column becomes
+/// unordered.
 const MAX_CATEGORIES: usize = 4 << 10;
 const DAMAGED: &str = "a stored row is damaged";
 
@@ -42,7 +45,7 @@ pub(super) fn empty_column(field: &Field, categories: Option<&ArrayRef>) -> Resu
     }
 }
 
-/// What the text of a description lacks of column number `n`.
+/// The metadata and the categories of column `n`, which the text form of a description cannot express.
 fn extras_of(n: usize, field: &Field, array: &dyn Array) -> Option<Value<'static>> {
     let owned = |bytes: &[u8]| Value::Bytes(bytes.to_vec().into());
     let cells = categories(field, array).and_then(|values| rows_of(std::slice::from_ref(values)).ok());
@@ -101,13 +104,13 @@ fn described(description: &[u8]) -> Option<Batch> {
 }
 
 impl Batch {
-    /// Whether [`Batch::pack`] takes its columns.
+    /// Whether [`Batch::pack`] supports the types of its columns.
     pub fn can_be_packed(&self) -> bool {
         let fields = Vec::from_iter(self.0.columns().iter().map(|array| SortField::new(array.data_type().clone())));
         !fields.is_empty() && RowConverter::supports_fields(&fields)
     }
 
-    /// The batch without rows that has its columns, with their categories.
+    /// An empty batch with the same columns and categories.
     ///
     /// # Errors
     /// Fails if the categories have a type that cannot be compared.
@@ -125,14 +128,16 @@ impl Batch {
         guarded(|| rows_of(self.0.columns())).map(|rows| rows.iter().for_each(|row| take(row.data())))
     }
 
-    /// The rows of [`Batch::pack_cells`], with the columns of this template. Each row ends at one of the `ends` in `cells`.
+    /// Reverses [`Batch::pack_cells`], with this batch as the template. `ends` holds the end offset of each row in
+    /// `cells`.
     ///
     /// # Errors
     /// Fails if a row is damaged.
     pub fn unpack(&self, cells: &[u8], ends: &[usize]) -> Result<Self, String> {
         let rows = std::iter::once(&0).chain(ends).zip(ends).map(|(start, end)| &cells[*start..*end]);
         let schema = self.0.schema_ref();
-        // The crate gives plain arrays for dictionaries. They stay plain if their indices cannot number the values of several inputs.
+        // `arrow-row` decodes dictionaries as plain arrays, so encode them again. A column stays plain if the values
+        // from several inputs overflow its index type.
         let restored = |(n, plain): (usize, ArrayRef)| {
             let (field, own) = (schema.field(n), self.0.column(n));
             let array = match field.data_type() {
@@ -150,7 +155,7 @@ impl Batch {
         })
     }
 
-    /// Its template without the metadata of the schema, in few bytes.
+    /// Encodes the batch's template compactly, without the schema's metadata.
     fn description(&self) -> Result<Vec<u8>, String> {
         let (own, mut text) = (self.without_metadata(), Vec::new());
         let all = own.0.schema_ref().fields().iter().zip(own.0.columns()).enumerate();
@@ -170,7 +175,8 @@ impl Batch {
         own.template()?.write_arrow(&mut bytes).map(|()| bytes)
     }
 
-    /// Calls `take` with each row for an [`Unpacker`], in two pieces. A batch without rows gives one call, for its columns.
+    /// Calls `take` with each row, as a header and the cells, for an [`Unpacker`]. For an empty batch it calls `take`
+    /// once, to pass on the columns.
     ///
     /// # Errors
     /// Fails unless it [can be packed](Batch::can_be_packed).
@@ -190,7 +196,7 @@ impl Batch {
 #[derive(Default)]
 pub struct Unpacker {
     kinds: Vec<Kind>,
-    /// For each row, the number of its kind, and its number there.
+    /// For each row, the index of its kind, and its index among the rows of that kind.
     order: Vec<(usize, usize)>,
     bytes: usize,
 }
@@ -238,7 +244,8 @@ impl Unpacker {
         self.order.len() >= FULL_ROWS || self.bytes >= FULL_BYTES
     }
 
-    /// Takes the rows as batches. With `merges`, rows of different columns get common ones, as in an output, if they can.
+    /// Returns the collected rows as batches. If `merges` is set, rows with different schemas are converted to a common
+    /// schema where possible, as they are in an output.
     ///
     /// # Errors
     /// Fails if a row is damaged.

@@ -1,4 +1,5 @@
-//! The columns that a file gets from its folders. A folder's name has no type, so a file of ours also has these values in its metadata.
+//! Partition columns, which a file gets from the names of its folders. Folder names have no types, so our writer also
+//! stores the typed values in the file's metadata.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use super::Batch;
 use crate::row::{FolderColumn, Value};
 
-/// The key of a batch of one row, in Arrow's IPC format and base64.
+/// Metadata key of the partition values. They are stored as a batch of one row, in Arrow's IPC format and base64.
 pub(super) const KEY: &str = "gristmill.partition";
 
 pub(super) fn encoded(row: &Batch) -> Result<String, String> {
@@ -19,7 +20,7 @@ pub(super) fn encoded(row: &Batch) -> Result<String, String> {
     row.write_arrow(&mut bytes).map(|()| STANDARD.encode(bytes))
 }
 
-/// The values that a file's writer has left to its folders.
+/// The typed partition values from a file's metadata.
 #[derive(Clone, Default)]
 pub(super) struct Partition(Option<Batch>);
 
@@ -34,7 +35,8 @@ impl Partition {
         self.0.iter().flat_map(|row| (0..row.0.num_columns()).filter_map(|n| row.0.project(&[n]).ok())).map(Batch::new)
     }
 
-    /// The number and the value of a folder's column, unless the file was moved to another folder.
+    /// The index and the stored value of a partition column. `None` if no value is stored, or if it differs from the
+    /// folder name because the file was moved.
     fn find(&self, (name, value, _): &FolderColumn) -> Option<(usize, Value<'_>)> {
         let row = self.0.as_ref()?;
         let n = row.names().iter().position(|own| own == name)?;
@@ -48,19 +50,19 @@ impl Partition {
         is_same.then_some((n, stored))
     }
 
-    /// A folder's column with the value that was written.
+    /// A partition column with its stored, typed value if there is one, otherwise with the value from the folder name.
     pub(super) fn typed<'p>(&'p self, folder: &FolderColumn) -> (String, Value<'p>, bool) {
         (folder.0.clone(), self.find(folder).map_or_else(|| folder.1.clone(), |(_, stored)| stored), folder.2)
     }
 
-    /// The same as a batch of one row.
+    /// Like `typed`, but returns a batch of one row.
     pub(super) fn column(&self, folder: &FolderColumn) -> Batch {
         let stored = self.find(folder).and_then(|(n, _)| self.0.as_ref()?.0.project(&[n]).ok());
         stored.map_or_else(|| untyped(folder), Batch::new)
     }
 }
 
-/// A folder's column as a batch of one row, with a number or with text.
+/// A partition column as a batch of one row, with the integer or the text from the folder name.
 pub(super) fn untyped((name, value, is_number): &FolderColumn) -> Batch {
     let array: ArrayRef = match value {
         Value::Int(n) => Arc::new(Int64Array::from(vec![i64::try_from(*n).ok()])),

@@ -1,4 +1,4 @@
-//! The cells of Arrow batches as values, with the types that pyarrow gives them.
+//! Converts the cells of Arrow batches to values, with the types that pyarrow gives them.
 
 use std::fmt::{Display, Write as _};
 use std::ops::Range;
@@ -13,7 +13,7 @@ use crate::row::{DAY, MAX_DEPTH, SECOND, Value};
 /// All cells of a column.
 pub(super) fn cells<'a>(field: &Field, array: &'a dyn Array) -> Result<Vec<Value<'a>>, String> {
     let text = |text: &'a str| Value::text(text.as_bytes());
-    // The commonest types spare each cell the search for its type.
+    // Fast paths for the most common types, which avoid a dispatch on the type for each cell.
     Ok(match array.data_type() {
         DataType::Int64 => {
             array.as_primitive::<Int64Type>().iter().map(|n| n.map_or(Value::Null, |n| Value::Int(n.into()))).collect()
@@ -194,7 +194,7 @@ pub(super) fn cell<'a>(field: &Field, array: &'a dyn Array, row: usize, depth: u
     })
 }
 
-/// The digits of an integer, divided by ten to the power of `scale`.
+/// Formats `integer` divided by ten to the power of `scale` as a decimal number.
 fn with_point(integer: impl Display, scale: i8) -> String {
     let mut text = String::with_capacity(24);
     // Writing to a string cannot fail.

@@ -1,4 +1,5 @@
-//! Writes rows and batches to a Parquet file. Row groups end by their content alone, so the file does not depend on the machine.
+//! Writes rows and batches to a Parquet file. The boundaries of row groups depend only on the data, so the file is the
+//! same on every machine.
 
 use std::io::{self, Write};
 
@@ -20,17 +21,20 @@ use super::{Batch, Layout, partition};
 use crate::codec::Compression;
 use crate::row::Value;
 
-/// Bytes of rows from which a batch is encoded.
+/// Buffered rows are encoded as a batch once they reach this many bytes.
 const BATCH_BYTES: usize = 1 << 20;
-/// Bytes of rows, and encoded bytes of batches, from which a row group ends. The writer holds it in memory, compressed.
+/// A row group ends once its rows reach `GROUP_BYTES`, or its encoded batches reach `ENCODED_BYTES`. The writer holds
+/// the group in memory, compressed.
 const GROUP_BYTES: usize = 64 << 20;
 const ENCODED_BYTES: usize = 32 << 20;
-/// Bytes of a dictionary from which the rest of its column is written plainly. A larger one leaves the processor's cache.
+/// Once a dictionary reaches this many bytes, the rest of its column chunk uses plain encoding. A larger dictionary
+/// would not fit the CPU cache.
 const DICTIONARY_BYTES: usize = 256 << 10;
-/// Leaves above which a row group is encoded at its end, one column after the other. A column takes 100 KB and more while it is encoded.
+/// With more leaf columns than this, a row group is buffered, and then encoded one column at a time. Each column takes
+/// 100 KB or more while it is encoded.
 pub(super) const WIDE: usize = 256;
 
-/// What the open row group has of one column.
+/// The writers of one column in the open row group.
 enum Chunks {
     /// A writer for each of its leaves.
     Plain(Vec<ArrowColumnWriter>),
@@ -39,7 +43,8 @@ enum Chunks {
 
 impl Chunks {
     fn new(field: &FieldRef, properties: &WriterProperties) -> Result<Self, ParquetError> {
-        // The crate makes the writers of all columns of a file at once, so these come from a file with one column.
+        // The `parquet` crate creates the writers for all columns of a file at once, so take them from a dummy file
+        // with only this column.
         let alone = ArrowWriter::try_new(io::sink(), Schema::new([field.clone()]).into(), Some(properties.clone()))?;
         let (file, factory) = alone.into_serialized_writer()?;
         match DictionaryChunk::takes(field.data_type()) {
@@ -96,7 +101,8 @@ impl<W: Write + Send> Writer<W> {
             WriterProperties::builder().set_compression(codec).set_dictionary_page_size_limit(DICTIONARY_BYTES).build();
         let file = ArrowWriter::try_new(to, layout.schema.clone(), Some(properties.clone()));
         let (mut file, _) = file.and_then(ArrowWriter::into_serialized_writer).map_err(failed)?;
-        // The crate has them only within its own entry, which readers without Arrow ignore.
+        // The `parquet` crate stores the metadata only inside its serialised Arrow schema, which readers without Arrow
+        // ignore. So also write each entry on its own.
         for (key, value) in &layout.schema.metadata {
             file.append_key_value_metadata(KeyValue::new(key.clone(), value.clone()));
         }
@@ -104,7 +110,7 @@ impl<W: Write + Send> Writer<W> {
         Ok(Self { layout, file, properties, chunks, group_rows, waiting, rows, ends, group, categories })
     }
 
-    /// Records the values that the file's folders stand for, as a batch of one row.
+    /// Stores the file's partition values in its metadata. `row` is a batch of one row.
     pub(crate) fn set_partition(&mut self, row: &Batch) -> io::Result<()> {
         let value = partition::encoded(row).map_err(io::Error::other)?;
         self.file.append_key_value_metadata(KeyValue::new(partition::KEY.into(), value));
@@ -115,7 +121,7 @@ impl<W: Write + Send> Writer<W> {
         &self.layout
     }
 
-    /// The destination. Bytes may be taken out of it.
+    /// The underlying writer. The caller may drain the bytes written so far.
     pub(crate) fn destination(&mut self) -> &mut W {
         self.file.inner_mut()
     }
@@ -146,7 +152,8 @@ impl<W: Write + Send> Writer<W> {
         if encoded >= ENCODED_BYTES || self.group >= GROUP_BYTES { self.end_group() } else { Ok(()) }
     }
 
-    /// Adds a batch to the open row group, or to new ones if it has too many other categories.
+    /// Adds a batch to the open row group. If a dictionary would overflow, starts a new group, and splits the batch if
+    /// necessary.
     fn encode(&mut self, batch: &RecordBatch) -> io::Result<()> {
         if self.group_rows + batch.num_rows() > GROUP_ROWS {
             self.end_group()?;
@@ -225,7 +232,7 @@ impl<W: Write + Send> Writer<W> {
     }
 }
 
-/// The error of the file, if it was one.
+/// Converts a Parquet error, and unwraps the underlying I/O error if there is one.
 fn failed(e: ParquetError) -> io::Error {
     match e {
         ParquetError::External(cause) => cause.downcast().map_or_else(io::Error::other, |e| *e),

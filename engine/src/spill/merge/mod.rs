@@ -195,7 +195,7 @@ fn beats<C: Cursor>(cursors: &[C], a: &Contender, b: &Contender) -> bool {
 }
 
 fn beats_by_key<C: Cursor>(cursors: &[C], a: &Contender, b: &Contender) -> bool {
-    // A key of eight bytes 0xff has the prefix of an ended cursor, hence the mark.
+    // A key that begins with eight 0xff bytes has the same prefix as an ended cursor, so check the `ENDED` mark.
     if !(a.is_live() && b.is_live()) {
         return a.is_live();
     }

@@ -200,7 +200,7 @@ fn fit(buf: &mut Vec<u8>, len: usize) -> Result<(), TryReserveError> {
     Ok(())
 }
 
-/// Appends a range of `bytes`. For speed it copies 32 bytes where it can, and then cuts off the excess.
+/// Appends a range of `bytes`. For speed, a short range is copied as a fixed 32 bytes, and `out` is then truncated.
 #[inline(always)]
 fn append_range(bytes: &[u8], range: std::ops::Range<usize>, out: &mut Vec<u8>) {
     match bytes[range.start..].first_chunk::<32>().filter(|block| range.len() <= block.len()) {

@@ -133,7 +133,8 @@ impl<R: ReadAt> Reader<R> {
         };
         let suffix = &self.raw[record.suffix.clone()];
         let before = &self.key[record.shared..];
-        // The first byte decides, unless a block begins.
+        // The first byte after the shared prefix decides the order, except at the start of a block, where `shared` is
+        // 0.
         let order = suffix.first().cmp(&before.first()).then_with(|| suffix.cmp(before));
         if order == Ordering::Less {
             return false;
@@ -151,7 +152,7 @@ impl<R: ReadAt> Reader<R> {
     #[inline]
     fn decode(&self) -> Option<Record> {
         let (at, [shared, suffix_len, value_len]) = lengths(&self.raw, self.at)?;
-        // Three lengths of 32 bits cannot overflow the sum of 64; on narrower machines they might.
+        // The sum of 32-bit lengths cannot overflow a 64-bit `usize`, but it can overflow on narrower machines.
         let value_at = at.checked_add(suffix_len)?;
         let end = value_at.checked_add(value_len)?;
         let most_shared = if self.at == 0 { 0 } else { self.key.len() };

@@ -105,7 +105,7 @@ impl<W: Write> Writer<W> {
         let torn = || io::Error::other("a key-value pair is incomplete; report this as a bug");
         self.raw.reserve(bytes.len().min(BLOCK_TARGET - self.raw.len().min(BLOCK_TARGET)));
         let last_key = std::mem::take(&mut self.last_key);
-        // The key before, with the bytes after it, and its length.
+        // A slice that begins with the previous key and may extend past it, and that key's length.
         let (mut before, mut before_len) = (&last_key[..], last_key.len());
         while !bytes.is_empty() {
             let (head, from_key) = bytes.split_first_chunk::<8>().ok_or_else(torn)?;
@@ -122,8 +122,8 @@ impl<W: Write> Writer<W> {
         Ok(())
     }
 
-    /// Counts a record and writes its lengths. Its key has `common` bytes in common with the one before. Returns how many
-    /// of them the record leaves out.
+    /// Counts a record and writes its lengths. Its key shares `common` leading bytes with the previous key. Returns the
+    /// number of key bytes to omit, which is 0 at the start of a block.
     #[inline(always)]
     fn begin_record(&mut self, key: &[u8], value: &[u8], common: usize, before_len: usize) -> io::Result<usize> {
         if !self.has_room(key.len() - common, value.len()) {

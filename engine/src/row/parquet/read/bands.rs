@@ -25,7 +25,8 @@ const BUFFER_BYTES: usize = 256 << 10;
 
 pub(super) type Batches = Box<dyn Iterator<Item = Result<RecordBatch, ArrowError>>>;
 
-/// Divides columns into bands, or returns none if one reader fits into `memory`. Each chunk comes with the number of its column.
+/// Divides columns into bands. Returns no bands if a reader of all columns fits into `memory`. Each chunk is paired
+/// with the index of its column.
 pub(super) fn divide(chunks: &[(usize, &ColumnChunkMetaData)], memory: u64) -> Vec<Vec<usize>> {
     let held = |chunks: &[(usize, &ColumnChunkMetaData)]| -> u64 {
         let sizes = chunks.iter().map(|(_, chunk)| chunk.uncompressed_size().saturating_add(chunk.compressed_size()));
@@ -48,7 +49,8 @@ pub(super) fn divide(chunks: &[(usize, &ColumnChunkMetaData)], memory: u64) -> V
     bands
 }
 
-/// Stores the batches of all bands, and returns them joined. `input` gets the errors of the disk, which are no damage of that file.
+/// Writes the batches of each band to a temporary file, and returns batches joined from all bands. Errors of that file
+/// are recorded in `input`, so that they are not reported as damage to the Parquet file.
 pub(super) fn joined(
     bands: impl Iterator<Item = Result<impl RecordBatchReader>>,
     scratch: &dyn Scratch,

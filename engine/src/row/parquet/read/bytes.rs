@@ -1,5 +1,6 @@
-//! The bytes of a Parquet file for its reader, which takes the pages of all columns in turn. Each column of a row group has
-//! a window of its own, so that a bucket gets few and large requests, and memory does not grow with the row group.
+//! Buffered reads of a Parquet file. The decoder alternates between the pages of all columns, so each column of a row
+//! group has its own read buffer, a *window*. Requests to a bucket are then few and large, and memory does not grow
+//! with the row group.
 
 use std::io::{self, Read};
 use std::ops::Range;
@@ -12,7 +13,7 @@ use parquet::file::reader::{ChunkReader, Length};
 use crate::row::ReadAt;
 use crate::sync::lock;
 
-/// Bytes of all windows together, and the bounds of each.
+/// Total size of all windows, and the minimum and maximum size of one, in bytes.
 const WINDOWS: u64 = 32 << 20;
 const MIN_WINDOW: u64 = 16 << 10;
 const MAX_WINDOW: u64 = 8 << 20;
@@ -29,7 +30,8 @@ struct Shared {
     len: u64,
     /// The column chunks in the order of the file, each with its window.
     columns: Vec<(Range<u64>, Mutex<Window>)>,
-    /// The error of a failed read. The reader reports all errors alike, but this one says nothing about the file.
+    /// The error of a failed read. The decoder reports all errors alike, so this one is kept separately: it does not
+    /// mean that the file is damaged.
     failed: Mutex<Option<io::Error>>,
 }
 
@@ -44,7 +46,7 @@ impl Windows {
         lock(&self.0.failed).take()
     }
 
-    /// Records an error that says nothing about the file's content.
+    /// Records an I/O error, which must not be reported as damage to the file.
     pub(super) fn fail(&self, e: io::Error) -> ParquetError {
         *lock(&self.0.failed) = Some(e);
         ParquetError::General("the file cannot be read".into())

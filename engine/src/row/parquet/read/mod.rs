@@ -1,7 +1,8 @@
-//! Reads the row groups of a Parquet file as batches of rows, with the selected columns and those of its folders.
+//! Reads the row groups of a Parquet file as batches, with the selected columns and the partition columns from its
+//! path.
 //!
-//! `bytes` fetches the pages, and `types` corrects the types of columns. `prune` leaves out what a filter excludes. `unread` is for columns
-//! that are not decoded, and `bands` for files with very many.
+//! `bytes` fetches the pages, and `types` corrects the types of columns. `prune` skips the row groups and rows that a
+//! filter excludes. `unread` handles columns that are not decoded, and `bands` handles files with very many columns.
 
 mod bands;
 mod bytes;
@@ -34,18 +35,21 @@ use unread::Origin;
 /// Target bytes of a batch, and its maximum number of rows.
 const BATCH_BYTES: u64 = 256 << 10;
 const BATCH_ROWS: u64 = 8192;
-/// The least bytes that a batch may have for each column, because each costs time in each batch.
+/// The byte budget of a batch is at least this much per column, because each column has a fixed cost in every batch.
 const COLUMN_BYTES: u64 = 1 << 10;
-/// Maximum bytes and rows of a batch whose rows a job has chosen.
+/// Maximum bytes and rows of a batch if the job requests a row count.
 const CHOSEN_BYTES: u64 = 4 << 20;
 const CHOSEN_ROWS: u64 = 1 << 17;
-/// Maximum rows of a batch if the file does not say how large its dictionaries of text make them.
+/// Maximum rows of a batch if the file does not record the decoded size of its text columns. Dictionary encoding can
+/// hide large values.
 const UNSIZED_ROWS: u64 = 1024;
 
-/// Bytes of a row group for each of its slices, and their maximum number. Each reads the headers of all pages before it.
+/// Bytes per slice of a row group, and the maximum number of slices. Each slice must read the headers of all earlier
+/// pages.
 const SLICE_BYTES: u64 = 1 << 20;
 const MAX_SLICES: u64 = 32;
-/// Number of row groups in all inputs from which they are not sliced, because tasks in a bucket each fetch the whole group.
+/// If the inputs have at least this many row groups in total, none is sliced: in a bucket, the task of each slice
+/// fetches the whole group.
 const ENOUGH_GROUPS: usize = 8;
 
 /// An open file.
@@ -66,7 +70,7 @@ pub(crate) struct Reader {
     scan: Scan,
     /// The column of each condition of the filter.
     tested: Vec<Column>,
-    /// Set if this reader does not decode all selected columns: a reader that does.
+    /// A reader that decodes all selected columns. Set only if this reader skips some of them.
     whole: Option<Arc<Self>>,
     /// See [`Reader::limit`].
     limit: Option<(u64, Arc<dyn Scratch>)>,
@@ -74,9 +78,9 @@ pub(crate) struct Reader {
 
 #[derive(Clone)]
 enum Column {
-    /// The column with this number among those that are read.
+    /// The decoded column with this index.
     Stored(usize),
-    /// A column from the name of a folder, as a batch of one row.
+    /// A partition column, as a batch of one row.
     Folder(Batch),
     Unread(FieldRef),
 }
@@ -93,7 +97,7 @@ impl Reader {
         let (mut groups, mut first_row) = (Vec::new(), 0u64);
         for (number, group) in metadata.metadata().row_groups().iter().enumerate() {
             let rows = u64::try_from(group.num_rows()).unwrap_or(0);
-            // Some range of the file must own the group, whatever the footer says.
+            // Clamp the offset into the file, so that some task reads the group even if the footer is wrong.
             let offset = group.columns().first().map_or(0, |first| range_of(first).start).min(len - 1);
             groups.push(Group { number, skipped: 0, offset, first_row, rows });
             first_row = first_row.saturating_add(rows);
@@ -121,17 +125,17 @@ impl Reader {
         self.limit = Some((memory, scratch));
     }
 
-    /// A name that several columns have, among these names or among all.
+    /// Finds a duplicate column name among `names`, or among all columns if `names` is empty.
     pub(crate) fn repeated(&self, names: &[String]) -> Option<&str> {
         let (all, mut seen) = (self.metadata.schema().fields().iter(), std::collections::BTreeSet::new());
         let mut selected = all.map(|field| field.name()).filter(|name| names.is_empty() || names.contains(name));
         selected.find(|name| !seen.insert(*name)).map(String::as_str)
     }
 
-    /// Those columns from the file's path that it does not store. A stored column of the same name takes precedence.
+    /// The partition columns that the file does not store. A stored column of the same name takes precedence.
     pub(crate) fn unstored(&self, mut folders: Vec<FolderColumn>) -> Vec<FolderColumn> {
         folders.retain(|(name, ..)| self.metadata.schema().index_of(name).is_err());
-        // Empty text shares the folder of missing values.
+        // Empty strings are written to the same folder as nulls. The stored partition value tells them apart.
         for folder in folders.iter_mut().filter(|folder| self.partition.typed(folder).1 == Value::text(b"")) {
             (folder.1, folder.2) = (Value::text(b""), false);
         }
@@ -168,7 +172,8 @@ impl Reader {
             }
         };
         let named = names.iter().map(column).collect::<Result<_, _>>()?;
-        // A condition may also be about the text or the number that the folder's name shows.
+        // Test the untyped value from the folder name if the condition can be compared with it, otherwise the typed
+        // value.
         let of_condition = |one: &crate::row::Condition| match folders.iter().find(|(name, ..)| *name == one.column) {
             Some(folder) if one.holds(&folder.1).is_ok() => Ok(Column::Folder(untyped(folder))),
             _ => column(&one.column),
@@ -211,14 +216,14 @@ impl Reader {
         self.whole = Some(whole);
     }
 
-    /// A batch without rows that has the stored columns, and those that the file's writer has left to its folders.
+    /// An empty batch with the file's stored columns, and the partition columns from its metadata.
     pub(crate) fn all_columns(mut self) -> Option<Batch> {
         self.groups.clear();
         self.columns.extend(self.partition.columns().map(Column::Folder));
         self.only_columns()
     }
 
-    /// A batch without rows, if no row group is left to read.
+    /// An empty batch with the selected columns. `None` if there are rows to read.
     pub(crate) fn only_columns(&self) -> Option<Batch> {
         self.groups.iter().all(|group| group.rows == 0).then_some(())?;
         let file = Windows::new(self.read.clone(), self.len, Vec::new());
@@ -230,7 +235,8 @@ impl Reader {
         guarded(&file, build).ok()
     }
 
-    /// Divides large row groups into slices, if this many such files would have too few groups to share among tasks.
+    /// Divides large row groups into slices, if `files` files like this one would have too few groups to share among
+    /// tasks.
     pub(crate) fn slice(&mut self, files: usize) {
         if files.saturating_mul(self.metadata.metadata().num_row_groups()) >= ENOUGH_GROUPS {
             return;
@@ -258,7 +264,8 @@ impl Reader {
         chunks.filter(|(n, _)| self.mask.leaf_included(*n)).map(|(_, chunk)| chunk).collect()
     }
 
-    /// The bytes of each selected column of a group. That includes undecoded columns, because an error needs its whole row.
+    /// The byte ranges of a group's selected columns. Includes undecoded columns, because an error message shows the
+    /// whole row.
     pub(crate) fn chunks(&self, group: &Group) -> Vec<Range<u64>> {
         self.whole.as_deref().unwrap_or(self).decoded(group).into_iter().map(range_of).collect()
     }
@@ -323,7 +330,7 @@ impl Reader {
         Ok(Box::new(reader(self.mask.clone())?))
     }
 
-    /// Orders the columns of a batch, and adds those of folders.
+    /// Arranges the decoded columns in the order of `columns`, and adds the partition and unread columns.
     fn arranged(&self, batch: &RecordBatch, columns: &[Column]) -> Result<Batch, ParquetError> {
         let of = |from: &RecordBatch, n: usize| (from.schema_ref().fields()[n].clone(), from.column(n).clone());
         let column = |column: &Column| match column {
@@ -341,14 +348,14 @@ impl Reader {
     }
 }
 
-/// The bytes of a column chunk. `ColumnChunkMetaData::byte_range` panics for negative numbers, and some writers set the
-/// offset of a missing dictionary to 0.
+/// The byte range of a column chunk. `ColumnChunkMetaData::byte_range` is not used, because it panics for negative
+/// numbers, and some writers set the offset of a missing dictionary to 0.
 fn range_of(chunk: &ColumnChunkMetaData) -> Range<u64> {
     let start = chunk.dictionary_page_offset().filter(|offset| *offset > 0).unwrap_or(chunk.data_page_offset());
     start.max(0) as u64..start.saturating_add(chunk.compressed_size()).max(0) as u64
 }
 
-/// Rows of a batch of these column chunks.
+/// Number of rows per batch for these column chunks. `chosen` is the number that the job requested.
 fn batch_rows(chunks: &[&ColumnChunkMetaData], rows: u64, chosen: Option<u64>) -> usize {
     let size = |chunk: &&ColumnChunkMetaData| {
         let text = chunk.unencoded_byte_array_data_bytes().unwrap_or(0);
@@ -364,7 +371,8 @@ fn batch_rows(chunks: &[&ColumnChunkMetaData], rows: u64, chosen: Option<u64>) -
     (bytes / row.max(1)).clamp(1, if chunks.iter().any(is_unsized) { most.min(most_unsized) } else { most }) as usize
 }
 
-/// Some writers leave the file's number of rows at 0, and the crate reads no more rows at once than that.
+/// Corrects the footer's row count. Some writers leave it at 0, and the `parquet` crate caps the batch size at this
+/// count.
 fn with_row_count(footer: ParquetMetaData) -> ParquetMetaData {
     let (file, groups) = (footer.file_metadata(), footer.row_groups());
     let rows = groups.iter().map(|group| group.num_rows()).fold(0, i64::saturating_add);
@@ -382,7 +390,8 @@ fn with_row_count(footer: ParquetMetaData) -> ParquetMetaData {
     ParquetMetaData::new(file, groups.into())
 }
 
-/// Runs code of the crate `parquet`, which panics on some damaged files. Errors about the content are `InvalidData`.
+/// Calls into the `parquet` crate, and turns panics into errors: it panics on some damaged files. Errors caused by the
+/// file's content have the kind `InvalidData`.
 fn guarded<T>(file: &Windows, read: impl FnOnce() -> Result<T, ParquetError>) -> io::Result<T> {
     let cause = match catch_unwind(AssertUnwindSafe(read)) {
         Ok(Ok(done)) => return Ok(done),

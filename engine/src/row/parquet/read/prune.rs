@@ -14,7 +14,7 @@ pub(super) fn may_pass(filter: &[Vec<Condition>], file: &ArrowReaderMetadata, gr
     filter.is_empty() || filter.iter().any(|all| all.iter().all(|one| may_hold(one, file, group) != Some(false)))
 }
 
-/// `None` without statistics that can be trusted.
+/// Whether a row of the group might meet the condition. `None` if the group has no trustworthy statistics.
 fn may_hold(condition: &Condition, file: &ArrowReaderMetadata, group: usize) -> Option<bool> {
     let statistics = StatisticsConverter::try_new(&condition.column, file.schema(), file.parquet_schema()).ok()?;
     let (leaf, group) = (statistics.parquet_column_index()?, file.metadata().row_group(group));

@@ -1,4 +1,4 @@
-//! Corrects the types that the crate `parquet` gives some columns, so that they hold what pyarrow reads.
+//! Corrects the types that the `parquet` crate assigns to some columns, so that their values match what pyarrow reads.
 
 use arrow_ipc::convert::try_schema_from_ipc_buffer;
 use arrow_schema::{DataType, Field, FieldRef, Fields, Schema, TimeUnit};
@@ -9,7 +9,7 @@ use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions};
 use parquet::basic::Type as Physical;
 use parquet::errors::ParquetError;
 
-/// The same fields, with what `change` makes of each type that has no others inside.
+/// Applies `change` to each leaf type of these fields.
 fn with_leaves(fields: &[FieldRef], change: &mut dyn FnMut(&DataType) -> DataType) -> Fields {
     let changed = |field: &FieldRef| {
         let mut inner = |item| with_leaves(std::slice::from_ref(item), change)[0].clone();
@@ -26,7 +26,7 @@ fn with_leaves(fields: &[FieldRef], change: &mut dyn FnMut(&DataType) -> DataTyp
     fields.iter().map(changed).collect()
 }
 
-/// The types that the writer of a file had for its leaves.
+/// The original types of the leaf columns, from the Arrow schema that the writer stored in the file.
 fn written_leaves(metadata: &ArrowReaderMetadata) -> Option<Vec<DataType>> {
     let stored = metadata
         .metadata()
@@ -51,7 +51,8 @@ pub(super) fn corrected(metadata: ArrowReaderMetadata) -> Result<ArrowReaderMeta
         (DataType::Timestamp(_, zone), Some(Physical::INT96), _) => {
             DataType::Timestamp(TimeUnit::Microsecond, zone.clone())
         }
-        // Parquet has no seconds. The crate forgets the zone of times that were written in another unit.
+        // Parquet has no unit of seconds, so writers convert such timestamps. The `parquet` crate drops the time zone
+        // when the stored unit differs from the original one, so restore it.
         (DataType::Timestamp(unit, Some(_)), _, Some(DataType::Timestamp(_, zone @ Some(_)))) => {
             DataType::Timestamp(*unit, zone)
         }

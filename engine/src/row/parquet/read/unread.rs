@@ -1,5 +1,5 @@
-//! Columns that a job selects, but that only an error needs. They are not decoded: a batch has nulls in their place, and can read a
-//! whole row again.
+//! Columns that a job selects, but needs only for error messages. They are not decoded: a batch has nulls in their
+//! place, and can read a whole row again from its file.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,10 +7,10 @@ use std::sync::Arc;
 use super::{Batch, Reader};
 use crate::row::Group;
 
-/// Where a batch with such columns comes from.
+/// The source of a batch with undecoded columns.
 #[derive(Clone)]
 pub(in crate::row::parquet) struct Origin {
-    /// Its file, with all selected columns.
+    /// A reader of its file that decodes all selected columns.
     pub(super) file: Arc<Reader>,
     /// The batch's range of rows in that file, before the filter.
     pub(super) rows: Group,
