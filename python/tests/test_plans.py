@@ -58,6 +58,11 @@ def test_another_release_is_told_what_to_install(version: int, advice: str, monk
         gm.from_list([1]).map(abs).collect()
 
 
+def test_another_python_is_named_without_blaming_the_plan() -> None:
+    with pytest.raises(Exception, match=r"needs Python 3\.1, but this worker has Python 3\.\d+; run your program with"):
+        plan.version_in(f"Python 3.1 and plans of version {plan.VERSION}")
+
+
 def test_a_function_with_options_of_version_5_keeps_them() -> None:
     called = released.Called(abs, each.Map, "list", None, False, 8, True, 1, 2, 9.0, True)
     (function,) = released.converted(([], {}, None, None, [called], {}, 4))["functions"]

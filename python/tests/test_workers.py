@@ -155,7 +155,7 @@ def test_a_function_runs_on_the_workers_that_it_requires(cluster: Cluster) -> No
         both = scored.select("way").union(rows.map(marked, pool="large")).map(marked).map(lambda row: (row["way"], 1))
         assert dict(both.sum_by_key().collect()) == {" node second second node": 40, " node third node": 40}
         assert scored.map(lambda row: (0, worker()), pool="large").reduce_by_key(min).collect() == [(0, "third")]
-        with pytest.raises(gm.ClusterError, match="no worker offers .* with the capabilities tpu"):
+        with pytest.raises(gm.ClusterError, match="no worker offers .* with the capabilities tpu.* or require others"):
             rows.map(marked, require="tpu").count()
     numbers = gm.from_list(range(9)).map(abs).map(str, require="gpu")
     assert numbers.collect() == list("012345678")

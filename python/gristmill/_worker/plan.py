@@ -94,8 +94,9 @@ def version_in(wanted: object) -> int:
         raise Wrong(
             "the job comes from a package that is newer than this worker; upgrade the cluster, or install the package of its release"
         )
-    if not versions().startswith(f"Python {found[1]} "):
-        raise Wrong(f"the job needs {wanted}, but this worker has {versions()}")
+    own = f"{sys.version_info[0]}.{sys.version_info[1]}"
+    if found[1] != own:
+        raise Wrong(f"the job needs Python {found[1]}, but this worker has Python {own}; run your program with that, or install yours here")
     return version
 
 

@@ -107,7 +107,11 @@ impl Workers {
                     format!(" with the capabilities {}", requires.join(", "))
                 };
                 let message = format!("no worker offers app {:?}{of}{with}", app.name);
-                return Err(refused(Code::Unavailable, message, "start a worker that has it, or correct the name"));
+                let advice = match requires.is_empty() {
+                    true => "start a worker that has it, or correct the name",
+                    false => "start a worker that has the app and these capabilities, or require others",
+                };
+                return Err(refused(Code::Unavailable, message, advice));
             };
             app.build = build;
         }

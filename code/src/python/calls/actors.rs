@@ -288,11 +288,11 @@ impl Actor<'_> {
             AttemptError::Code(failure) => fatal(failure),
             AttemptError::Job(error) => fatal(failed(error.to_string())),
         })?;
-        let (mut deadline, mut sent) = (None, 0);
+        let (mut closing, mut sent) = (None, 0);
         loop {
-            if deadline.is_none() && !self.take_pieces() {
+            if closing.is_none() && !self.take_pieces() {
                 frame::append(Down::End, &[], &mut self.unsent);
-                deadline = Some(Instant::now() + if self.running.is_empty() { CLOSING } else { ABORTING });
+                closing = Some((Instant::now(), if self.running.is_empty() { CLOSING } else { ABORTING }));
             }
             let given = interpreter.exchange(&self.unsent[sent..]);
             if self.receive(&mut interpreter, loaded.place.limits.scratch)? {
@@ -301,15 +301,15 @@ impl Actor<'_> {
                 }
                 return Ok(());
             }
-            sent += given.map_err(|failure| match self.is_built && deadline.is_none() {
+            sent += given.map_err(|failure| match self.is_built && closing.is_none() {
                 true => Reply { kind: Answer::Crash, payload: failure.what.into() },
                 false => fatal(failure),
             })?;
             if 2 * sent >= self.unsent.len() {
                 self.unsent.drain(..std::mem::take(&mut sent));
             }
-            if deadline.is_some_and(|deadline| Instant::now() > deadline) {
-                return Err(fatal(failed(format!("its function was not closed within {} s", CLOSING.as_secs()))));
+            if let Some((_, limit)) = closing.filter(|(since, limit)| since.elapsed() > *limit) {
+                return Err(fatal(failed(format!("its function was not closed within {} s", limit.as_secs()))));
             }
         }
     }
