@@ -20,6 +20,7 @@ TOOLS = {"gristmill": "Gristmill", "daft": "Daft", "ray": "Ray Data", "spark": "
 JOBS = {
     "group": ("JSON: a function for each row, then a sum by key", True),
     "column": ("Parquet: a function adds a field to each row", True),
+    "wide": ("Parquet of 50 columns: a function filters the rows", True),
     "batches": ("Parquet: a function adds a column to each batch", True),
     "sort": ("Parquet: sort by a column", False),
     "start": ("Start of the tool, not counted in the jobs", False),

@@ -59,7 +59,6 @@ def of_gristmill(paths: list[str]) -> Jobs:
     gm.from_list([1]).count()
     wide, vectors, facts, users = map(gm.read_parquet, paths)
     return {
-        "filter": wide.filter(lambda row: is_wanted(row["tag"])).write_parquet,
         "field": wide.with_column("label", lambda row: label(row["tag"])).write_parquet,
         "sample": wide.sample(0.5, seed=1).write_parquet,
         "vectors": vectors.filter(lambda row: is_wanted(row["tag"])).write_parquet,
@@ -79,7 +78,6 @@ def of_daft(paths: list[str]) -> Jobs:
     labels = daft.func(return_dtype=daft.DataType.string(), use_process=True)(label)(daft.col("tag"))
     median = daft.func.batch(return_dtype=daft.DataType.float64())(lambda amount: [amount.to_arrow().to_pandas().median()])
     return {
-        "filter": wide.where(wanted).write_parquet,
         "field": wide.with_column("label", labels).write_parquet,
         "sample": wide.sample(0.5, seed=1).write_parquet,
         "vectors": vectors.where(wanted).write_parquet,

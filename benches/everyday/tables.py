@@ -1,6 +1,6 @@
 """Jobs over one table in Gristmill and in its peers: tables.py TOOL DATA [JOB...]. Prints the seconds of the tool's start, and of each job.
 
-DATA has events.jsonl of make.py, and events.parquet, which DuckDB has made of it. Each tool is used in its own manner: a function of
+DATA has events.jsonl and events.parquet of make.py, and wide.parquet of shapes.py. Each tool is used in its own manner: a function of
 Daft or PySpark gets one column, those of Gristmill and Ray a whole row, and DuckDB has SQL in its place.
 Daft and Ray report their use, so run them without a network.
 """
@@ -27,6 +27,10 @@ def section(path: str) -> str:
     return found[1].upper() if found else ""
 
 
+def is_wanted(tag: str) -> bool:
+    return tag < "8"
+
+
 def doubled(batch: Any) -> Any:
     return batch.append_column("twice", pc.multiply(batch["amount"], 2))
 
@@ -36,7 +40,7 @@ def with_section(row: dict[str, Any]) -> dict[str, Any]:
     return row
 
 
-def of_gristmill(parquet: str, json: str) -> Jobs:
+def of_gristmill(parquet: str, json: str, wide: str) -> Jobs:
     import gristmill as gm
 
     gm.from_list([1]).count()
@@ -50,15 +54,17 @@ def of_gristmill(parquet: str, json: str) -> Jobs:
         "group": gm.read_json(json).map(lambda row: (section(row["path"]), row["amount"])).sum_by_key().write_parquet,
         "json": gm.read_json(json).write_parquet,
         "to-arrow": lambda _: rows.to_arrow(),
+        "wide": gm.read_parquet(wide).filter(lambda row: is_wanted(row["tag"])).write_parquet,
     }
 
 
-def of_daft(parquet: str, json: str) -> Jobs:
+def of_daft(parquet: str, json: str, wide: str) -> Jobs:
     import daft
 
     daft.from_pydict({"a": [1]}).collect()
     # Without use_process, Daft's threads compete for one interpreter, and take twice as long.
     sections = daft.func(return_dtype=daft.DataType.string(), use_process=True)(section)(daft.col("path"))
+    wanted = daft.func(return_dtype=daft.DataType.bool(), use_process=True)(is_wanted)(daft.col("tag"))
     twice = daft.func.batch(return_dtype=daft.DataType.int64())(lambda amount: pc.multiply(amount.to_arrow(), 2))
     return {
         "batches": lambda out: daft.read_parquet(parquet).with_column("twice", twice(daft.col("amount"))).write_parquet(out),
@@ -66,10 +72,11 @@ def of_daft(parquet: str, json: str) -> Jobs:
         "copy": lambda out: daft.read_parquet(parquet).write_parquet(out),
         "sort": lambda out: daft.read_parquet(parquet).sort("amount").write_parquet(out),
         "group": lambda out: daft.read_json(json).with_column("section", sections).groupby("section").sum("amount").write_parquet(out),
+        "wide": lambda out: daft.read_parquet(wide).where(wanted).write_parquet(out),
     }
 
 
-def of_ray(parquet: str, json: str) -> Jobs:
+def of_ray(parquet: str, json: str, wide: str) -> Jobs:
     import ray
 
     ray.init(num_cpus=2, include_dashboard=False, _node_ip_address="127.0.0.1", logging_level="ERROR")
@@ -84,10 +91,11 @@ def of_ray(parquet: str, json: str) -> Jobs:
         "column": lambda out: ray.data.read_parquet(parquet).map(with_section).write_parquet(out),
         "sort": lambda out: ray.data.read_parquet(parquet).sort("amount").write_parquet(out),
         "group": lambda out: ray.data.read_json(json).map(pair).groupby("section").sum("amount").write_parquet(out),
+        "wide": lambda out: ray.data.read_parquet(wide).filter(lambda row: is_wanted(row["tag"])).write_parquet(out),
     }
 
 
-def of_spark(parquet: str, json: str) -> Jobs:
+def of_spark(parquet: str, json: str, wide: str) -> Jobs:
     from pyspark.sql import SparkSession, functions
 
     # Otherwise Spark's workers run the python3 in PATH.
@@ -101,6 +109,7 @@ def of_spark(parquet: str, json: str) -> Jobs:
     spark = SparkSession.builder.master("local[2]").config(map=settings).getOrCreate()
     spark.range(4).select(functions.udf(str)("id")).collect()
     sections = functions.udf(section, useArrow=True)("path")
+    wanted = functions.udf(is_wanted, "boolean", useArrow=True)("tag")
     twice = functions.arrow_udf(lambda amount: pc.multiply(amount, 2), "long")("amount")
     fields = "time long, user string, path string, status long, amount long, agent string"
     return {
@@ -108,10 +117,11 @@ def of_spark(parquet: str, json: str) -> Jobs:
         "column": lambda out: spark.read.parquet(parquet).withColumn("section", sections).write.parquet(out),
         "sort": lambda out: spark.read.parquet(parquet).sort("amount").write.parquet(out),
         "group": lambda out: spark.read.json(json, fields).groupby(sections.alias("section")).sum("amount").write.parquet(out),
+        "wide": lambda out: spark.read.parquet(wide).where(wanted).write.parquet(out),
     }
 
 
-def of_duckdb(parquet: str, json: str) -> Jobs:
+def of_duckdb(parquet: str, json: str, wide: str) -> Jobs:
     import duckdb
 
     duckdb.sql("select 1").fetchall()
@@ -123,16 +133,17 @@ def of_duckdb(parquet: str, json: str) -> Jobs:
         "sort": lambda out: duckdb.read_parquet(parquet).order("amount").to_parquet(out),
         "group": lambda out: duckdb.read_json(json).aggregate(f"{sections} as section, sum(amount)").to_parquet(out),
         "json": lambda out: duckdb.read_json(json).to_parquet(out),
+        "wide": lambda out: duckdb.read_parquet(wide).filter("tag < '8'").to_parquet(out),
     }
 
 
-def of_pyarrow(parquet: str, _: str) -> Jobs:
+def of_pyarrow(parquet: str, *_: str) -> Jobs:
     return {"to-arrow": lambda _: pyarrow.parquet.read_table(parquet)}
 
 
 def main(tool: str, data: str, *names: str) -> None:
     start = time.perf_counter()
-    jobs = globals()[f"of_{tool}"](f"{data}/events.parquet", f"{data}/events.jsonl")
+    jobs = globals()[f"of_{tool}"](f"{data}/events.parquet", f"{data}/events.jsonl", f"{data}/wide.parquet")
     print(f"{tool} start {time.perf_counter() - start:.2f} s", flush=True)
     for name in names or jobs:
         with tempfile.TemporaryDirectory() as folder:
