@@ -152,9 +152,10 @@ fn rules(sandbox: &Sandbox, same_user: bool) -> Result<BTreeMap<i64, Vec<Seccomp
         false => REFUSED_SOCKETS.map(of_kind).into_iter().chain([SeccompRule::new(other)]).collect::<Result<_, _>>()?,
     };
     rules.insert(libc::SYS_socket, sockets);
-    // A datagram socket of a pair could send to any path.
-    let datagrams = vec![is(1, SeccompCmpOp::MaskedEq(0xf), libc::SOCK_DGRAM as u64)?];
-    rules.insert(libc::SYS_socketpair, vec![SeccompRule::new(datagrams)?]);
+    // Pairs must be Unix sockets that stay connected to each other. A datagram socket could send to any path.
+    let foreign = SeccompRule::new(vec![is(0, SeccompCmpOp::Ne, libc::AF_UNIX as u64)?]);
+    let pairs = REFUSED_SOCKETS.map(of_kind).into_iter().chain([foreign]);
+    rules.insert(libc::SYS_socketpair, pairs.collect::<Result<_, _>>()?);
     if same_user {
         for call in OF_PROCESS {
             rules.insert(call, vec![SeccompRule::new(vec![is(0, SeccompCmpOp::Ne, 0)?])?]);
@@ -203,7 +204,7 @@ pub(crate) fn restrict(sandbox: &Sandbox, same_user: bool) -> Result<(), String>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rustix::net::{AddressFamily, SocketType, socket};
+    use rustix::net::{AddressFamily, SocketFlags, SocketType, socket, socketpair};
 
     /// Runs `then` in a thread with the filter.
     fn filtered<T: Send + 'static>(network: bool, then: impl FnOnce() -> T + Send + 'static) -> T {
@@ -228,8 +229,14 @@ mod tests {
                 assert_eq!(made, Err(rustix::io::Errno::PERM), "family {of}");
             }
         }
-        assert!(filtered(false, || std::os::unix::net::UnixStream::pair().is_ok()));
-        assert!(filtered(false, || std::os::unix::net::UnixDatagram::pair().is_err()));
+        let pair =
+            |of, kind| filtered(false, move || socketpair(family(of), kind, SocketFlags::CLOEXEC, None).map(drop));
+        assert_eq!(pair(libc::AF_UNIX, SocketType::STREAM), Ok(()));
+        for (of, kind) in
+            [(libc::AF_UNIX, SocketType::DGRAM), (libc::AF_UNIX, SocketType::RAW), (libc::AF_TIPC, SocketType::STREAM)]
+        {
+            assert_eq!(pair(of, kind), Err(rustix::io::Errno::PERM), "family {of}, {kind:?}");
+        }
     }
 
     #[test]
