@@ -2,6 +2,7 @@
 //! evicts the pod, with all its tasks.
 
 use std::io::{self, Write};
+use std::ops::Range;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -53,24 +54,37 @@ fn size_of(root: &Path) -> u64 {
     bytes
 }
 
+/// The bytes of an unnamed file. They count against the budget until this is dropped.
+struct Charge {
+    budget: Arc<Budget>,
+    bytes: u64,
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.budget.unnamed.fetch_sub(self.bytes, Relaxed);
+    }
+}
+
 /// A file whose writes are charged to the budget.
 struct Counted<W> {
     file: W,
-    budget: Arc<Budget>,
-    /// Bytes written so far if the file is unnamed; `None` for a named file.
-    unnamed: Option<u64>,
+    charge: Charge,
+    /// A scan of the folder finds a named file, so its `charge` stays zero.
+    is_named: bool,
 }
 
 impl<W: Write> Write for Counted<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.budget.take(bytes.len() as u64).is_none() {
-            let text = format!("the worker's scratch is full: it may have {} (--scratch)", Size(self.budget.limit));
+        let Charge { budget, bytes: charged } = &mut self.charge;
+        if budget.take(bytes.len() as u64).is_none() {
+            let text = format!("the worker's scratch is full: it may have {} (--scratch)", Size(budget.limit));
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, text));
         }
         let written = self.file.write(bytes)?;
-        if let Some(own) = &mut self.unnamed {
-            *own += written as u64;
-            self.budget.unnamed.fetch_add(written as u64, Relaxed);
+        if !self.is_named {
+            *charged += written as u64;
+            budget.unnamed.fetch_add(written as u64, Relaxed);
         }
         Ok(written)
     }
@@ -86,9 +100,17 @@ impl ReadAt for Counted<Box<dyn Temporary>> {
     }
 }
 
-impl<W> Drop for Counted<W> {
-    fn drop(&mut self) {
-        self.budget.unnamed.fetch_sub(self.unnamed.unwrap_or(0), Relaxed);
+impl Mapping for Counted<Arc<dyn Mapping>> {
+    fn bytes(&self) -> &[u8] {
+        self.file.bytes()
+    }
+
+    fn is_intact(&self) -> bool {
+        self.file.is_intact()
+    }
+
+    fn release(&self, range: Range<usize>) {
+        self.file.release(range);
     }
 }
 
@@ -99,26 +121,38 @@ impl Disk {
         Self { folder: Folder::new(root), budget }
     }
 
-    fn counted<W>(&self, file: W, unnamed: Option<u64>) -> Counted<W> {
-        Counted { file, budget: self.budget.clone(), unnamed }
+    fn named<W>(&self, file: W) -> Counted<W> {
+        Counted { is_named: true, ..self.unnamed(file) }
+    }
+
+    fn unnamed<W>(&self, file: W) -> Counted<W> {
+        Counted { file, charge: Charge { budget: self.budget.clone(), bytes: 0 }, is_named: false }
     }
 }
 
 impl Scratch for Disk {
     fn create(&self, name: &str) -> Result<Box<dyn Write + Send>, Error> {
-        Ok(Box::new(self.counted(self.folder.create(name)?, None)))
+        Ok(Box::new(self.named(self.folder.create(name)?)))
     }
 
     fn append(&self, name: &str) -> Result<Box<dyn Write + Send>, Error> {
-        Ok(Box::new(self.counted(self.folder.append(name)?, None)))
+        Ok(Box::new(self.named(self.folder.append(name)?)))
     }
 
     fn temporary(&self) -> Result<Box<dyn Temporary>, Error> {
-        Ok(Box::new(self.counted(self.folder.temporary()?, Some(0))))
+        Ok(Box::new(self.unnamed(self.folder.temporary()?)))
     }
 
     fn mapped(&self, write: &mut Fill<'_>) -> Result<Arc<dyn Mapping>, Error> {
-        self.folder.mapped(&mut |file| write(&mut self.counted(file, Some(0))))
+        // The file takes space until it is unmapped, so the mapping takes over the writer's charge.
+        let mut charge = self.unnamed(()).charge;
+        let file = self.folder.mapped(&mut |file| {
+            let mut counted = self.unnamed(file);
+            let written = write(&mut counted);
+            charge = counted.charge;
+            written
+        })?;
+        Ok(Arc::new(Counted { file, charge, is_named: false }))
     }
 
     fn map(&self, name: &str) -> Result<Arc<dyn Mapping>, Error> {
@@ -163,5 +197,16 @@ mod tests {
         assert!(write("b").is_ok() && write("c").is_err());
         disk.remove("a").unwrap();
         assert_eq!(write("c"), Ok(()));
+    }
+
+    #[test]
+    fn a_mapped_file_counts_until_it_is_unmapped() {
+        let root = tempfile::tempdir().unwrap();
+        let (disk, block) = (Disk::new(root.path(), 1 << 20), vec![1; 600 << 10]);
+        let map = || disk.mapped(&mut |file| file.write_all(&block));
+        let first = map().unwrap();
+        assert!(first.bytes() == block && map().is_err());
+        drop(first);
+        assert!(map().is_ok());
     }
 }
