@@ -8,7 +8,7 @@ use std::path::Path;
 use gristmill_engine::error::Error;
 use gristmill_engine::runner::TakeFile;
 
-/// Maximum number of files and folders that a task may leave.
+/// Maximum number of files that a task may leave. The kernel's limit on the length of a path bounds their depth.
 const MAX_FILES: usize = 10_000;
 
 /// Passes all files below `folder` to `take`, in the order of their paths. No process may write there any more.

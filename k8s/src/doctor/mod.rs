@@ -298,7 +298,7 @@ impl Reader<'_> {
         let served = match found {
             Lookup::Found(_) | Lookup::Missing => None,
             Lookup::Forbidden | Lookup::Unknown(_) => {
-                Some(self.some::<MapReduceJob>(&ListParams::default().limit(1)).await.map(drop))
+                Some(self.some::<MapReduceJob>(&ListParams::default()).await.map(drop))
             }
         };
         judge::definition(found, served, &crd::crd())
