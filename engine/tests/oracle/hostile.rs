@@ -56,7 +56,7 @@ fn check<K: Kind>(name: &str, keys: &[Vec<u8>]) {
                 assert!(got.parts == want, "{name}, {made:?}, {parts} parts, {run:?}");
                 // A table that switched to a secret seed is spilled, because writing a run divides its keys into parts
                 // again.
-                assert!(got.report.spilled_runs > 0, "{name}: the job did not fail, {run:?}");
+                assert!(got.report.spilled_runs > 0, "{name}: the job did not spill, {run:?}");
             }
         }
     }
