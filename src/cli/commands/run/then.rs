@@ -19,7 +19,7 @@ const ID: &str = "job.then";
 /// The flag of `run`.
 pub(crate) fn flag() -> Arg {
     Arg::new(ID).long("then").value_name("JOB").action(ArgAction::Append).help_heading("Output").help(
-        "Run another job over the result, such as 'sort --key 2 -o out'; may be given several times. A job without -o \
+        "Run another job over the result, such as 'sort --field 2 -o out'; may be given several times. A job without -o \
          only passes its result on; the last one prints it",
     )
 }
