@@ -1,8 +1,8 @@
 //! The interface of apps. Users implement [`App`], which works with [`Chunk`], [`Emit`], [`Values`] and [`Output`].
 //!
-//! The interface is batch-friendly on purpose. An app gets a whole chunk and emits borrowed keys; the engine owns
-//! hashing, key storage, batching, prefetch and memory. `map` is compiled once per instruction set with the emitter
-//! inlined into it, so a general app costs what a hand-written program would.
+//! The interface works on batches for speed. An app gets a whole chunk and emits borrowed keys, and the engine handles
+//! hashing, key storage, batching, prefetching and memory. `map` is compiled once per instruction set with the emitter
+//! inlined into it, so that an app runs as fast as a hand-written program.
 
 #![warn(missing_docs)]
 
@@ -16,18 +16,19 @@ pub use crate::value::{Bytes, Fixed, Value};
 /// How the engine groups the values of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shuffle {
-    /// One accumulator per key: [`App::combine`] merges every value into it and always returns `true`. It must be
-    /// associative and commutative: threads fold in the order in which they find values.
+    /// Keeps one accumulator per key. [`App::combine`] merges every value into the accumulator and must always return
+    /// `true`. It must be associative and commutative, because threads combine values in no fixed order.
     Fold,
-    /// All values of a key, in input order. [`App::combine`] may absorb a value into the one before it (as in a list of
-    /// documents without repetitions). Which values are neighbours depends on how the input was cut.
+    /// Keeps all values of a key, in input order. [`App::combine`] may merge a value into the previous value, for
+    /// example to drop repeated document ids from a list. Which values it gets to see together depends on how the input
+    /// was split.
     Group,
     /// Like `Group`, but each part holds a range of keys, so that the concatenated parts are totally ordered. The right
     /// choice when most keys are distinct, as in sorting. Values are not combined.
     Sort,
 }
 
-/// How tables store the values of an app.
+/// The form in which hash tables store the values of app `A`.
 pub(crate) type Stored<A> = <<A as App>::Value as Value>::Stored;
 
 /// A MapReduce program.
@@ -64,7 +65,7 @@ pub trait App: Send + Sync + 'static {
     /// How values are grouped. See [`Shuffle`].
     const SHUFFLE: Shuffle;
 
-    /// Whether [`App::partition`] chooses the part of a key. Otherwise the key's stable hash does.
+    /// Whether [`App::partition`] assigns keys to parts. If false, keys are assigned by their stable hash.
     const PARTITIONS: bool = false;
 
     /// Emits the pairs of one chunk. A chunk holds whole records of one input; the same app maps many chunks at once,
@@ -79,22 +80,24 @@ pub trait App: Send + Sync + 'static {
     }
 
     /// Whether the number of distinct keys grows much more slowly than the input, as with words. On a cluster, an app
-    /// with [`Shuffle::Fold`] then gets larger map tasks, whose output is not compressed. Those settings slow a job
-    /// down if most keys are new.
+    /// with [`Shuffle::Fold`] then gets larger map tasks, and their output is not compressed. Do not return true if
+    /// most keys occur only once, because these settings would slow the job down.
     #[doc(hidden)]
     fn has_few_keys(&self) -> bool {
         false
     }
 
-    /// False if [`App::partition`] picks the same parts as the stable hash. Tables must then skip their own mapping of
-    /// hashes into a part's range, which would crowd the keys into a fraction of that range.
+    /// Whether [`App::partition`] assigns keys to other parts than the stable hash would. If so, hash tables rescale
+    /// each key's hash into the hash range of its part. Must be false if the parts are the same: the hashes are then in
+    /// that range already, and rescaling would crowd them into a fraction of it.
     #[doc(hidden)]
     fn has_own_parts(&self) -> bool {
         Self::PARTITIONS
     }
 
-    /// The part that a key belongs to, below `parts`; higher numbers are treated as the last part. It must depend on
-    /// the arguments only. Called only if [`App::PARTITIONS`] is set, and never for [`Shuffle::Sort`].
+    /// Returns the number of the part that a key belongs to. Results of `parts` or more are clamped to the last part.
+    /// The result must depend only on the arguments. Called only if [`App::PARTITIONS`] is set, and never for
+    /// [`Shuffle::Sort`].
     fn partition(&self, key: &[u8], parts: u32) -> u32 {
         let _ = (key, parts);
         0
@@ -128,13 +131,14 @@ pub trait App: Send + Sync + 'static {
         Format::Lines
     }
 
-    /// Keep only this many records, those with the highest [`Output::rank`] (then the lowest key), in one part.
+    /// If `Some(n)`, the output is a single part with only the `n` records of the highest [`Output::rank`]. Ties go to
+    /// the lower key.
     fn top(&self) -> Option<usize> {
         None
     }
 
     /// Names and contents of additional output files. Names begin with `_`, so that readers of the parts skip them.
-    /// `inputs` holds the names of the inputs in order: position `n` is the [`InputId`] `n`.
+    /// `inputs` holds the names of the inputs, indexed by [`InputId`].
     fn extra_files(&self, inputs: &[String]) -> Vec<(String, Vec<u8>)> {
         let _ = inputs;
         Vec::new()
@@ -143,7 +147,8 @@ pub trait App: Send + Sync + 'static {
 
 /// Receives the pairs of [`App::map`].
 pub trait Emit<V: Value> {
-    /// Emits a pair. The key may have up to 1 GiB and any lifetime: the engine copies the bytes that it must keep.
+    /// Emits a pair. The key may be up to 1 GiB long. It need not outlive the call, because the engine copies it if
+    /// necessary.
     fn emit(&mut self, key: &[u8], value: V::Ref<'_>);
 
     /// Emits each of [`Chunk::words`] with the same value. Faster than calling [`Emit::emit`] in a loop.
@@ -163,14 +168,14 @@ pub trait Emit<V: Value> {
     /// Adds to a counter of the job, which is reported at its end.
     fn count(&mut self, counter: &'static str, n: u64);
 
-    /// Reports that a record cannot be mapped, and why. Emit nothing for it. The job fails with the record's file and
-    /// offset, unless the user allowed bad records to be skipped; then the record is kept beside the output. `record`
-    /// must be a slice of the chunk.
+    /// Reports that a record cannot be mapped, and why. Do not emit pairs for such a record. The job fails with the
+    /// record's file and offset, unless the user allows skipping bad records. A skipped record is saved next to the
+    /// output. `record` must be a slice of the chunk.
     fn bad_record(&mut self, record: &[u8], reason: impl Display);
 }
 
-/// The values of one key, in input order. A value is valid until the next one is requested, since it may lie in the
-/// buffer of a run on disk.
+/// The values of one key, in input order. A value is valid only until the next value is requested, because it may point
+/// into the read buffer of a spill file.
 pub trait Values<V: Value> {
     /// The next value, or `None` after the last.
     fn next(&mut self) -> Option<V::Ref<'_>>;

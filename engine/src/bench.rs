@@ -1,8 +1,8 @@
 //! Public wrappers around the hot paths inside of the engine, for the workspace's benches. Needs the feature `bench`.
 //!
-//! Each function runs one step of a job on bytes in memory, with the code that a job runs, and returns a number that
-//! depends on all of the work. Files, memory limits and spilling are left out. This module is not part of the public
-//! interface: it changes with the engine.
+//! Each function runs one phase of a job on bytes in memory, with the same code as a real job. It returns a number that
+//! depends on all of the work, so that the compiler cannot optimise the work away. Files, memory limits and spilling
+//! are left out. This module is not part of the public interface: it changes with the engine.
 
 use std::marker::PhantomData;
 
@@ -29,7 +29,7 @@ use crate::value::Stable;
 
 /// Chunk size in bytes; the same as a job's default.
 const CHUNK: usize = 1 << 20;
-/// Memory for the lists of a grouping table, in bytes. It is address space, used only as lists grow.
+/// Bytes of address space reserved for the value lists of a grouping table. Pages are committed only as lists grow.
 const LISTS: usize = 1 << 30;
 /// Number of keys that are reduced at a time.
 const PIECE: usize = 1 << 14;
@@ -45,12 +45,12 @@ pub fn cut(format: Format, input: &[u8], size: usize) -> usize {
     cuts(format, input, size).count()
 }
 
-/// The sum of the partitions of all keys.
+/// Computes the partition number of each key, and returns the sum of these numbers.
 pub fn partition(keys: &[&[u8]], partitions: u32) -> u64 {
     keys.iter().map(|key| u64::from(partition_of(stable_hash(key), partitions))).sum()
 }
 
-/// Tables that a folding or grouping app filled.
+/// Hash tables filled by the map function of a folding or grouping app.
 pub struct Tables<'j, A: App>(Kind<'j, A>);
 
 enum Kind<'j, A: App> {
@@ -75,7 +75,7 @@ impl<'j, A: App> Tables<'j, A> {
         }
     }
 
-    /// Gathers, sorts and reduces all keys into `parts`. Returns the bytes of output.
+    /// Gathers, sorts and reduces all keys into `parts` parts. Returns the size of the output in bytes.
     pub fn reduce(&self, app: &A, exec: &dyn Exec, parts: usize) -> u64 {
         match &self.0 {
             Kind::Fold(mappers) => reduce(app, exec, mappers, parts),
@@ -84,7 +84,7 @@ impl<'j, A: App> Tables<'j, A> {
     }
 }
 
-/// The spill target of tables that never fill up.
+/// A placeholder spill target. Benchmark tables must never fill up, so spilling is an error.
 struct Never;
 
 impl<M: Slots> Spill<M> for Never {
@@ -122,7 +122,7 @@ fn reduce<A: App, M: Gather<A> + Send>(app: &A, exec: &dyn Exec, mappers: &[Mapp
     each_group(scattered, PIECE, |group, out| reduce_group(app, Reducer(app), group, &slots, out))
 }
 
-/// Reduces the groups of all parts one after the other. Returns the bytes of output.
+/// Reduces the key groups of all parts sequentially. Returns the size of the output in bytes.
 fn each_group<T: Copy>(
     mut scattered: Scattered<T>,
     each: usize,
@@ -139,10 +139,10 @@ fn each_group<T: Copy>(
     bytes
 }
 
-/// Number of entries in a range of a sort buffer.
+/// Target number of entries per key range of a sort buffer.
 const RANGE: usize = 1 << 12;
 
-/// The sort buffer of a sorting app: references into its input.
+/// The sort buffer of a sorting app. Its entries point into the input.
 pub struct Logged<'i> {
     log: SortBuffer,
     ranges: Ranges,
@@ -151,7 +151,7 @@ pub struct Logged<'i> {
 }
 
 impl<'i> Logged<'i> {
-    /// Maps all of `input` into a sort buffer, whose ranges are fitted to its keys.
+    /// Maps all of `input` into a sort buffer. The buffer's key ranges are chosen from a sample of the keys.
     pub fn map<A: App>(app: &A, format: Format, input: &'i [u8]) -> Self {
         let one = Self::in_ranges(app, format, input, Ranges::one());
         // SAFETY: sort buffer and input are alive.
@@ -178,7 +178,7 @@ impl<'i> Logged<'i> {
         self.log.entries().count() as u64
     }
 
-    /// Sorts and reduces the records, range by range. Returns the bytes of output.
+    /// Sorts and reduces the records, one key range at a time. Returns the size of the output in bytes.
     pub fn reduce<A: App>(&self, app: &A, exec: &dyn Exec) -> u64 {
         let division = Division::new(exec, std::iter::once(&self.log));
         // SAFETY: sort buffer and input are alive: `self` owns the buffer and borrows the input.

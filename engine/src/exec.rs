@@ -1,16 +1,18 @@
-//! Where CPU work runs: on rayon's threads in production, on one thread in a seeded order in a simulator. The caller of
-//! a job decides by passing an [`Exec`].
+//! Abstracts how CPU work is run. Production code uses a rayon thread pool, and the simulator uses one thread and a
+//! seeded order. The caller of a job chooses by passing an [`Exec`].
 
 #![expect(clippy::disallowed_types, reason = "the only adapter of rayon")]
 
 use rayon::iter::{IndexedParallelIterator, IntoParallelIterator, ParallelIterator};
 
-/// Runs slices of CPU work. The engine starts no threads of its own for such work.
+/// Runs CPU work that is split into independent pieces, called slices. The engine starts no threads of its own for such
+/// work.
 pub trait Exec: Sync {
     /// Maximum number of slices that run at once.
     fn threads(&self) -> usize;
 
-    /// Runs `slice(0)` to `slice(n - 1)`, each once, and returns when all are done. A panic in a slice is passed on.
+    /// Runs `slice(0)` to `slice(n - 1)`, each once, and returns when all are done. A panic in a slice propagates to
+    /// the caller.
     fn run(&self, n: usize, slice: &(dyn Fn(usize) + Sync));
 }
 
@@ -21,7 +23,7 @@ impl Threads {
     /// A pool of `n` threads.
     ///
     /// # Errors
-    /// Fails if the system refuses a thread.
+    /// Fails if a thread cannot be spawned.
     pub fn new(n: usize) -> std::io::Result<Self> {
         rayon::ThreadPoolBuilder::new()
             .num_threads(n.max(1))
@@ -31,8 +33,8 @@ impl Threads {
             .map_err(std::io::Error::other)
     }
 
-    /// Runs `work` on a thread of the pool. Slices that `work` starts then need no handoff from a thread outside the
-    /// pool.
+    /// Runs `work` on a thread of the pool. If `work` starts slices, this saves the cost of handing them over to the
+    /// pool from an outside thread.
     pub fn install<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         self.0.install(work)
     }

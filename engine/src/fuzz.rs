@@ -1,8 +1,8 @@
 //! Public wrappers around internal parsers of untrusted bytes, for the workspace's fuzz targets. Needs the feature
 //! `fuzz`.
 //!
-//! Each function only calls the internal one. This module is not part of the public interface: it changes with the
-//! engine.
+//! Each function is a thin wrapper around an internal function. This module is not part of the public interface: it
+//! changes with the engine.
 
 use std::io::Read as _;
 use std::ops::Range;
@@ -18,12 +18,12 @@ use crate::spill::segment::sealed;
 
 pub use sealed::Block;
 
-/// A number and bytes.
+/// The value type of the fuzzed dataset: a number and a byte string.
 pub type Numbered = (u8, Vec<u8>);
 /// A key and its value.
 pub type Pair = (Vec<u8>, Numbered);
 
-/// The records whose first byte lies in `start..end` of `input`, as a range of bytes.
+/// The byte range of the records whose first byte lies in `start..end` of `input`.
 pub fn cut(format: Format, input: &[u8], start: usize, end: usize) -> Range<usize> {
     format.cut(input, start, end)
 }
@@ -38,8 +38,8 @@ pub fn chunk(bytes: &[u8], format: Format, isa: Isa) -> Chunk<'_> {
     Chunk::new_with(bytes, format, 0, "fuzz", isa)
 }
 
-/// Reads a chain's dataset whose values are a number and bytes. Returns each pair, with the values that a lookup of its
-/// key finds. `None` if the dataset is damaged.
+/// Reads `bytes` as the result of a chain's step, with values of type `Numbered`. Returns each pair, together with all
+/// values that a lookup of its key finds. `None` if the dataset is damaged.
 pub fn dataset(bytes: &[u8]) -> Option<Vec<(Pair, Vec<Numbered>)>> {
     let table = Table::read(&slices(&[bytes]), |value| <(u8, Bytes)>::decode(value).is_some(), &Inline)?;
     let (lookup, owned) = (table.typed::<(u8, Bytes)>(), |(n, bytes): (u8, &[u8])| (n, bytes.to_vec()));
@@ -47,8 +47,8 @@ pub fn dataset(bytes: &[u8]) -> Option<Vec<(Pair, Vec<Numbered>)>> {
     Some(lookup.iter().map(found).collect())
 }
 
-/// Decodes the bytes as a typed record with every kind of value, and encodes it again; `None` if decoding or encoding
-/// fails.
+/// Decodes the bytes as a record type that combines many kinds of values, and encodes the record again. Returns `None`
+/// if decoding or encoding fails.
 pub fn record(bytes: &[u8]) -> Option<Vec<u8>> {
     type Record = Vec<Result<(String, Option<char>, bool, i16), (f32, std::ffi::CString, Vec<u128>)>>;
     let (record, mut again): (Record, _) = (binary::decode(bytes).ok()?, Vec::new());

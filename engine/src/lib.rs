@@ -1,13 +1,13 @@
-//! The data plane of Gristmill: MapReduce without network or clock.
+//! The data plane of Gristmill: a MapReduce engine that uses neither the network nor a clock.
 //!
 //! A [`job::Job`] runs an [`app::App`] over files, on the threads of an [`exec::Exec`]. The crate is
 //! synchronous and leaves time, progress display and command lines to its callers.
 //!
-//! A record flows as follows. [`input`] lists files and loads them, through a [`codec`] if they are compressed. Their
-//! [`format`](mod@format) cuts them into chunks of records, which the app maps. The emitted pairs go into the hash
-//! tables of `combine`, or the buffers of `sort`, and if memory runs short they [`spill`] to disk. The app reduces them
-//! into [`output`]. `pipeline` drives all of this, for a whole [`job`] or for one [`task`] of a cluster. Parquet inputs
-//! have typed [`row`]s, and [`convert`] writes rows as JSON Lines, CSV or Parquet.
+//! Data flows as follows. [`input`] lists files and loads them, through a [`codec`] if they are compressed. A
+//! [`format`](mod@format) cuts each file into chunks of records, which the app maps. The emitted pairs go into the hash
+//! tables of `combine` or the buffers of `sort`, and [`spill`] to disk if memory runs short. The app reduces the pairs,
+//! and [`output`] writes the result. `pipeline` drives all of this, for a whole [`job`] or for one [`task`] of a
+//! cluster. Parquet inputs have typed [`row`]s, and [`convert`] writes rows as JSON Lines, CSV or Parquet.
 
 pub mod app;
 pub mod apps;

@@ -18,8 +18,8 @@ pub const MAX_ATTEMPTS: u32 = 16;
 /// Default size of a chunk in bytes.
 const CHUNK: usize = 1 << 20;
 
-/// How to run a job. `reducers`, `format`, `encoding`, `named` and `compress` shape the output; the other options
-/// only affect the run.
+/// How to run a job. `reducers`, `format`, `encoding`, `named` and `compress` determine the content of the output. The
+/// other options only affect how the job runs.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Number of parts, 1 to [`MAX_PARTS`]; chosen from the size of the input when `None`.
@@ -28,21 +28,22 @@ pub struct Options {
     pub format: Option<Format>,
     /// Encoding of text without a byte order mark; UTF-8 when `None`.
     pub encoding: Option<Encoding>,
-    /// The files, folders and globs that the user gave as inputs. Folders above these paths add no partition columns to
-    /// Parquet rows.
+    /// The files, folders and globs that the user gave as inputs. They determine the root folder of a partitioned
+    /// table: only `column=value` folders below that root add partition columns to Parquet rows.
     pub named: Arc<[String]>,
     /// Codec of the parts: gzip, zstd, bzip2 or zlib.
     pub compress: Option<Compression>,
-    /// Bytes of memory that the engine may hold. This excludes the output of one chunk between two checks, one record
-    /// (at most 1 GiB), one group's piece of output, and at most 64 MiB each for the order of equal keys in small jobs of
-    /// scripts and for the small side of a join.
+    /// The engine's memory limit in bytes. The limit does not cover the data that one chunk produces between two memory
+    /// checks, a single record (at most 1 GiB), or the buffered output of one group of keys. Nor does it cover the data
+    /// that reproduces Hadoop's order of equal keys in small script jobs, or the small side of a join (at most 64 MiB
+    /// each).
     pub memory: u64,
     /// Bytes of memory, in addition to `memory`, that the system can spare for its page cache. If the whole input fits,
     /// a sorting job leaves its records in the page cache, and a folding job with many keys leaves its keys there. Only
     /// the references to them count against `memory`.
     pub page_cache: u64,
-    /// Drop the parts of an output folder from the system's cache as soon as they are on disk. For outputs that are large
-    /// compared to the machine's memory.
+    /// Evict the parts of an output folder from the page cache as soon as they are on disk. Useful for outputs that are
+    /// large compared to the machine's memory.
     pub write_behind: bool,
     /// Nominal size of a chunk in bytes.
     pub chunk: usize,
@@ -50,12 +51,12 @@ pub struct Options {
     pub skip_bad_records: u64,
     /// Make the output durable before it is published.
     pub sync: bool,
-    /// Compress the segments of a map task. This pays off only if they cross a network. All tasks of a job must agree
-    /// on it.
+    /// Compress the segments of a map task. This pays off only if they cross a network. All tasks of a job must use the
+    /// same setting.
     pub compress_segments: bool,
     /// Folder for spilled runs.
     pub scratch: PathBuf,
-    /// Instruction set to map with.
+    /// The CPU instruction set that the map phase uses.
     pub isa: Isa,
 }
 

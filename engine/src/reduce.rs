@@ -5,12 +5,13 @@ use crate::app::{App, Shuffle, Stored, Values};
 use crate::output::Output;
 use crate::value::Value;
 
-/// Processes the values of a key. The implementation is chosen once, before the loops over keys.
+/// What to do with the values of a key: reduce them, or only combine them. The implementation is chosen once, so the
+/// loops over keys need no branch for it.
 pub(crate) trait Reduce<A: App>: Copy {
     fn reduce<V: Values<A::Value>>(self, key: &[u8], values: &mut V, out: &mut Output<'_>);
 }
 
-/// The app's own `reduce`.
+/// Calls the app's `reduce` function.
 pub(crate) struct Reducer<'a, A>(pub(crate) &'a A);
 
 impl<A> Clone for Reducer<'_, A> {
@@ -27,7 +28,7 @@ impl<A: App> Reduce<A> for Reducer<'_, A> {
     }
 }
 
-/// Combines the values and writes pairs, framed for the segments of a map task.
+/// Only combines the values, and writes the resulting pairs in the format of a map task's segments.
 pub(crate) struct CombineOnly<'a, A>(pub(crate) &'a A);
 
 impl<A> Clone for CombineOnly<'_, A> {
@@ -38,10 +39,9 @@ impl<A> Clone for CombineOnly<'_, A> {
 impl<A> Copy for CombineOnly<'_, A> {}
 
 impl<A: App> Reduce<A> for CombineOnly<'_, A> {
-    /// Values from different tables and runs meet here for the first time. They are combined again, so that a task
-    /// writes the same bytes no matter how its input was divided among threads and spills. An app whose `combine`
-    /// depends on how values were grouped before may still write different bytes. If such a map task runs again, all
-    /// reduce tasks start over.
+    /// Combines the values of a key from all hash tables and spilled runs, so that a task writes the same bytes no
+    /// matter how its input was divided among threads and spills. The bytes may still vary if the result of the app's
+    /// `combine` depends on how values were grouped earlier. If such a map task is rerun, all reduce tasks restart.
     fn reduce<V: Values<A::Value>>(self, key: &[u8], values: &mut V, out: &mut Output<'_>) {
         let mut held = None;
         while let Some(value) = values.next() {

@@ -1,5 +1,5 @@
-//! Apps by name, with their flags. Turns a command line, or a job's spec, into a [`Job`]. An [`Entry`] holds the flags
-//! and the help of an app, and builds its job.
+//! The registry of named apps and their flags. Turns a command line, or a job's spec, into a [`Job`]. An [`Entry`]
+//! holds the flags and the help of an app, and builds its job.
 
 #![warn(missing_docs)]
 
@@ -19,15 +19,15 @@ use crate::job::{AppJob, Job};
 type Build = Arc<dyn Fn(&ArgMatches, Files<'_>) -> Result<Box<dyn Job>, clap::Error> + Send + Sync>;
 type Named = Arc<dyn Fn(&ArgMatches) -> Result<Vec<String>, clap::Error> + Send + Sync>;
 
-/// Location of the files that an app's flags name.
+/// Where to find the files that an app's flags refer to.
 #[derive(Clone, Copy, Debug)]
 pub enum Files<'f> {
-    /// On this machine, under the names in the flags.
+    /// The files are on this machine, at the paths given in the flags.
     Here,
-    /// Not on this machine: the job is only inspected, not run.
+    /// The files are not on this machine. The job is only inspected, not run.
     Elsewhere,
-    /// In copies on this machine. Maps each name in the flags to the path of its copy. A folder has an entry
-    /// `FOLDER/FILE` for each of its files instead.
+    /// The files were copied to this machine. Maps each name in the flags to the path of its copy. A folder has no
+    /// entry itself, but an entry `FOLDER/FILE` for each of its files.
     Copies(&'f BTreeMap<String, PathBuf>),
 }
 
@@ -43,12 +43,13 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// An app whose fields are its flags. Its documentation comment is the help.
+    /// Registers an app whose struct fields are its command-line flags. The struct's doc comment becomes the help text.
     pub fn new<A: App + Args>(name: &'static str) -> Self {
         Self::with::<A>(name, |app| Ok(Box::new(AppJob(app))))
     }
 
-    /// An app whose flags choose among several jobs or need a check. An error of `build` is reported as wrong usage.
+    /// Registers an app whose job is built from its flags by `build`, which can validate the flags or choose among
+    /// several jobs. An error from `build` is reported as a usage error.
     pub fn with<F: Args + 'static>(
         name: &'static str,
         build: impl Fn(F) -> Result<Box<dyn Job>, String> + Send + Sync + 'static,
@@ -76,7 +77,8 @@ impl Entry {
         Self::with(name, move |flags: DatasetFlags<F>| build(flags.own).job(flags.table, flags.pass))
     }
 
-    /// An app whose flags name its code, which is shipped with the job. `named` lists all files that tasks need.
+    /// Registers an app that runs user code from files given in its flags. These files are shipped with the job.
+    /// `named` lists all files that tasks need.
     pub fn with_code<F: Args + 'static>(
         name: &'static str,
         build: impl Fn(F, Files<'_>) -> Result<Box<dyn Job>, String> + Send + Sync + 'static,
@@ -117,8 +119,8 @@ impl Entry {
         Self { command: RowFlags::augment_args(self.command).arg(pass), build, ..self }
     }
 
-    /// Sets the example for the help: flags and inputs. The program that contains the app puts its own command before
-    /// them.
+    /// Sets the flags and inputs of the example in the help text. The help prefixes them with the command that runs the
+    /// app.
     pub fn with_example(mut self, arguments: &str) -> Self {
         self.example = arguments.into();
         self
@@ -134,17 +136,17 @@ impl Entry {
         self.command.get_name()
     }
 
-    /// What the app does, in a line.
+    /// A one-line description of the app.
     pub fn about(&self) -> String {
         self.command.get_about().map(ToString::to_string).unwrap_or_default()
     }
 
-    /// The app's flags as a command, to which the caller adds its own.
+    /// A clap command with the app's flags. The caller adds its own flags to it.
     pub fn command(&self) -> Command {
         self.command.clone()
     }
 
-    /// The job for parsed flags.
+    /// Builds the job from the parsed flags.
     ///
     /// # Errors
     /// Fails if flags contradict each other, or name files that do not exist.
@@ -152,7 +154,7 @@ impl Entry {
         (self.build)(matches, files)
     }
 
-    /// The files and folders that parsed flags name and that tasks need.
+    /// Lists the files and folders that must be shipped to tasks, as given in the parsed flags.
     ///
     /// # Errors
     /// Fails if flags contradict each other.

@@ -23,11 +23,12 @@ pub enum Phase {
     Commit,
 }
 
-/// The counters of user code so far, with each task counted once, and the last status that a task reported.
+/// The current counters of user code while a job runs, and the most recent status message of any task. A task that is
+/// retried is counted only once.
 #[derive(Clone, Debug, Default)]
 pub struct LiveCounters {
     tasks: BTreeMap<String, BTreeMap<String, i64>>,
-    /// The task and its status.
+    /// The most recent status message, as (task name, message).
     pub status: Option<(String, String)>,
 }
 
@@ -51,8 +52,8 @@ impl LiveCounters {
     }
 }
 
-/// Stores the partial results of a task's attempts, so that a later attempt can reuse them. Only the task's code knows
-/// the format.
+/// Stores the partial results of a task's attempts, so that a later attempt can reuse them. The entries are opaque to
+/// the engine.
 pub trait Journal: Send + Sync {
     /// The file with the entries of earlier attempts. It may be missing.
     fn earlier(&self) -> &Path;
@@ -63,21 +64,22 @@ pub trait Journal: Send + Sync {
     fn append(&self, entry: &[u8]) -> std::io::Result<()>;
 }
 
-/// Watches a job run. Called from many threads.
+/// Receives progress events while a job runs. Called from many threads.
 pub trait Observer: Sync {
-    /// A pass of a job with steps begins. `label` names its step and round. Its phases follow.
+    /// Called when a pass of a job with steps begins. `label` names the pass's step and round. Calls to `phase` follow.
     fn step(&self, label: &str) {
         let _ = label;
     }
-    /// A job with steps begins, or one of its passes has ended.
+    /// Called when a job with steps begins, and after each of its passes.
     fn steps(&self, graph: &Graph, progress: &Progress) {
         let _ = (graph, progress);
     }
-    /// A phase begins. It has about `total` units of work: bytes of input, or groups of keys.
+    /// Called when a phase begins. The phase has about `total` units of work, which are bytes of input or groups of
+    /// keys.
     fn phase(&self, phase: Phase, total: u64) {
         let _ = (phase, total);
     }
-    /// `n` more units of the phase's work are done.
+    /// Called when `n` more units of the current phase's work are done.
     fn advance(&self, n: u64) {
         let _ = n;
     }
@@ -89,31 +91,33 @@ pub trait Observer: Sync {
     fn log(&self, task: &str, line: &str) {
         let _ = (task, line);
     }
-    /// User code has issued a warning. `data` describes it for the program that started the job, and `text` for people.
+    /// Called when user code issues a warning. `text` is the message for the user. `data` is a machine-readable form
+    /// for the program that started the job.
     fn warning(&self, text: &str, data: &str) {
         let _ = data;
         self.note(text);
     }
-    /// The user code of a task has failed with an exception, after `earlier` other attempts on this machine. `data`
-    /// describes the exception for the program that started the job.
+    /// Called when the user code of a task fails with an exception. `earlier` is the number of previous attempts at the
+    /// task on this machine. `data` is a machine-readable form of the exception for the program that started the job.
     fn exception(&self, task: &str, earlier: u32, data: &str) {
         let _ = (task, earlier, data);
     }
-    /// The user code of a task has processed `records` records so far. `share` is the fraction of the input of all
-    /// tasks that they represent, if known.
+    /// Reports that the user code of a task has processed `records` records so far. `share` is the fraction of the
+    /// whole job's input that these records make up, if known.
     fn records(&self, task: &str, records: u64, share: Option<f64>) {
         let _ = (task, records, share);
     }
-    /// Counters of a running task's user code so far, and its last status. The final counters are in the report.
+    /// Reports the current counters and the latest status message of a running task's user code. The final counters are
+    /// in the job's report.
     fn so_far(&self, task: &str, counters: &BTreeMap<String, i64>, status: Option<&str>) {
         let _ = (task, counters, status);
     }
-    /// The journal of a cluster's task, if its job has a checkpoint.
+    /// The journal of the task, if it runs on a cluster and its job has a checkpoint.
     fn journal(&self) -> Option<Arc<dyn Journal>> {
         None
     }
-    /// The share of the job's `concurrency` that a map task on a cluster holds, as (units of this task, units of the
-    /// whole job).
+    /// For a map task on a cluster, its share of the job's `concurrency` limit, as (units assigned to this task, total
+    /// units of the job).
     fn share(&self) -> Option<(u32, u32)> {
         None
     }
@@ -127,7 +131,7 @@ pub struct Context<'c> {
     pub exec: &'c dyn Exec,
     /// Receives progress and messages.
     pub observer: &'c dyn Observer,
-    /// Set to stop the job as soon as possible.
+    /// Set this flag to stop the job as soon as possible.
     pub stop: &'c AtomicBool,
 }
 
@@ -152,10 +156,10 @@ pub struct Report {
     pub bad_records: u64,
     /// Runs spilled to scratch.
     pub spilled_runs: u64,
-    /// Bytes written to scratch because memory was short: runs, and output of user code.
+    /// Bytes spilled to scratch space because memory was short. Includes sorted runs and the output of user code.
     pub spilled_bytes: u64,
-    /// The keys with the most values at a reducer, most first. Empty for a folding job that ran on one machine without
-    /// spilling, as its reducers get one value per key.
+    /// The keys for which a reducer received the most values, in descending order of that number. Empty for a folding
+    /// job that ran on one machine without spilling, because its reducers get one value per key.
     pub heaviest: Vec<HeavyKey>,
     /// The result of each step; empty for a job without steps.
     pub steps: Vec<StepReport>,
@@ -166,11 +170,11 @@ pub struct Report {
 pub struct Plan {
     /// Number of inputs.
     pub inputs: usize,
-    /// Bytes of input whose size is known. Compressed inputs count with their compressed size.
+    /// Total size in bytes of the inputs whose size is known. For a compressed input, the compressed size is used.
     pub input_bytes: u64,
-    /// Inputs that cannot be split: compressed files and pipes.
+    /// Number of inputs that cannot be split: compressed files and pipes.
     pub streams: usize,
-    /// Units of work: chunks, groups of small files, streams.
+    /// Number of units of work. A unit is a chunk, a group of small files, or a stream.
     pub units: u64,
     /// Number of parts of the output.
     pub parts: u32,

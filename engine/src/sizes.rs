@@ -1,11 +1,11 @@
-//! Sizes in bytes, as people write and read them. Parses `512MiB` or `2g`, and formats rounded sizes and counts with
-//! thousands separators.
+//! Human-readable byte sizes and counts. Parses sizes such as `512MiB` or `2g`. Formats sizes with a rounded value and
+//! a unit, and counts with thousands separators.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// A number of bytes, with a unit if one is given: `4096`, `64k`, `1.5GiB`. K, M, G and T, alone or with `iB`, are
-/// powers of 1024; with `B` alone they are powers of 1000, as in coreutils.
+/// A size in bytes, parsed from a number with an optional unit: `4096`, `64k`, `1.5GiB`. As in coreutils, K, M, G and
+/// T, alone or followed by `iB`, are powers of 1024, whereas KB, MB, GB and TB are powers of 1000.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Size(pub u64);
 
@@ -52,7 +52,7 @@ impl fmt::Display for Size {
     }
 }
 
-/// A number with commas between its thousands.
+/// Formats a number with commas as thousands separators.
 pub fn grouped(n: u64) -> String {
     let digits = n.to_string();
     let mut out = String::new();

@@ -11,13 +11,13 @@ use crate::mem::prefixed;
 /// A type of values that can be emitted. Implemented for every [`Fixed`] type, for [`Bytes`], and for pairs
 /// of a value and [`Bytes`].
 pub trait Value: Send + Sync + 'static {
-    /// The form in which an app emits a value and gets it back.
+    /// The type that an app passes to `emit` and receives in `reduce`.
     type Ref<'a>: Copy;
     /// The form in which the engine's tables store a value.
     type Stored: Copy + Send + Sync + 'static;
 
-    /// Converts a value for storage. Bytes within `stable` outlive the stored value and are kept by reference; all
-    /// others are copied into `arena`.
+    /// Converts a value to its stored form. Bytes within the address range `stable` outlive the stored value, so they
+    /// are only referenced. Other bytes are copied into `arena`.
     #[doc(hidden)]
     fn store(value: Self::Ref<'_>, stable: Stable, arena: &mut Arena) -> Self::Stored;
 
@@ -48,7 +48,8 @@ pub trait Value: Send + Sync + 'static {
     /// Reads a value back from exactly the bytes that [`Value::encode`] wrote; `None` if the bytes are invalid.
     fn decode(bytes: &[u8]) -> Option<Self::Ref<'_>>;
 
-    /// Reads a value back for combining; `None` where the type does not combine.
+    /// Decodes a value into its stored form, so that it can be combined. Returns `None` for types that are never
+    /// combined.
     #[doc(hidden)]
     fn decode_stored(bytes: &[u8]) -> Option<Self::Stored>;
 
@@ -64,7 +65,7 @@ pub trait Value: Send + Sync + 'static {
     }
 }
 
-/// A range of addresses whose bytes outlive the map task; empty when there is none.
+/// An address range whose bytes outlive the map task, and so can be referenced without a copy. May be empty.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct Stable {
@@ -79,7 +80,7 @@ impl Stable {
         Self { start: bytes.as_ptr() as usize, len: bytes.len() }
     }
 
-    /// Whether all of `bytes` lies within. False for an empty slice, which may point anywhere.
+    /// Whether `bytes` lies entirely within this range. An empty slice must point at a byte of the range.
     #[inline(always)]
     pub(crate) fn holds(self, bytes: &[u8]) -> bool {
         let at = (bytes.as_ptr() as usize).wrapping_sub(self.start);
@@ -175,8 +176,8 @@ impl<A: Fixed, B: Fixed> Fixed for (A, B) {
     }
 }
 
-/// Values that are byte strings of any length up to 1 GiB. A value that is a slice of the chunk is kept by reference
-/// where the engine keeps the input in memory; any other is copied.
+/// Values that are byte strings of any length up to 1 GiB. If a value is a slice of the chunk and the engine keeps the
+/// input in memory, only a reference is stored. Otherwise the value is copied.
 #[derive(Clone, Copy, Debug)]
 pub enum Bytes {}
 

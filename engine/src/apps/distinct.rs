@@ -52,17 +52,17 @@ impl App for Distinct {
         out.put(key);
         out.put(b"\t");
         out.number(values.iter().sum());
-        // Records that end in NUL may hold line feeds, so the count ends in NUL too.
+        // End the record with the input's separator: NUL-terminated records may contain line feeds.
         out.put(&[out.separator().unwrap_or(b'\n')]);
         out.end();
     }
 }
 
-/// [`Distinct`] without counts, which would take a quarter of the memory of its tables.
+/// [`Distinct`] without counts. Storing counts would take a quarter of the hash tables' memory.
 struct Uncounted;
 
-/// A zero-sized value that is encoded as a count of 1. Other tasks of the job may run on a release that always counts
-/// records.
+/// A zero-sized value that is encoded as a count of 1. This keeps it compatible with tasks of the same job that run on
+/// another release, in which `distinct` always counts records.
 #[derive(Clone, Copy)]
 struct Seen;
 

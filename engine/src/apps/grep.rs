@@ -1,9 +1,9 @@
 //! Distributed grep (OSDI 2004, section 2.3): counts the matches of a regular expression, or prints the lines that
 //! match.
 //!
-//! A match never spans records. If the expression allows it, a whole chunk of lines is searched at once, which is
-//! fastest: line feeds are removed from its character classes, and its anchors match at line ends. Otherwise, and for
-//! formats other than lines, each record is searched separately.
+//! A match never spans records. If possible, a whole chunk of lines is searched at once, which is fastest. For this,
+//! the expression is rewritten so that its character classes exclude line ends, and its anchors match at line
+//! boundaries. Each record is searched separately if the expression cannot be rewritten, or if the format is not lines.
 
 use regex_automata::meta::Regex;
 use regex_syntax::hir::{Class, ClassBytesRange, ClassUnicodeRange, Hir, HirKind, Look};
@@ -52,8 +52,8 @@ impl Grep {
 struct Search {
     /// Searches one record, which may contain line feeds.
     record: Regex,
-    /// Finds the same matches in a whole chunk of lines as in each line. `None` if the expression cannot be rewritten
-    /// that way.
+    /// Searches a whole chunk of lines, and finds the same matches as a line-by-line search. `None` if the expression
+    /// cannot be rewritten for that.
     lines: Option<Regex>,
 }
 
@@ -81,7 +81,7 @@ impl Search {
         Ok(Self { record: compile(&hir)?, lines: within.as_ref().map(compile).transpose()? })
     }
 
-    /// The expression for the records of a chunk.
+    /// The regex to use for chunks of this format.
     fn regex(&self, format: Format) -> &Regex {
         self.lines.as_ref().filter(|_| format == Format::Lines).unwrap_or(&self.record)
     }
@@ -91,14 +91,14 @@ impl Search {
     }
 }
 
-/// The last line of a parser's message, which states the error.
+/// The last line of a regex parser's error message. This line describes the error.
 fn last_line(message: &str) -> &str {
     let line = message.lines().last().unwrap_or(message);
     line.strip_prefix("error: ").unwrap_or(line)
 }
 
-/// The expression without line ends in its character classes; `None` if a search of the whole text could find other
-/// matches than a search line by line.
+/// Rewrites the expression so that it cannot match across lines, by removing CR and LF from its character classes.
+/// Returns `None` if a search of the whole text could still find different matches than a line-by-line search.
 fn within_lines(hir: &Hir) -> Option<Hir> {
     let ends = |bytes: &[u8]| bytes.iter().any(|b| matches!(b, b'\n' | b'\r'));
     Some(match hir.kind() {
@@ -106,8 +106,8 @@ fn within_lines(hir: &Hir) -> Option<Hir> {
         HirKind::Literal(literal) if ends(&literal.0) => return None,
         HirKind::Literal(literal) => Hir::literal(literal.0.clone()),
         HirKind::Class(class) => Hir::class(without_ends(class)),
-        // `\A` and `\z` match at the ends of the text, not of its lines. `$` matches before LF, but a line may end in
-        // CR LF.
+        // `\A` and `\z` match only at the start and end of the whole text. Without CRLF mode, `$` matches only before
+        // LF, so it would miss lines that end in CR LF.
         HirKind::Look(Look::Start | Look::End | Look::EndLF) => return None,
         HirKind::Look(look) => Hir::look(*look),
         HirKind::Repetition(r) => {
@@ -173,7 +173,7 @@ impl App for Count {
     }
 }
 
-/// Finds the records that match. Their keys are input and offset, so the output is in the order of the input.
+/// Finds the matching records. Each is keyed by its input number and offset, so the output is in input order.
 struct Lines {
     search: Search,
     names: bool,

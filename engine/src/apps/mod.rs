@@ -1,4 +1,4 @@
-//! The built-in apps. Apart from their rows for `--output-format`, they use only the public interface [`crate::app`].
+//! The built-in apps. They use only the public interface [`crate::app`], except to write rows for `--output-format`.
 //! `text` holds their shared helpers.
 
 mod distinct;

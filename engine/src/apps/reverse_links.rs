@@ -1,5 +1,5 @@
-//! The reverse web-link graph: for each target, the documents that link to it (OSDI 2004, section 2.3). Links are found
-//! in HTML by regular expressions, or read as lines of source and target.
+//! The reverse web-link graph: for each target, the documents that link to it (OSDI 2004, section 2.3). Links are
+//! extracted from HTML by regular expressions, or read from lines that each hold a source and a target.
 
 use std::collections::HashSet;
 
@@ -23,11 +23,12 @@ pub struct ReverseLinks {
     pub edges: bool,
 }
 
-/// A tag, or a comment, script or style. A `>` in quotes does not end a tag.
+/// Matches an HTML tag, or a whole comment, script or style element. A `>` in quotes does not end a tag.
 const MARKUP: &str = r#"(?isx-u)
     <!--.*?(?:-->|\z) | <script\b.*?(?:</script|\z) | <style\b.*?(?:</style|\z) |
     <[a-z](?:=\s*"[^"]*"? | =\s*'[^']*'? | [^>])*"#;
-/// The value of an `href` attribute. Also matches other quoted values, without a group, to skip any `href=` in them.
+/// Captures the value of an `href` attribute. Also matches the quoted values of other attributes, without capturing
+/// them, so that an `href=` inside such a value is skipped.
 const HREF: &str = r#"(?i-u)[\s"'/]href\s*=\s*(?:"([^"]*)|'([^']*)|([^\s"']\S*))|=\s*(?:"[^"]*|'[^']*)"#;
 const REFERENCE: &str = "(?-u)&(amp|lt|gt|quot|apos|#[0-9]+|#[xX][0-9a-fA-F]+);";
 
@@ -64,7 +65,8 @@ impl Links {
         }
     }
 
-    /// The target in an attribute's value, without its fragment. As in browsers, line ends and TABs within are dropped.
+    /// Extracts the link target from an `href` value, without the `#` fragment. Line ends and TABs are removed, as
+    /// browsers do.
     fn target(&self, value: &[u8]) -> Vec<u8> {
         let mut target = self.reference.replace_all(value, character).into_owned();
         target.truncate(memchr::memchr(b'#', &target).unwrap_or(target.len()));

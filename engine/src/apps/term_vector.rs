@@ -83,7 +83,7 @@ impl App for TermVector {
     }
 }
 
-/// Encodes each word as length (u32), count (u64), both little-endian, and bytes.
+/// Encodes each word as its length (u32), its count (u64) and its bytes. The numbers are little-endian.
 fn encode(counts: &[(Vec<u8>, u64)]) -> Vec<u8> {
     let mut out = Vec::new();
     for (word, n) in counts {

@@ -1,5 +1,5 @@
-//! Splits text into words, for several apps, and escapes names and text in their output. Words are runs of ASCII
-//! letters and digits, or follow the word boundaries of Unicode.
+//! Text helpers that several apps share: splitting text into words, and escaping names and text for output. Words are
+//! runs of ASCII letters and digits, or follow Unicode's word boundaries.
 
 use unicode_segmentation::UnicodeSegmentation;
 
@@ -46,8 +46,8 @@ impl Words {
     }
 }
 
-/// The bytes of Unicode words: ASCII letters, digits and quotes, and all bytes of other characters. Every
-/// other byte ends a word.
+/// The bytes that can occur in a Unicode word: ASCII letters, digits and quotes, and all non-ASCII bytes. Every other
+/// byte ends a word.
 fn unicode_bytes() -> ByteSet {
     ByteSet::new(|b| b.is_ascii_alphanumeric() || !b.is_ascii() || matches!(b, b'\'' | b'"'))
 }
@@ -65,9 +65,8 @@ fn unicode(token: &[u8], ignore_case: bool, f: &mut dyn FnMut(&[u8])) {
     }
 }
 
-/// Divides text at the word boundaries of Unicode (UAX #29), except between two letters or digits. The standard puts
-/// boundaries between letters only in scripts without spaces between words, such as Thai, whose words only a dictionary
-/// can find.
+/// Splits text at Unicode word boundaries (UAX #29), but never between two letters or digits. The standard splits
+/// between letters only in scripts that have no spaces, such as Thai. Finding real words there would need a dictionary.
 fn segment(text: &str, f: &mut dyn FnMut(&str)) {
     if !text.is_empty() && text.chars().all(char::is_alphanumeric) {
         return f(text);
@@ -93,12 +92,12 @@ fn is_invisible(c: char) -> bool {
     matches!(c, '\u{ad}' | '\u{61c}' | '\u{200c}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}')
 }
 
-/// Writes a name into a list separated by `,`. Commas, `%` and control characters are escaped as in URLs.
+/// Writes a name as an item of a comma-separated list. Commas, `%` and control characters are percent-encoded.
 pub(crate) fn put_name(name: &[u8], put: impl FnMut(&[u8])) {
     escaped(name, |b| matches!(b, b',' | b'%') || b.is_ascii_control(), put);
 }
 
-/// Writes text that is followed by a TAB or a line feed. Control characters are escaped as in URLs.
+/// Writes a field of a TAB-separated line. Control characters are percent-encoded.
 pub(crate) fn put_text(text: &[u8], put: impl FnMut(&[u8])) {
     escaped(text, |b| b.is_ascii_control(), put);
 }

@@ -1,4 +1,4 @@
-//! The apps for the passes of a chain that shuffle. `Grouping` groups mapped pairs, `Sorting` sorts datasets without
+//! The apps that run a chain's shuffling passes. `Grouping` groups mapped pairs, `Sorting` sorts datasets without
 //! mapping them, and `Folding` folds values.
 
 use std::fmt::Display;
@@ -27,10 +27,11 @@ pub(super) struct Mapper {
     pass: Pass,
     /// Seed of the hash that divides keys among parts.
     seed: Seed,
-    /// `None` if the pairs of datasets are passed on as they are.
+    /// The map function, or `None` if the pass forwards the pairs of its datasets unchanged.
     pub(super) map: Option<Map>,
     table: Table,
-    /// For each dataset whose pairs are passed on: its side in the reduce function, and the check of its values.
+    /// For each dataset whose pairs are forwarded unchanged: its side of the join (0 or 1), and the function that
+    /// validates its encoded values.
     pub(super) sides: Vec<(usize, IsValid)>,
     pub(super) takes_batches: bool,
 }
@@ -48,14 +49,15 @@ impl Mapper {
         if self.pass.reads.is_empty() { Format::Lines } else { records::FORMAT }
     }
 
-    /// The part of a key. Each pass partitions its dataset with a different hash seed. If the pass that reads the
-    /// dataset used the same seed, all keys of a part would crowd into one range of its hash table.
+    /// Assigns a key to a part. Each pass uses its own hash seed. Otherwise the keys of one part would all have similar
+    /// hashes in the pass that reads the part, and would crowd into one range of its hash table.
     #[inline(always)]
     fn partition(&self, key: &[u8], parts: u32) -> u32 {
         if parts == 1 { 0 } else { partition_of(seeded_hash(key, self.seed), parts) }
     }
 
-    /// Calls `f` with each pair in a chunk of a dataset, and its side. `None` if the chunk is damaged.
+    /// Calls `f` with each pair in a chunk of a dataset, and with the dataset's side of the join. Returns `None` if the
+    /// chunk is damaged.
     #[inline(always)]
     fn read(&self, chunk: &Chunk<'_>, mut f: impl FnMut(Pair<'_>, usize)) -> Option<()> {
         let (side, is_valid) = *self.sides.get(self.pass.dataset_of(chunk.input_name())?)?;
@@ -100,7 +102,7 @@ impl<V: Value, E: Emit<V>> Sink for Shuffled<'_, E, V> {
     }
 }
 
-/// The functions of a pass that passes groups of values to its reduce function.
+/// The map, reduce and output functions of a pass that groups or sorts.
 pub(super) struct Functions {
     pub(super) mapper: Mapper,
     pub(super) reduce: Reduce,
@@ -130,7 +132,7 @@ impl Functions {
     }
 }
 
-/// Groups the pairs that a function maps.
+/// The app that maps its input, and groups the resulting pairs by key.
 pub(super) struct Grouping(pub(super) Functions);
 
 impl App for Grouping {
@@ -164,8 +166,8 @@ impl App for Grouping {
     }
 }
 
-/// Sorts the pairs of a dataset, or of the two sides of a join. The pairs stay in their files; each takes 16 bytes of
-/// memory.
+/// The app that sorts the pairs of a dataset, or of both sides of a join. The pairs are not copied out of their files,
+/// so each needs only 16 bytes of memory.
 pub(super) struct Sorting(pub(super) Functions);
 
 impl App for Sorting {

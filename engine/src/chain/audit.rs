@@ -1,4 +1,5 @@
-//! Audits the functions of a chain: runs its passes, and [audits](Job::audit) each over its own input first.
+//! Checks the functions of a chain for mistakes. Runs the chain's passes, and [audits](Job::audit) each pass on its
+//! input just before the pass runs.
 
 use std::sync::{Arc, Mutex};
 
@@ -19,8 +20,8 @@ impl Chain {
         options: &Options,
         context: &Context<'_>,
     ) -> Result<Vec<Mistake>, Error> {
-        // Prefer the unfused chain. Its audit fails if it has too many steps, or records that cannot be stored; then
-        // fall back to this chain.
+        // Prefer the unfused chain, in which each function has its own step. Fall back to this chain if that audit
+        // fails, for example because of too many steps or records that cannot be stored.
         if let Some(Ok(found)) = self.unfused.as_ref().map(|unfused| unfused.audit(inputs, options, context)) {
             return Ok(found);
         }
@@ -42,7 +43,7 @@ impl Chain {
     }
 }
 
-/// The job of a pass, which is audited before it runs.
+/// Wraps the job of a pass, and audits the job before running it.
 struct Audited {
     job: Box<dyn Job>,
     chain: Arc<Chain>,

@@ -1,8 +1,8 @@
-//! The format of the results of steps in Rust. Each of their [`records`] is a pair: the key with its length before it
-//! ([`prefixed`]), the bytes 0 and 1, and the encoded value.
+//! The file format of the results of a chain's steps. Each of the file's [`records`] is a pair: the key with a length
+//! prefix ([`prefixed`]), the two marker bytes 0 and 1, and the encoded value.
 //!
-//! The two bytes let a join tell its sides apart without copying values: the first side's slices of the dataset begin at
-//! the 0, the second side's at the 1.
+//! The marker bytes let a join tag each value with its side without copying it. A value of the first side is sliced
+//! from the 0 byte on, and a value of the second side from the 1 byte on.
 
 use crate::format::records;
 use crate::job::map_only::even_chunk;
@@ -14,7 +14,7 @@ const SIDES: [u8; 2] = [0, 1];
 #[derive(Clone, Copy)]
 pub(super) struct Pair<'p> {
     pub(super) key: &'p [u8],
-    /// The value after [`SIDES`].
+    /// The marker bytes [`SIDES`], followed by the value.
     marked: &'p [u8],
 }
 
@@ -80,7 +80,7 @@ pub(super) fn first<T>(bytes: &[u8], f: impl Fn(Pair<'_>) -> T) -> Option<T> {
     first
 }
 
-/// Whole records of a part, and their number.
+/// A range of whole records within a part, with the number of pairs in it.
 pub(crate) struct Slice<'s> {
     pub(super) bytes: &'s [u8],
     pub(super) pairs: usize,

@@ -1,5 +1,6 @@
-//! The values of a key, as the reduce functions of a chain get them. Unlike the values of an app, they can be read many
-//! times, which joins need. So they are copied: to memory if they are few, else to a mapped file in scratch.
+//! The values of a key, as a chain's reduce functions receive them. Unlike the values of an app, they can be iterated
+//! many times, which joins need. For that they are copied into a buffer, or into a memory-mapped scratch file if they
+//! are large.
 
 use std::marker::PhantomData;
 use std::ops::Range;
@@ -8,15 +9,15 @@ use crate::app::{Bytes, Value, Values};
 use crate::mem::prefixed;
 use crate::scratch::{self, Mapping, Scratch};
 
-/// Bytes of a key's values that a thread keeps in memory, either in its buffer or as pages of the mapped file.
+/// Limit in bytes on how much of a key's values a thread keeps in memory, in its buffer or as pages of the mapped file.
 const HELD: usize = 1 << 20;
 
 /// The values of a key, in input order. They can be read any number of times, and may be larger than memory.
 pub struct Group<'g, V> {
-    /// The values, each with its length before it.
+    /// The values, each with a length prefix.
     bytes: &'g [u8],
     len: usize,
-    /// The file that `bytes` are a part of, unless they are in memory.
+    /// The mapped file that contains `bytes`, or `None` if they are in a buffer.
     file: Option<&'g dyn Mapping>,
     values: PhantomData<fn() -> V>,
 }
@@ -35,19 +36,19 @@ impl<'g, V: Value> Group<'g, V> {
         self.len
     }
 
-    /// Whether there are no values, as in a join for a key that only the other source has.
+    /// Whether there are no values. In a join, this happens if only the other source has the key.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// The values.
+    /// An iterator over the values.
     pub fn iter(&self) -> GroupIter<'g, V> {
         GroupIter { rest: *self, release_below: self.bytes.len().saturating_sub(HELD) }
     }
 }
 
 impl<'g> Group<'g, Bytes> {
-    /// The same values, decoded.
+    /// Returns a view of the same values that decodes them as `V`.
     pub(super) fn typed<V>(self) -> Group<'g, V> {
         Group { bytes: self.bytes, len: self.len, file: self.file, values: PhantomData }
     }
@@ -65,7 +66,7 @@ impl<'g, V: Value> IntoIterator for Group<'g, V> {
 /// Iterator over the values of a [`Group`].
 pub struct GroupIter<'g, V> {
     rest: Group<'g, V>,
-    /// When fewer bytes than this are left, the pages that were read are released.
+    /// Once fewer than this many bytes remain to be read, the iterator releases the file's resident pages.
     release_below: usize,
 }
 
@@ -88,8 +89,8 @@ impl<'g, V: Value> Iterator for GroupIter<'g, V> {
     }
 }
 
-/// Calls `f` with the groups of both sides. `unmarked` splits a marked value into its side and its bytes. Values come
-/// in input order, so the values of each side are consecutive.
+/// Collects a key's values into one group for each side of a join, and calls `f` with both groups. `unmarked` splits a
+/// marked value into its side and its bytes. Values arrive in input order, so the values of each side are consecutive.
 #[inline(always)]
 pub(super) fn gather<V: for<'v> Value<Ref<'v> = &'v [u8]>>(
     values: &mut impl Values<V>,

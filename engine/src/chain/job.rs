@@ -1,4 +1,5 @@
-//! The [`Job`] of a whole chain. It runs the passes on one machine; on a cluster the masters start them.
+//! The [`Job`] of a whole chain. On one machine, this job runs the passes itself. On a cluster, the masters start each
+//! pass instead.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +26,7 @@ pub(crate) struct ChainFlags<F: clap::Args> {
 }
 
 impl Chain {
-    /// The job of all steps, or of one pass.
+    /// Builds the job of `pass`, or the job of the whole chain if `pass` is `None`.
     pub(crate) fn into_job(self: Arc<Self>, pass: Option<Pass>) -> Result<Box<dyn Job>, String> {
         let (graph, chain) = (self.graph()?, self);
         match pass {

@@ -1,5 +1,5 @@
-//! Inner and left joins. Each is built in two forms: a reduce over sorted groups, and a map that looks up keys in the
-//! small source. The step driver picks one by the size of the sources.
+//! Inner and left joins. Each join has two implementations: a reduce over sorted groups, and a map that looks up keys
+//! in the smaller source. The code that runs the steps chooses between them, based on the sizes of the sources.
 
 use std::sync::Arc;
 
@@ -11,9 +11,9 @@ use crate::steps::Join;
 impl Chain {
     /// Adds a step that calls `join` with every pair of a left and a right value that have the same key.
     ///
-    /// If a source takes at most 64 MiB in memory, the smaller one is held there and nothing is sorted: calls come in
-    /// the order of the other source. Otherwise, and in the last step of a job with `--reducers`, the step runs as a
-    /// [`Chain::join`], and calls come in key order.
+    /// If the smaller source takes at most 64 MiB, it is loaded into memory and nothing is sorted. `join` is then
+    /// called in the order of the other source. Otherwise the step runs as a [`Chain::join`], and `join` is called in
+    /// key order. If the join is the last step of a job with `--reducers`, it always sorts.
     pub fn inner_join<L: Value, R: Value, W: Show>(
         &mut self,
         name: &str,
@@ -58,7 +58,7 @@ impl Chain {
     }
 }
 
-/// The matches, or one `None` if there are none.
+/// Yields each match as `Some`, or a single `None` if there are no matches.
 pub(crate) fn or_none<T>(mut matches: impl Iterator<Item = T>) -> impl Iterator<Item = Option<T>> {
     std::iter::once(matches.next()).chain(matches.map(Some))
 }

@@ -17,12 +17,12 @@
 //! # spectrum(&mut Chain::default());
 //! ```
 //!
-//! This module checks types, and then erases them. Its parts:
+//! This module type-checks the user's functions, and then erases their types. Its submodules are:
 //!
 //! - `source`, `pairs`, `group`, `lookup` and `rounds`: the types that a chain's functions use.
 //! - `join`: inner and left joins.
 //! - `dataset`: the file format of a step's result.
-//! - `apps`: the apps that run the functions on encoded values. `short_bytes` is the value type of one of them.
+//! - `apps`: the apps that run the functions on encoded values. `short_bytes` is the value type of the grouping app.
 //! - `passes`: picks the app and the functions for each pass of [`steps`].
 //! - `job`: the [`Job`] of a whole chain. `audit` finds mistakes in its functions.
 
@@ -69,7 +69,7 @@ use source::{Origin, Untyped};
 pub struct Chain {
     inputs: Vec<NamedInput>,
     steps: Vec<Code>,
-    /// The first mistake that was made while building.
+    /// The first mistake found while the chain was built. It is reported before the job starts.
     mistake: Option<String>,
     /// An equivalent chain with a separate step for each function. Audits use it if possible.
     pub(crate) unfused: Option<Arc<Chain>>,
@@ -86,7 +86,7 @@ struct Code {
     probes: Vec<Map>,
     result: Type,
     repeat: Option<rounds::Repeat>,
-    /// Name of the step's functions in messages, if the user has not named the step.
+    /// The name by which error messages refer to the step's functions. Set for steps that the user did not name.
     author: Option<String>,
     /// Whether the reduce function must be independent of the order of values.
     commutes: bool,
@@ -96,10 +96,11 @@ struct Code {
 enum Reducer {
     /// No shuffle: the mapped pairs are the result.
     None,
-    /// No shuffle: the pairs of one source follow those of the other.
+    /// No shuffle: the sources are concatenated.
     Concat,
     Group(Reduce),
-    /// Builds the job. Only folding needs a pipeline that is compiled for its type.
+    /// Folds the values. The closure builds the job, because folding is the only case in which the pipeline must be
+    /// compiled for the value type.
     Fold(Box<dyn Fn(Mapper, Writer) -> Box<dyn Job> + Send + Sync>),
 }
 
@@ -168,8 +169,9 @@ impl Chain {
         self.add(name, vec![left.into().untyped, right.into().untyped], Reducer::Group(reduce))
     }
 
-    /// Repeats a step. `add` adds that one step, which must read the dataset that it is given: `start` in the first
-    /// round, and then the result of the round before. Returns the result of the last round.
+    /// Repeats a step. `add` must add exactly one step, which reads the dataset passed to `add`. That dataset is
+    /// `start` in the first round, and the previous round's result in later rounds. Returns the result of the last
+    /// round.
     pub fn repeat<V: Show>(
         &mut self,
         start: Dataset<V>,
@@ -226,7 +228,7 @@ impl Chain {
         self.steps[step.step].commutes = true;
     }
 
-    /// The checked graph of the steps.
+    /// Builds and validates the graph of the steps.
     fn graph(&self) -> Result<Graph, String> {
         self.mistake.clone().map_or(Ok(()), Err)?;
         let name = |origin| match origin {
@@ -255,8 +257,9 @@ impl Chain {
 }
 
 impl Code {
-    /// The inputs and datasets that the step reads, each with its source; `None` for a dataset that is looked up. In a
-    /// repeated step, the start dataset comes last, because the driver replaces the last source in each round.
+    /// The inputs and datasets that the step reads. Each comes with its `Untyped` source, or with `None` if the dataset
+    /// is only used for lookups. A repeated step lists its start dataset last, because each new round replaces the last
+    /// source with the previous result.
     fn reads(&self) -> impl Iterator<Item = (Origin, Option<&Untyped>)> {
         let lookups = self.sources.iter().filter_map(|source| Some((Origin::Step(source.lookup?), None)));
         let mut all = Vec::from_iter(self.sources.iter().map(|source| (source.origin, Some(source))).chain(lookups));

@@ -10,7 +10,7 @@ use crate::error::{CodeFailed, Error, excerpt};
 use crate::format::records::DAMAGED;
 use crate::output::is_full;
 
-/// Receives the pairs of a function of a chain, with values of type `V`.
+/// Receives the pairs that a chain's function emits. The values have type `V`.
 pub struct Pairs<'p, V> {
     out: Out<'p>,
     values: PhantomData<fn(V)>,
@@ -29,8 +29,8 @@ impl<V: Value> Pairs<'_, V> {
         );
     }
 
-    /// Emits the key and the encoded value that `write` appends to an empty buffer. `write` returns the length of the
-    /// key.
+    /// Emits a pair that `write` encodes. `write` gets an empty buffer, appends the key and then the value, and returns
+    /// the length of the key.
     #[inline(always)]
     pub(crate) fn emit_written<E>(&mut self, write: impl FnOnce(&mut Vec<u8>) -> Result<usize, E>) -> Result<(), E> {
         let Out { to, buffer } = &mut self.out;
@@ -51,7 +51,8 @@ impl<V: Value> Pairs<'_, V> {
         self.out.to.sink.count(counter, n);
     }
 
-    /// Fails the job because of a record. If it is a slice of an input's chunk, the error has its file and offset.
+    /// Reports a bad record, which by default fails the job. If `record` is a slice of an input's chunk, the error
+    /// includes its file and offset.
     pub fn bad_record(&mut self, record: &[u8], reason: impl Display) {
         self.out.to.sink.bad_record(record, &reason);
     }
@@ -70,7 +71,7 @@ impl<V: Value> Emit<V> for Pairs<'_, V> {
     }
 }
 
-/// [`Pairs`] without their type.
+/// [`Pairs`] with the value type erased.
 pub(super) struct Out<'o> {
     pub(super) to: To<'o>,
     /// Reused buffer for encoding a value.
@@ -84,7 +85,7 @@ impl<'o> Out<'o> {
     }
 }
 
-/// Where pairs with encoded values go.
+/// The destination of pairs whose values are already encoded.
 pub(super) struct To<'t> {
     pub(super) sink: &'t mut dyn Sink,
     /// Set if the pairs go to a dataset. They then bypass `sink`, so that the write is inlined and specialised for the
@@ -122,10 +123,11 @@ pub(super) trait Sink {
     fn flush(&mut self, _: &mut Vec<u8>) {}
 }
 
-/// A type of values that a step's result can have. Results are written as lines: the key, and the fields of the value.
+/// A value type that can be written as text, as the result of a step requires. Each pair becomes one line: the key,
+/// followed by the fields of the value.
 ///
-/// Numbers and [`Bytes`] are one field, a tuple has the fields of its members, and `()` has none. Bytes are written as
-/// they are, even tabs and line ends.
+/// A number or [`Bytes`] is one field, a tuple has the fields of its members, and `()` has none. Bytes are not escaped,
+/// even if they contain tabs or line ends.
 pub trait Show: Value {
     /// Appends the fields of a value, each after a tab.
     fn show(value: Self::Ref<'_>, line: &mut Vec<u8>);
@@ -172,7 +174,7 @@ impl<A: Show> Show for (A, Bytes) {
     }
 }
 
-/// Whether bytes are an encoded value of some type.
+/// Checks whether bytes are a valid encoding of one particular value type.
 pub(super) type IsValid = fn(&[u8]) -> bool;
 
 pub(super) fn is_valid<V: Value>(bytes: &[u8]) -> bool {
@@ -182,7 +184,7 @@ pub(super) fn is_valid<V: Value>(bytes: &[u8]) -> bool {
 /// Appends a key and its encoded value to a part, as a whole record.
 pub(crate) type WriteRecord = fn(&[u8], &[u8], &mut Vec<u8>);
 
-/// The type of the values in a step's result.
+/// The type-specific functions for the values in a step's result.
 #[derive(Clone, Copy)]
 pub(super) struct Type {
     pub(super) is_valid: IsValid,
@@ -224,7 +226,8 @@ pub(super) enum Writer {
 }
 
 impl Writer {
-    /// Calls `emit` and writes its pairs to `output`. `chunk` locates bad records of a map; `None` in a reduce.
+    /// Calls `emit` and writes the emitted pairs to `output`. In a map, `chunk` is used to report the position of bad
+    /// records. In a reduce it is `None`.
     #[inline]
     pub(super) fn write(self, output: &mut Output<'_>, chunk: Option<&Chunk<'_>>, emit: impl FnOnce(Out<'_>)) {
         let mut buffer = output.buffers.pop().unwrap_or_default();
@@ -241,7 +244,8 @@ impl Writer {
     }
 }
 
-/// Writes pairs to an output as text. Pairs for a dataset bypass this sink ([`To::dataset`]), which only flushes them.
+/// Writes pairs to an output as text. Pairs for a dataset bypass this sink ([`To::dataset`]), and use it only to flush
+/// their buffer.
 struct Written<'w, 'o> {
     writer: Writer,
     output: &'w mut Output<'o>,

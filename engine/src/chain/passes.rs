@@ -21,8 +21,8 @@ struct LookedUp {
     /// Its index among the datasets that the pass reads.
     dataset: usize,
     is_valid: IsValid,
-    /// For `map_with`, the step that produced the dataset, named in the error if it is too large. `None` for a
-    /// broadcast join, whose small side always fits.
+    /// For `map_with`, the name of the step that produced the dataset. The error for a dataset that is too large
+    /// includes it. `None` for a broadcast join, whose small side always fits.
     step: Option<String>,
 }
 
@@ -35,8 +35,8 @@ impl Chain {
         let (chain, own) = (self.clone(), pass.clone());
         let load: Load = Box::new(move |parts, options, exec| {
             let slices = dataset::slices(parts);
-            // Stored datasets take at most a quarter of the job's memory, and the pass gets the rest. So a third of the
-            // pass's memory is at least a quarter of the job's.
+            // Limit the table to a third of the pass's memory. Stored datasets use at most a quarter of the job's
+            // memory and the pass gets the rest, so this limit is at least a quarter of the job's memory.
             let most = lookup::MAX_BYTES.min(options.memory / 3);
             match step.as_ref().filter(|_| Table::size(&slices) > most) {
                 Some(step) => Err(too_large(step, Size(most))),

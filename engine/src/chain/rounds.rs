@@ -11,7 +11,7 @@ pub(super) type IsStable = Arc<dyn Fn(&[u8], &[u8]) -> bool + Send + Sync>;
 
 /// How often [`Chain::repeat`](super::Chain::repeat) runs a step whose result has values of type `V`.
 ///
-/// If a step has not converged in its last round, the job reports a note and continues.
+/// If the step has still not converged after the maximum number of rounds, the job reports a note and continues.
 pub struct Rounds<V> {
     limit: steps::Repeat,
     is_stable: Option<IsStable>,
@@ -19,7 +19,7 @@ pub struct Rounds<V> {
 }
 
 impl<V: Value> Rounds<V> {
-    /// This many rounds.
+    /// Runs exactly this many rounds.
     pub fn exactly(rounds: u64) -> Self {
         Self::new(rounds, None, None)
     }
@@ -29,8 +29,9 @@ impl<V: Value> Rounds<V> {
         Self::new(most, Some(Until::Counter(counter.into())), None)
     }
 
-    /// Repeats until a round neither adds nor removes a key, and `is_stable` holds for each value before and after the
-    /// round, for at most `most` rounds. Unlike a counter, this check costs an extra shuffle per round.
+    /// Repeats until the result converges, for at most `most` rounds. It has converged if a round neither adds nor
+    /// removes a key, and `is_stable(before, after)` is true for every value. Unlike a counter, this check costs an
+    /// extra shuffle per round.
     pub fn until(is_stable: impl Fn(V::Ref<'_>, V::Ref<'_>) -> bool + Send + Sync + 'static, most: u64) -> Self {
         let is_stable: IsStable = Arc::new(move |before, after| {
             V::decode(before).zip(V::decode(after)).is_some_and(|(before, after)| is_stable(before, after))
@@ -47,7 +48,7 @@ impl<V: Value> Rounds<V> {
     }
 }
 
-/// [`Rounds`] without their type.
+/// [`Rounds`] with the value type erased.
 pub(super) struct Repeat {
     /// The step whose result the first round reads.
     pub(super) start: usize,

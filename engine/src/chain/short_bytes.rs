@@ -8,17 +8,17 @@ use crate::mem::hash::pack;
 use crate::mem::prefetch::prefetch;
 use crate::value::Stable;
 
-/// Maximum bytes of a value that is stored in place.
+/// Maximum length in bytes of a value that is stored inline.
 const INLINE: usize = 15;
-/// The last byte of a value that is not stored in place.
+/// Marks a value that is not inline, when it is the last byte of `Stored`.
 const ELSEWHERE: u64 = 0xff;
 
-/// Like [`Bytes`], but short values are stored in place, so that reducers do not miss the cache for each of them.
+/// Like [`Bytes`], but short values are stored inline, so that reducers avoid a cache miss for each value.
 pub(super) enum ShortBytes {}
 
 /// Two little-endian words. For an inline value, the last byte is its length, and the bytes before hold its content. If
-/// the last byte is [`ELSEWHERE`], the words are the value's address and length. An enum would be copied in pieces,
-/// which stalls the loads after it.
+/// the last byte is [`ELSEWHERE`], the words are the value's address and length. This is not an enum, because an enum
+/// would be copied with several small stores, which stall the loads that follow.
 #[derive(Clone, Copy)]
 pub(super) struct Stored([u64; 2]);
 

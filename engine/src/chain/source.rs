@@ -1,4 +1,5 @@
-//! What steps read: inputs of the job and results of earlier steps, as they are or through a map function.
+//! The sources of a chain's steps: inputs of the job and results of earlier steps, optionally passed through a map
+//! function.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -15,7 +16,8 @@ use crate::format::records::{self, DAMAGED};
 pub struct Input(pub(super) usize);
 
 impl Input {
-    /// The pairs that `map` emits for the chunks of this input. It may call [`App::map`](crate::app::App::map).
+    /// Returns a source that maps each chunk of this input to pairs. `map` may delegate to
+    /// [`App::map`](crate::app::App::map).
     pub fn map<V: Value>(self, map: impl Fn(&Chunk<'_>, &mut Pairs<'_, V>) + Send + Sync + 'static) -> Source<V> {
         Source::new(Origin::Input(self.0), Some(Arc::new(move |chunk, _, out| map(chunk, &mut out.typed()))), None)
     }
@@ -40,7 +42,7 @@ impl<V: Value> Dataset<V> {
         Self { step, values: PhantomData }
     }
 
-    /// The pairs that `map` emits for the pairs of this dataset.
+    /// Returns a source that passes each pair of this dataset through `map`.
     pub fn map<W: Value>(
         self,
         map: impl Fn(&[u8], V::Ref<'_>, &mut Pairs<'_, W>) + Send + Sync + 'static,
@@ -51,9 +53,9 @@ impl<V: Value> Dataset<V> {
 
     /// Like [`Dataset::map`], but `map` can also look up keys in `other`. This joins two datasets without sorting them.
     ///
-    /// Each machine holds all of `other` in memory, plus 20 bytes per pair. The job fails if that exceeds 4 GiB, or a
-    /// third of the memory that stored datasets leave to the pass. That third is at least a quarter of the job's
-    /// memory.
+    /// Each machine holds all of `other` in memory, plus 20 bytes per pair. The job fails if that exceeds 4 GiB or a
+    /// third of the pass's memory. A pass gets the job's memory minus the memory of stored datasets, so a third of that
+    /// is at least a quarter of the job's memory.
     pub fn map_with<L: Value, W: Value>(
         self,
         other: Dataset<L>,
@@ -134,7 +136,8 @@ impl Dataset<Bytes> {
     }
 }
 
-/// Maps a dataset with values of type `V`, and looks up keys in one with values of type `L`.
+/// Builds a map function that reads a dataset with values of type `V`, and looks up keys in another dataset with values
+/// of type `L`.
 pub(super) fn looking_up<V: Value, L: Value, W: Value>(
     map: impl Fn(&[u8], V::Ref<'_>, Lookup<'_, L>, &mut Pairs<'_, W>) + Send + Sync + 'static,
 ) -> Map {
@@ -170,7 +173,7 @@ impl<V: Value> Source<V> {
     }
 }
 
-/// The pairs of a dataset as they are.
+/// Uses a dataset as a source, without a map function.
 impl<V: Value> From<Dataset<V>> for Source<V> {
     fn from(dataset: Dataset<V>) -> Self {
         Self::new(Origin::Step(dataset.step), None, None)
@@ -184,11 +187,11 @@ pub(super) enum Origin {
     Step(usize),
 }
 
-/// A [`Source`] without its type.
+/// A [`Source`] with the value type erased.
 pub(super) struct Untyped {
     pub(super) origin: Origin,
     pub(super) map: Option<Map>,
-    /// The step in whose result `map` looks up keys.
+    /// The step whose result `map` uses as its lookup table.
     pub(super) lookup: Option<usize>,
     /// Checks the encoding of the values that reach the step, after `map`.
     pub(super) is_valid: IsValid,

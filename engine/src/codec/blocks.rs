@@ -1,5 +1,5 @@
-//! Hadoop's block format for snappy and LZ4. A block is the length of its content, then compressed pieces, each
-//! prefixed with its compressed length. Lengths are 32-bit and big-endian. There is no checksum.
+//! Hadoop's block format for snappy and LZ4. A block consists of its uncompressed length, followed by compressed
+//! pieces, each prefixed with its compressed length. Lengths are 32-bit and big-endian. There is no checksum.
 
 use std::io::{self, Read};
 
@@ -19,7 +19,7 @@ pub(super) struct Blocks<'s> {
     left: u64,
     piece: Vec<u8>,
     content: Vec<u8>,
-    /// Bytes of `content` that were returned.
+    /// Number of bytes of `content` that the caller has already read.
     given: usize,
 }
 

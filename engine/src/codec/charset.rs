@@ -16,15 +16,16 @@ const BLOCK: usize = 64 << 10;
 pub struct Encoding(&'static encoding_rs::Encoding);
 
 impl Encoding {
-    /// The encoding whose byte order mark begins `head`.
+    /// The encoding indicated by a byte order mark at the start of `head`, if there is one.
     pub(crate) fn marked(head: &[u8]) -> Option<Self> {
         encoding_rs::Encoding::for_bom(head).map(|(encoding, _)| Self(encoding))
     }
 
-    /// Detects UTF-16 without a byte order mark: every other byte at the start is NUL, as in ASCII text.
+    /// Detects UTF-16 without a byte order mark. Relies on the text beginning with ASCII characters, for which every
+    /// other byte is NUL.
     pub(crate) fn guessed(head: &[u8]) -> Option<Self> {
-        /// Minimum and maximum number of characters to examine. A shorter match may be binary data, and characters
-        /// after the maximum need not be ASCII.
+        /// Minimum and maximum number of characters to examine. Binary data could match a shorter sequence by chance.
+        /// The maximum allows non-ASCII characters later in the text.
         const MIN_PAIRS: usize = 4;
         const MAX_PAIRS: usize = 32;
         let pairs = head.as_chunks::<2>().0;
@@ -69,10 +70,11 @@ pub(crate) struct Recoded<R> {
     /// `raw[start..]` is not converted yet.
     start: usize,
     text: Vec<u8>,
-    /// Bytes of `text` that were returned.
+    /// Number of bytes of `text` that the caller has already read.
     given: usize,
     ended: bool,
-    /// This input's number, and the lowest number of any input with bytes that its encoding does not define.
+    /// This input's number, and a shared atomic that records the lowest-numbered input with bytes that are invalid in
+    /// its encoding.
     malformed: (u32, Arc<AtomicU32>),
 }
 

@@ -1,5 +1,5 @@
-//! The decoder of compressed inputs. It joins the frames of a file, decides what may follow a frame, and turns every
-//! defect into an [`Error`] with its offset.
+//! The decoder of compressed inputs. It concatenates the frames of a file, checks the data that follows each frame, and
+//! reports any defect as an [`Error`] with its offset.
 
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -24,10 +24,10 @@ const BGZF_HEADER_LEN: usize = 18;
 
 /// Reads the decompressed content of all frames of a compressed file, one after another.
 ///
-/// The end is reported only after the last frame is complete and its checksums match. A truncated or empty file is an
-/// error, and so is any data after a frame that is not another frame. Zero bytes after the last gzip member are
-/// accepted as padding, as GNU gzip does. The LZ4 format leaves checksums to the writer (the `lz4` tool writes one); in
-/// frames without them a flipped byte can go undetected.
+/// The end is reported only after the last frame is complete and its checksums match. A truncated file is an error, and
+/// so is an empty file, except in Hadoop's block format. Data after a frame that is not another frame is an error too,
+/// but zero bytes after the last gzip member are accepted as padding, as GNU gzip does. Checksums are optional in the
+/// LZ4 format (the `lz4` tool writes one), so in LZ4 frames without them a corrupt byte can go undetected.
 ///
 /// Memory is bounded by the format: 128 MiB of window for zstd
 /// ([`ZSTD_WINDOW_LOG_MAX`](super::ZSTD_WINDOW_LOG_MAX)), 32 MiB for the blocks of Hadoop, 13 MiB for lz4, 4 MiB for
@@ -35,17 +35,18 @@ const BGZF_HEADER_LEN: usize = 18;
 ///
 /// # Errors
 ///
-/// [`Read::read`] gives an [`io::Error`] around an [`Error`]; its kind is `UnexpectedEof` for a truncated file,
-/// `InvalidData` for corrupt data or trailing garbage, `Unsupported` for an unsupported feature, or the kind of the
-/// failed read. Every later call gives the same error.
+/// [`Read::read`] returns an [`io::Error`] that wraps an [`Error`]. Its kind is `UnexpectedEof` for a truncated file,
+/// `InvalidData` for corrupt data or trailing garbage, and `Unsupported` for an unsupported feature. If the underlying
+/// read fails, its error kind is kept. Every later call returns the same error.
 pub struct Decoder<'s> {
     codec: Box<dyn Codec<'s> + 's>,
     kind: Compression,
     name: Arc<str>,
     state: State,
-    /// Whether the last frame was a block of bgzip with content.
+    /// Whether the last frame was a non-empty bgzip block. If so, bgzip's end mark, an empty block, should still
+    /// follow.
     awaits_end_mark: bool,
-    /// Called if the file ends after such a block, without bgzip's end mark.
+    /// Called if a bgzip file ends without its end mark.
     unmarked_end: Box<dyn Fn() + Send + 's>,
 }
 
@@ -53,13 +54,13 @@ enum State {
     /// Nothing was read yet.
     Fresh,
     Within,
-    /// At least one frame is complete.
+    /// Between two frames, or after the last frame.
     Between,
     Ended,
     Failed(Error),
 }
 
-/// What follows at a frame boundary.
+/// The kind of data that follows a frame boundary.
 enum Next {
     Frame,
     Skippable,
@@ -74,15 +75,15 @@ impl<'s> Decoder<'s> {
     ///
     /// # Errors
     ///
-    /// Only if the codec cannot be set up; `inner` is not read yet.
+    /// Fails only if the codec cannot be initialised. Nothing is read from `inner` yet.
     pub fn new(kind: Compression, inner: Box<dyn Read + Send + 's>, name: Arc<str>) -> io::Result<Self> {
         let (codec, unmarked_end) = (codec(kind, Compressed::new(inner), None)?, Box::new(|| ()));
         Ok(Self { codec, kind, name, state: State::Fresh, awaits_end_mark: false, unmarked_end })
     }
 
-    /// Creates a decoder that also accepts long zstd windows, as long as they fit into `windows`. It calls
-    /// `unmarked_end` if a bgzip file lacks its end mark. That is not an error, because early versions of bgzip wrote
-    /// no end mark.
+    /// Creates a decoder that also accepts zstd windows above 128 MiB, as long as they fit into the memory budget
+    /// `windows`. It calls `unmarked_end` if a bgzip file lacks its end mark. That is not an error, because early
+    /// versions of bgzip wrote no end mark.
     pub(crate) fn within(
         kind: Compression,
         inner: Box<dyn Read + Send + 's>,
@@ -134,7 +135,8 @@ impl<'s> Decoder<'s> {
                 self.skip_frame()?;
                 self.state = State::Between;
             }
-            // Hadoop writes an empty file for a part without records.
+            // An empty file is truncated, except in Hadoop's block format: Hadoop writes one for a part without
+            // records.
             Next::End if fresh && !matches!(self.kind, Compression::Snappy | Compression::Lz4Blocks) => {
                 return Err(self.truncated());
             }
@@ -167,7 +169,7 @@ impl<'s> Decoder<'s> {
         let head = self.codec.compressed().peek(SKIPPABLE_HEADER_LEN);
         let len = head.map(|head| match *head {
             [_, _, _, _, a, b, c, d] => u64::from(u32::from_le_bytes([a, b, c, d])),
-            // The file ends inside the header: skip far enough to be reported as truncated.
+            // The file ends inside the header. Use a huge length, so that the skip fails and reports truncation.
             _ => u64::from(u32::MAX),
         });
         let len = len.map_err(|error| self.codec_error(&error))?;
@@ -210,7 +212,7 @@ impl<'s> Decoder<'s> {
         }
         let cause = lz4::cause(error).unwrap_or_else(|| error.to_string().to_lowercase());
         if self.kind == Compression::Zstd && cause.contains("too much memory") {
-            // The crate gives zstd's error only as text. A test pins the wording.
+            // The zstd crate exposes this error only as text. A test checks that the wording has not changed.
             return self.unsupported(
                 "a zstd frame with a window over 128 MiB",
                 "recompress the file with 'zstd --long=27' or a smaller window",
@@ -231,7 +233,7 @@ impl<'s> Decoder<'s> {
 
     fn truncated(&mut self) -> Error {
         let compressed = self.codec.compressed();
-        // Bytes that were peeked but not consumed also belong to the file's length.
+        // The error reports the file's length, so add the bytes that were peeked but not consumed.
         let unread = compressed.peek(SKIPPABLE_HEADER_LEN).map_or(0, <[u8]>::len);
         Error::Truncated {
             name: Arc::clone(&self.name),
@@ -276,13 +278,13 @@ fn recognise(kind: Compression, head: &[u8]) -> Next {
         // The low four bits are the compression method, always 8. The high bits encode the window size.
         Compression::Deflate if head.first().is_some_and(|byte| byte & 15 == 8) => &[],
         Compression::Deflate => &[0x78],
-        // Each block begins with its length.
+        // These formats have no magic number: a block begins with its length.
         Compression::Snappy | Compression::Lz4Blocks => &[],
     };
     let skippable = matches!(kind, Compression::Zstd | Compression::Lz4);
     match head {
         [] => Next::End,
-        // A partial magic number counts as a frame, which is then reported as truncated.
+        // Treat a partial magic number as the start of a frame. Decoding it then reports truncation.
         _ if starts_alike(head, magic) => Next::Frame,
         [0, ..] if kind == Compression::Gzip => Next::Padding,
         [0x50..=0x5f, tail @ ..] if skippable && starts_alike(tail, SKIPPABLE_MAGIC_TAIL) => Next::Skippable,
@@ -291,8 +293,8 @@ fn recognise(kind: Compression, head: &[u8]) -> Next {
     }
 }
 
-/// Whether a gzip member is a block of bgzip, other than the empty one of 28 bytes that ends a file (SAM specification,
-/// section 4.1). The extra field `BC` holds the block's size minus 1.
+/// Whether a gzip member is a non-empty bgzip block (SAM specification, section 4.1). The extra field `BC` holds the
+/// block's size minus 1. The empty block that ends a bgzip file has 28 bytes.
 fn is_bgzip_content(head: &[u8]) -> bool {
     matches!(*head, [_, _, _, 4, .., 6, 0, b'B', b'C', 2, 0, low, high] if u16::from_le_bytes([low, high]) > 27)
 }

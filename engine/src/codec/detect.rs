@@ -1,11 +1,12 @@
-//! Detects the codec of a file by its magic number. The file extension decides only for formats without one.
+//! Detects the codec of a file by its magic number. The file extension is only a fallback, mainly for formats that have
+//! no magic number.
 
 use std::path::Path;
 
 use super::Compression;
 use super::decode::{BZIP2_MAGIC, GZIP_MAGIC, LZ4_LEGACY_MAGIC, LZ4_MAGIC, LZW_MAGIC, ZSTD_MAGIC};
 
-/// Number of bytes at the start of a file that [`detect`] examines. The last magic number is that of tar, at byte 257.
+/// Number of bytes at the start of a file that [`detect`] examines. It must cover tar's magic number at offset 257.
 pub const HEAD: usize = 512;
 
 /// Compression method of gzip, and the flags that must be zero (RFC 1952, section 2.3).
@@ -29,8 +30,8 @@ pub struct Foreign {
 pub(crate) const XZ: Foreign = Foreign { format: "xz data", unpacker: "xz -d" };
 pub(crate) const PARQUET: Foreign = Foreign { format: "a Parquet file", unpacker: "parquet-tools cat" };
 
-/// Other formats with a magic number: its offset and bytes, then the fields of `Foreign`. Supported text never
-/// contains one.
+/// Other formats with a magic number. Each entry has the offset and the bytes of the magic number, then the fields of
+/// `Foreign`. None of these magic numbers occurs in text of a supported encoding.
 static FOREIGN: [(usize, &[u8], &str, &str); 29] = [
     (0, b"\xfd7zXZ\0", XZ.format, XZ.unpacker),
     (0, b"\x89LZO\0\r\n\x1a\n", "lzop data", "lzop -d"),
@@ -63,15 +64,15 @@ static FOREIGN: [(usize, &[u8], &str, &str); 29] = [
     (0, b"\xff\xfe\0\0", "UTF-32 text", "iconv -f UTF-32 -t UTF-8"),
 ];
 
-/// Formats whose magic number could also begin a line of text.
+/// Formats whose magic number is printable ASCII, so that a text file could begin with it too.
 static LETTERS: [(&[u8], Foreign); 3] = [
     (b"PAR1", PARQUET),
     (b"PARE", Foreign { format: "an encrypted Parquet file", unpacker: "pyarrow.parquet.read_table" }),
     (b"ORC", Foreign { format: "an ORC file", unpacker: "pyarrow.orc.read_table" }),
 ];
 
-/// Unsupported formats without a magic number, or whose files may be truncated before it: file extension, then the
-/// fields of `Foreign`.
+/// Unsupported formats that are detected by extension, because they have no magic number or a truncated file may lack
+/// it. Each entry has the extension, then the fields of `Foreign`.
 static FOREIGN_NAMES: [(&str, &str, &str); 10] = [
     ("7z", "a 7z archive", "7z x"),
     ("tar", "a tar archive", "tar -xf"),
@@ -85,8 +86,8 @@ static FOREIGN_NAMES: [(&str, &str, &str); 10] = [
     ("xlsx", "a spreadsheet", "soffice --headless --convert-to csv"),
 ];
 
-/// Binary formats that are common among text files in source and document folders. They cause a note, but do not fail
-/// the job.
+/// Binary formats that are often found next to text files, in folders of source code or documents. Such an input causes
+/// a note, but does not fail the job.
 static MEDIA: [(&[u8], &str); 7] = [
     (b"%PDF-", "a PDF document"),
     (b"\x89PNG\r\n", "a PNG image"),
@@ -102,8 +103,8 @@ pub(crate) fn media(head: &[u8]) -> Option<&'static str> {
     MEDIA.iter().find(|(mark, _)| head.starts_with(mark)).map(|(_, format)| *format)
 }
 
-/// The codec of an input that begins with `head`, of which [`HEAD`] bytes are enough. `None` if the input is not
-/// compressed, even if its extension names a codec.
+/// Detects the codec of an input from its first bytes, `head`. At most [`HEAD`] bytes are needed. Returns `None` if the
+/// input is not compressed, even if its extension suggests a codec.
 ///
 /// # Errors
 /// Returns the format if it is unsupported.
@@ -116,7 +117,7 @@ pub fn detect(name: &Path, head: &[u8]) -> Result<Option<Compression>, Foreign> 
     let extension = name.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
     let foreign = FOREIGN_NAMES.iter().find(|(name, ..)| extension.eq_ignore_ascii_case(name));
     if let Some(&(_, mark, format, unpacker)) = FOREIGN.iter().find(|(at, mark, ..)| begins(*at, mark)) {
-        // Spreadsheets are zip archives too.
+        // Spreadsheets such as .xlsx are zip archives, so prefer the format that the extension indicates.
         let named = foreign.filter(|_| mark == ZIP_MAGIC).map(|&(_, format, unpacker)| Foreign { format, unpacker });
         return Err(named.unwrap_or(Foreign { format, unpacker }));
     }
@@ -139,7 +140,7 @@ pub fn detect(name: &Path, head: &[u8]) -> Result<Option<Compression>, Foreign> 
         (None, None) if matches!(head, [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..]) => Ok(Some(Compression::Zstd)),
         (None, None) => Ok(None),
         _ if is_whole_text => Ok(None),
-        // compress(1) always writes its magic number, and other formats use the extension .z too.
+        // Not LZW: compress(1) always writes its magic number, and other formats use the extension .z too.
         (Some(Compression::Lzw), _) if !head.is_empty() => Ok(None),
         (_, Some(&(_, format, unpacker))) => Err(Foreign { format, unpacker }),
         // Hadoop's block format has the extension .lz4 too. It begins with a length below 16 MiB, so its first byte is
@@ -149,8 +150,8 @@ pub fn detect(name: &Path, head: &[u8]) -> Result<Option<Compression>, Foreign> 
     }
 }
 
-/// The codec whose magic number begins the data. Text never begins with a magic number: each contains control
-/// characters or bytes that are not UTF-8, except bzip2's, which is ten bytes long.
+/// Detects a codec by the magic number at the start of `head`. Text is not mistaken for a magic number: each contains
+/// control characters or invalid UTF-8, except for bzip2's, which is ten bytes long.
 fn marked(head: &[u8]) -> Option<Compression> {
     let byte = |at: usize| head.get(at).copied().unwrap_or_default();
     match head {
@@ -165,7 +166,8 @@ fn marked(head: &[u8]) -> Option<Compression> {
         {
             Some(Compression::Bzip2)
         }
-        // zlib at its default level. The headers of other levels could begin a line of text.
+        // zlib at its default level. The headers of other levels are not matched here, because text could begin with
+        // the same bytes.
         [0x78, 0x9c, ..] => Some(Compression::Deflate),
         _ => None,
     }
@@ -179,8 +181,8 @@ pub(crate) fn may_be_marked(head: &[u8]) -> bool {
         && marks.into_iter().chain([&b"PAR1"[..]]).chain(FOREIGN.iter().filter(|f| f.0 == 0).map(|f| f.1)).any(begins)
 }
 
-/// Whether these first bytes are text in UTF-8, in a legacy encoding or in UTF-16 with a byte order mark. Other than in
-/// UTF-16, text has no control characters except white space and escape sequences.
+/// Whether `head` looks like text: UTF-8, a legacy encoding, or UTF-16 with a byte order mark. Except in UTF-16, the
+/// only control characters allowed are white space and ESC.
 fn is_text(head: &[u8]) -> bool {
     let is_control = |byte: &u8| matches!(byte, 0..=8 | 14..=26 | 28..=31 | 127);
     head.starts_with(b"\xff\xfe") || head.starts_with(b"\xfe\xff") || !head.iter().any(is_control)

@@ -1,5 +1,6 @@
 //! The encoder of compressed outputs. It writes one stream per file: a gzip member, a zlib or bzip2 stream, or a zstd
-//! frame. The same content gives the same bytes on every run, and a file that was not finished has no valid end.
+//! frame. The same content gives the same bytes on every run. An unfinished file lacks the end of its stream, so
+//! readers detect that it is truncated.
 
 use std::io::{self, Write};
 
@@ -11,12 +12,13 @@ use super::Compression;
 /// Level of gzip outputs. On English text it is 1.6 times as fast as the usual level 6 and writes 5 % more bytes; level
 /// 1 would write 50 % more.
 const GZIP_LEVEL: u32 = 3;
-/// Level of zlib outputs, Hadoop's default. The headers of other levels could begin a line of text, so readers do not
-/// recognise them.
+/// Compression level of zlib outputs, which is Hadoop's default. Only this level's header is reliably detected as a
+/// magic number: text could begin with the same bytes as the headers of other levels.
 const ZLIB_LEVEL: u32 = 6;
-/// Bytes that a zlib encoder gets at a time. At this level, its output depends on how its input is divided.
+/// Number of bytes passed to the zlib encoder per write. At this level the compressed bytes depend on the sizes of the
+/// writes, so a fixed size keeps the output deterministic.
 const ZLIB_BLOCK: usize = 64 << 10;
-/// Level of zstd outputs, the tool's own default.
+/// Compression level of zstd outputs, which is the default of the `zstd` tool.
 const ZSTD_LEVEL: i32 = 3;
 
 /// A writer that compresses its input and writes the result to `W`.
@@ -33,12 +35,12 @@ enum Stream<W: Write> {
 }
 
 impl<W: Write> Encoder<W> {
-    /// An encoder that writes to `inner`, in chunks of some 32 KiB or more.
+    /// Creates an encoder that writes to `inner`, in chunks of about 32 KiB or more.
     ///
     /// # Errors
     ///
-    /// `Unsupported` for codecs that are only read; otherwise only if the codec cannot be set up. Nothing is written
-    /// yet.
+    /// Fails with `Unsupported` for codecs that can only be decoded. Otherwise fails only if the codec cannot be
+    /// initialised. Nothing is written yet.
     pub fn new(kind: Compression, inner: W) -> io::Result<Self> {
         let inner = Gate(Some(inner));
         Ok(Self(match kind {
@@ -115,7 +117,7 @@ impl<W: Write> Drop for Encoder<W> {
     }
 }
 
-/// A zlib encoder that gets its input in equal blocks.
+/// A zlib encoder that buffers its input into blocks of a fixed size.
 struct ZlibBlocks<W: Write> {
     encoder: ZlibEncoder<Gate<W>>,
     block: Vec<u8>,

@@ -98,8 +98,8 @@ struct Zstd<'s> {
 /// Base-2 logarithm of the largest window that zstd writes.
 const LONGEST_WINDOW_LOG: u32 = 31;
 
-/// Window size in bytes of a frame with this header (RFC 8878, section 3.1.1.1). A frame of one segment has its whole
-/// content in the window.
+/// Window size in bytes of a frame with this header (RFC 8878, section 3.1.1.1). A single-segment frame needs a window
+/// for its whole content, so this returns `u64::MAX` for it.
 fn zstd_window(header: &[u8]) -> u64 {
     match *header {
         [.., flags, size] if flags & 0x20 == 0 => (8 + u64::from(size & 7)) << (7 + (size >> 3)),
@@ -162,7 +162,8 @@ impl<'s> Bzip2<'s> {
         Self { decoder: bzip2::Decompress::new(false), compressed, ended: true }
     }
 
-    /// Decodes once. Returns the number of compressed bytes read, the number of bytes written, and the status.
+    /// Makes one call to the decoder. Returns the number of compressed bytes read, the number of bytes written, and the
+    /// status.
     fn step(decoder: &mut bzip2::Decompress, input: &[u8], out: &mut [u8]) -> io::Result<(u64, u64, bzip2::Status)> {
         let (taken, given) = (decoder.total_in(), decoder.total_out());
         let status =

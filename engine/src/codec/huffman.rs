@@ -1,5 +1,5 @@
-//! Lookup tables for the Huffman codes of deflate (RFC 1951, sections 3.2.2 and 3.2.5). `inflate` uses them
-//! for the codes that the table of `phrase` lacks.
+//! Lookup tables for the Huffman codes of deflate (RFC 1951, sections 3.2.2 and 3.2.5). `inflate` falls back to them
+//! for codes that the faster table in `phrase` cannot decode.
 //!
 //! The next bits of the input are an index into a table. The entry there holds the decoded symbol and its length in
 //! bits, including extra bits. The rare codes that are longer than the index take a second lookup.
@@ -7,14 +7,15 @@
 /// Longest code, in bits.
 const LONGEST: usize = 15;
 
-/// The decoded form of a code. From the low bits up: 8 bits for the length of the code with its extra bits, 6 for the
-/// length of the code, 2 for flags, and 16 for a value, to which the extra bits are added.
+/// A table entry: the decoded form of a code. Its bit fields, from the lowest: the length of the code with its extra
+/// bits (8 bits), the length of the code alone (6), flags (2), and a base value to which the extra bits are added (16).
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Entry(u32);
 
 impl Entry {
     const LITERAL: u32 = 1 << 14;
-    /// Neither a literal nor a length or distance.
+    /// Marks a "rare" entry, which is not a literal, a length or a distance: the end of a block, an invalid code or a
+    /// link.
     const RARE: u32 = 1 << 15;
     /// Links to the second-level table. The value is the index at which the entries for the remaining bits begin.
     const LINK: u32 = Self::RARE | Self::LITERAL;
@@ -25,7 +26,7 @@ impl Entry {
         Self((value as u32) << 16 | flags | extra_bits as u32)
     }
 
-    /// A symbol of the alphabet of literals and lengths.
+    /// The entry for a symbol of deflate's literal/length alphabet.
     pub(super) fn literal_or_length(symbol: usize) -> Self {
         match symbol {
             0..256 => Self::new(Self::LITERAL, symbol, 0),
@@ -40,7 +41,7 @@ impl Entry {
         }
     }
 
-    /// A symbol of the alphabet of distances.
+    /// The entry for a symbol of deflate's distance alphabet.
     pub(super) fn distance(symbol: usize) -> Self {
         match symbol {
             0..4 => Self::new(0, symbol + 1, 0),
@@ -49,12 +50,12 @@ impl Entry {
         }
     }
 
-    /// A symbol that decodes to its own number.
+    /// An entry whose value is the symbol itself.
     pub(super) fn plain(symbol: usize) -> Self {
         Self::new(Self::LITERAL, symbol, 0)
     }
 
-    /// Valid only if the entry is not rare.
+    /// Whether the entry is a literal. Meaningful only if `is_rare` is false.
     #[inline(always)]
     pub(super) fn is_literal(self) -> bool {
         self.0 & Self::LITERAL != 0
@@ -86,15 +87,15 @@ impl Entry {
         (self.0 >> 16) as usize
     }
 
-    /// The length or distance. `bits` must begin with the code. `low_bits(word, n)` must return the lowest bits of
-    /// `word`; the low byte of `n` is their number.
+    /// Decodes the length or distance, including its extra bits. `bits` must begin with the code. `low_bits(word, n)`
+    /// must return the lowest `n & 0xff` bits of `word`.
     #[inline(always)]
     pub(super) fn value(self, bits: u64, low_bits: impl Fn(u64, u32) -> u64) -> usize {
         self.base() + low_bits(bits, self.0).wrapping_shr(self.0 >> 8) as usize
     }
 }
 
-/// The symbols of a Huffman code, except the rare ones, grouped by code length. Each has its bit pattern and its entry.
+/// The symbols of a Huffman code as (bit pattern, entry), grouped by code length. Rare entries are left out.
 #[derive(Default)]
 pub(super) struct Code([[Vec<(usize, Entry)>; 2]; LONGEST + 1]);
 
@@ -103,13 +104,13 @@ impl Code {
         &self.0[len][1]
     }
 
-    /// The lengths or the distances.
+    /// The length or distance symbols whose codes have `len` bits.
     pub(super) fn numbers(&self, len: usize) -> &[(usize, Entry)] {
         &self.0[len][0]
     }
 }
 
-/// The table of a code. `SIZE` is a power of two.
+/// The lookup table of a Huffman code. `SIZE` is the number of first-level entries, a power of two.
 pub(super) struct Table<const SIZE: usize> {
     first: [Entry; SIZE],
     second: Vec<Entry>,

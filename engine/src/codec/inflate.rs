@@ -1,8 +1,8 @@
-//! Decodes a deflate stream (RFC 1951). One thread must decode all of a file, so this is the bottleneck of a job over
-//! one large `.gz`. `gzip` parses the header and trailer around the stream.
+//! Decodes a deflate stream (RFC 1951). A stream cannot be decoded in parallel, so this is the bottleneck of a job that
+//! reads one large `.gz` file. `gzip` parses the header and trailer around the stream.
 //!
 //! Each step decodes into a buffer of fixed size, which begins with the last 32 KiB of earlier output. Both the input
-//! and the buffer have slack, so that bits are loaded and matches copied in whole words.
+//! and the buffer have spare bytes at their end, so that bits can be loaded and matches copied in whole words.
 
 use std::hint::{cold_path, select_unpredictable};
 use std::io::{self, BufRead};
@@ -15,7 +15,7 @@ use crate::mem::isa::Isa;
 
 /// Longest distance of a match, in bytes.
 const WINDOW: usize = 32 << 10;
-/// A step ends once the buffer holds this many bytes. Few enough for the L2 cache.
+/// A step ends once the buffer holds this many bytes. Small enough to fit in the L2 cache.
 const FULL: usize = WINDOW + (128 << 10);
 /// Number of bytes that are copied at a time.
 const WORD: usize = 32;
@@ -31,7 +31,8 @@ pub(super) struct Inflater {
     literals: Table<{ 1 << 11 }>,
     distances: Table<{ 1 << 9 }>,
     phrases: Phrases,
-    /// The code that a block header uses for the code lengths of the other two tables.
+    /// The Huffman table that decodes the code lengths in a block header. These lengths define `literals` and
+    /// `distances`.
     lengths: Table<{ 1 << 7 }>,
     /// Number of bytes that were decoded since the tables were filled.
     coded: usize,
@@ -43,15 +44,15 @@ pub(super) struct Inflater {
     next: Next,
     /// Whether the current block is the last.
     is_last: bool,
-    /// Number of bits of the next input byte that were used.
+    /// Number of bits already consumed from the next input byte.
     used_bits: usize,
 }
 
-/// What the input continues with.
+/// The next element of the stream.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Next {
     Header,
-    /// This many bytes that are not compressed.
+    /// The rest of an uncompressed block, with this many bytes.
     Stored(usize),
     Codes,
     End,
@@ -81,8 +82,8 @@ impl Inflater {
         (self.len, self.next, self.used_bits) = (0, Next::Header, 0);
     }
 
-    /// Decodes the next bytes and returns their number. It is 0 only at the end of the stream; the input then continues
-    /// with the byte after it.
+    /// Decodes more of the stream, and returns the number of bytes produced. Returns 0 only at the end of the stream.
+    /// The input is then positioned at the first byte after the stream.
     pub(super) fn decode(&mut self, compressed: &mut Compressed<'_>) -> io::Result<usize> {
         if self.len >= FULL {
             self.buffer.copy_within(self.len - WINDOW..self.len, 0);
@@ -139,7 +140,8 @@ impl Inflater {
                     Err("invalid length of a block")
                 };
             }
-            // Keep the tables: a log that is flushed after each line has one such block per line.
+            // The tables already hold the fixed codes. Not rebuilding them matters for logs that are flushed after each
+            // line, which have one such block per line.
             1 if self.has_fixed_codes => return Ok(Next::Codes),
             1 => {
                 for (symbols, len) in [(0..288, 8), (144..256, 9), (256..280, 7), (288..320, 5)] {
@@ -157,8 +159,8 @@ impl Inflater {
         if !is_valid {
             return Err(INVALID_LENGTHS);
         }
-        // Estimate the block's length from the previous block. Assume all buffered input for the first block, and for
-        // the fixed codes, whose tables may serve many blocks.
+        // Estimate the block's decoded size from the previous block. Estimate it from all buffered input instead for
+        // the first block, and for fixed codes, whose tables may be reused by many blocks.
         let bytes = match std::mem::take(&mut self.coded) {
             before @ 1.. if !self.has_fixed_codes => before,
             _ => 4 * bits.input.len(),
@@ -178,7 +180,8 @@ impl Inflater {
     #[cfg(target_arch = "x86_64")]
     #[target_feature(enable = "avx2,bmi1,bmi2")]
     fn codes_avx2(&mut self, input: &mut Bits<'_>) -> Step {
-        // Call `bzhi` directly: the compiler would mask the count, which the instruction does not need.
+        // Call `bzhi` directly. Otherwise the compiler masks the bit count first, although the instruction ignores its
+        // upper bits.
         self.codes(input, |word, n| std::arch::x86_64::_bzhi_u64(word, n))
     }
 
@@ -194,11 +197,12 @@ impl Inflater {
             if len >= FULL || bits.loaded > end {
                 break Ok(Some(Next::Codes));
             }
-            // A refill counts at least 56 bits, and a length and a distance take at most 48. All 64 bits of the word
-            // are loaded, so enough remain for the next table index.
+            // After a refill, `count` is at least 56, and a length and a distance consume at most 48 bits. A refill
+            // loads all 64 bits of `word`, so at least 16 valid bits remain for the next table index.
             bits.refill_from(bits.input[bits.loaded..].first_chunk().copied().unwrap_or_default());
-            // A branch on literals or match would be unpredictable, so always write both. A match overwrites the
-            // literals. For literals, the copy puts arbitrary bytes after them, which later output overwrites.
+            // Whether a phrase is literals or a match is unpredictable, so avoid a branch: always write the literals
+            // and then do a copy. For a match, the copy overwrites the literals. For literals, the copy puts garbage
+            // after them, which later output overwrites.
             let distance = phrase.distance(bits.word, low_bits);
             let (to, distance) = select_unpredictable(phrase.is_literal(), (len + 2, len), (len, distance));
             let next = phrases.get(bits.word >> phrase.bits());
@@ -209,7 +213,8 @@ impl Inflater {
                 (len, phrase) = (len + phrase.length(), next);
                 continue;
             }
-            // The phrase is rare, overlaps its source, or begins before the data.
+            // Slow path: the phrase table cannot decode the input, or the match overlaps its source or begins before
+            // the start of the data.
             cold_path();
             let (entry, length) = bits.symbol(literals, low_bits);
             if entry.is_rare() {
@@ -243,7 +248,7 @@ const INVALID_LENGTHS: &str = "invalid lengths of codes";
 #[inline(always)]
 fn repeat(buffer: &mut [u8; BUFFER], from: usize, mut to: usize, length: usize) {
     let end = to + length;
-    // Each copy doubles the repetitions that lie between the source and the destination.
+    // The match overlaps its source. Each copy doubles the repeated pattern, until it is a word long.
     while to - from < WORD && to < end {
         buffer.copy_within(from..from + WORD, to);
         to += to - from;
@@ -255,7 +260,8 @@ fn repeat(buffer: &mut [u8; BUFFER], from: usize, mut to: usize, length: usize) 
     }
 }
 
-/// Reads the lengths of a block's codes for literals and lengths, and for distances (section 3.2.7).
+/// Reads the code lengths from a dynamic block's header (section 3.2.7). Returns the lengths of the literal/length
+/// codes, and the lengths of the distance codes.
 fn code_lengths<'l>(
     bits: &mut Bits<'_>,
     table: &mut Table<{ 1 << 7 }>,
@@ -284,13 +290,13 @@ fn code_lengths<'l>(
     Some(lengths.split_at(literals))
 }
 
-/// Reads bits, the lowest of each byte first. Zeros follow the input.
+/// A bit reader that starts at the lowest bit of each byte. Reading past the end of the input yields zeros.
 #[derive(Clone, Copy)]
 struct Bits<'i> {
     input: &'i [u8],
-    /// Number of bytes whose bits were counted in `count`.
+    /// Number of input bytes that have been fully loaded into `word`.
     loaded: usize,
-    /// The next bits.
+    /// The next unread bits, starting at the lowest bit.
     word: u64,
     count: u8,
 }
@@ -302,7 +308,7 @@ impl<'i> Bits<'i> {
         bits
     }
 
-    /// Number of bits that were used.
+    /// Number of bits consumed so far.
     fn position(&self) -> usize {
         8 * self.loaded - self.count as usize
     }
@@ -328,7 +334,8 @@ impl<'i> Bits<'i> {
         self.count -= n;
     }
 
-    /// The entry of the next code, and its value with the extra bits. The word must hold them.
+    /// Consumes the next code and its extra bits, and returns its entry and value. `word` must already hold all of
+    /// these bits.
     #[inline(always)]
     fn symbol<const SIZE: usize>(&mut self, table: &Table<SIZE>, low_bits: impl Fn(u64, u32) -> u64) -> (Entry, usize) {
         let entry = table.get(self.word);
@@ -346,13 +353,13 @@ impl<'i> Bits<'i> {
     }
 }
 
-/// Fewer than eight bytes, with zeros after them.
+/// Pads fewer than eight bytes with zeros.
 #[cold]
 fn padded(bytes: &[u8]) -> [u8; 8] {
     std::array::from_fn(|i| bytes.get(i).copied().unwrap_or(0))
 }
 
-/// The lowest bits of a word. The low byte of `n` is their number, less than 64.
+/// The lowest `n & 0xff` bits of `word`. That count must be less than 64.
 #[inline(always)]
 fn low_bits(word: u64, n: u32) -> u64 {
     word & !u64::MAX.wrapping_shl(n)

@@ -90,8 +90,8 @@ impl<'s> Compressed<'s> {
     }
 }
 
-/// An error for the codec to pass on. Its kind is `Other`: some codecs treat a failed read of kind `UnexpectedEof` as a
-/// regular end.
+/// Wraps a read failure for the codec to propagate. The kind is always `Other`, because some codecs would treat an
+/// error of kind `UnexpectedEof` as a normal end of file.
 fn stand_in(failure: &Arc<io::Error>) -> io::Error {
     io::Error::other(Arc::clone(failure))
 }

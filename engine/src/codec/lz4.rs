@@ -1,5 +1,6 @@
-//! LZ4 frames. The crate's decoder treats the end of the file inside a frame as a regular end. A [`Walker`] beneath it
-//! therefore follows the frame's fields and knows whether the frame is complete.
+//! Decodes LZ4 frames. The decoder of `lz4_flex` treats a file that ends inside a frame as complete. To detect such
+//! truncation, the decoder reads through a [`Walker`], which tracks the frame's fields and knows whether the frame has
+//! ended.
 //!
 //! A frame (LZ4 frame format 1.6) has these fields: magic number, flags, rest of the descriptor, blocks with their
 //! sizes before them, a size of zero as the end mark, content checksum.
@@ -27,8 +28,8 @@ impl<'s> Codec<'s> for Lz4<'s> {
 
     fn open_frame(&mut self) -> io::Result<()> {
         let compressed = mem::take(self.compressed());
-        // A new decoder for each frame: the crate's decoder keeps its buffers, and fails an assertion if the next frame
-        // has another block size.
+        // Create a new decoder for each frame. The decoder of `lz4_flex` reuses its buffers, and fails an assertion if
+        // the next frame has a different block size.
         *self = Self::new(compressed);
         self.0.get_mut().enter(Field::Magic, 4);
         Ok(())
@@ -49,7 +50,7 @@ impl<'s> Codec<'s> for Lz4<'s> {
     }
 }
 
-/// Describes an error of the crate's decoder. `None` for any other error.
+/// Describes an error of the `lz4_flex` decoder. `None` for any other error.
 pub(super) fn cause(error: &io::Error) -> Option<String> {
     let error = error.get_ref()?.downcast_ref::<FrameError>()?;
     Some(match error {
@@ -82,17 +83,18 @@ enum Field {
     BlockSize,
     Block,
     ContentChecksum,
-    /// The frame is over.
+    /// The frame is complete.
     Done,
 }
 
-/// Passes on a frame's bytes, at most one field per read.
+/// A reader that forwards a frame's bytes and tracks which field they belong to. Each read returns bytes of only one
+/// field.
 struct Walker<'s> {
     compressed: Compressed<'s>,
     field: Field,
-    /// Bytes of the field still to come.
+    /// Number of unread bytes in the current field.
     left: u64,
-    /// The field's last four bytes, as a little-endian number once it is complete.
+    /// The last four bytes read. Once a field is complete, they hold its little-endian value.
     value: [u8; 4],
     block_checksums: bool,
     content_checksum: bool,
@@ -127,7 +129,7 @@ impl<'s> Walker<'s> {
                 self.content_checksum = flags & 0x04 != 0;
                 let content_size = if flags & 0x08 != 0 { 8 } else { 0 };
                 let dictionary_id = if flags & 0x01 != 0 { 4 } else { 0 };
-                // The 2 bytes are the block size before the optional fields, and the header checksum after them.
+                // Besides the optional fields, the descriptor has 2 more bytes: the block size and the header checksum.
                 self.enter(Field::Descriptor, 2 + content_size + dictionary_id);
             }
             Field::Descriptor | Field::Block => self.enter(Field::BlockSize, 4),

@@ -21,7 +21,7 @@ pub(super) struct Lzw<'s> {
     most: u32,
     clears: bool,
     bits: u32,
-    /// The table: the string of a code is the string of its prefix code, then its last byte.
+    /// The code table. A code expands to the string of its entry in `prefixes`, followed by its entry in `last_bytes`.
     prefixes: Vec<u16>,
     last_bytes: Vec<u8>,
     /// The previous code and the first byte of its string.
@@ -30,7 +30,7 @@ pub(super) struct Lzw<'s> {
     group: Vec<u8>,
     taken: usize,
     content: Vec<u8>,
-    /// Bytes of `content` that were returned.
+    /// Number of bytes of `content` that the caller has already read.
     given: usize,
 }
 

@@ -34,8 +34,8 @@ pub use detect::{Foreign, HEAD, detect};
 pub(crate) use detect::{PARQUET, XZ, may_be_marked, media};
 pub use encode::Encoder;
 
-/// Largest zstd window that needs no share of a job's memory, and that [`Decoder::new`] accepts: 2^27 bytes = 128 MiB.
-/// `zstd -d` has the same limit unless it is given `--long=28` or more.
+/// Base-2 logarithm of the largest zstd window that [`Decoder::new`] accepts: 2^27 bytes = 128 MiB. Windows up to this
+/// size are not charged to a job's memory. `zstd -d` has the same limit unless it is given `--long=28` or more.
 pub const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 
 /// A codec, chosen by a file's first bytes or by a job's settings.
@@ -63,8 +63,8 @@ impl Compression {
     /// All codecs that have a name of their own, in display order. `Lz4Blocks` shares the name of `Lz4`.
     pub const ALL: [Self; 7] = [Self::Gzip, Self::Zstd, Self::Bzip2, Self::Lz4, Self::Deflate, Self::Snappy, Self::Lzw];
 
-    /// The codec that a path's last extension names, ignoring ASCII case; `None` if it names none. The content may
-    /// differ: see `detect()`.
+    /// The codec that a path's last extension indicates, if any, ignoring ASCII case. The file may really use another
+    /// codec: see `detect()`.
     pub fn of(path: &Path) -> Option<Self> {
         const EXTENSIONS: [(&str, Compression); 11] = [
             ("gz", Compression::Gzip),
@@ -165,13 +165,13 @@ pub enum Error {
     Corrupt {
         name: Arc<str>,
         compression: Compression,
-        /// Compressed bytes consumed when the damage was detected. It lies at or before this offset.
+        /// Compressed bytes consumed when the damage was detected. The damage is at or before this offset.
         offset: u64,
         /// The codec's message. It is a string because the codecs share no error type.
         cause: String,
     },
 
-    /// The file ends inside a member, or holds none at all.
+    /// The file ends inside a frame, or has no frame at all.
     #[error(
         "{name}: truncated {compression} data: the compressed file ends at byte {offset}, \
          before its content does; write or copy the file again"
@@ -183,7 +183,7 @@ pub enum Error {
         offset: u64,
     },
 
-    /// Something other than the codec's data follows the last complete member.
+    /// The last complete frame is followed by data that does not belong to the codec.
     #[error(
         "{name}: trailing garbage at byte {offset} of the compressed file, after complete \
          {compression} data; cut the file there or write it again"
@@ -205,7 +205,7 @@ pub enum Error {
         advice: &'static str,
     },
 
-    /// The compressed bytes could not be read, so nothing is known of their content.
+    /// Reading the compressed file failed. The data itself may be intact.
     #[error("{name}: read failed at byte {offset} of the compressed file; check where it is stored")]
     Read {
         name: Arc<str>,

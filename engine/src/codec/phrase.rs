@@ -1,23 +1,23 @@
-//! A table that decodes a whole match, or two literals, in one lookup. `inflate` must wait for each lookup before it
-//! knows where the next code begins, so the number of lookups limits its speed.
+//! A table that decodes a *phrase*, which is a whole match or up to two literals, in one lookup. `inflate` must wait
+//! for each lookup before it knows where the next code begins, so the number of lookups limits its speed.
 
 use super::huffman::{Code, Entry};
 
 /// Number of input bits that select an entry of the table.
 const BITS: usize = 12;
-/// Longest match of a phrase, in bytes.
+/// Maximum length in bytes of a match that a phrase can represent.
 const LONGEST_MATCH: usize = 31;
 
-/// A match, or one or two literals. From the low bits up: 6 bits for its total length in bits, 4 for the number of bits
-/// before the distance's extra bits, 5 for its decoded length in bytes, a flag for literals, and 16 for the literals or
-/// the distance without its extra bits.
+/// A match, or one or two literals. Its bit fields, from the lowest: the total encoded length in bits (6 bits), the bit
+/// offset of the distance's extra bits (4), the decoded length in bytes (5), a flag for literals (1), and either the
+/// literals or the distance without its extra bits (16).
 #[derive(Clone, Copy)]
 pub(super) struct Phrase(u32);
 
 impl Phrase {
     /// The entry for input that the table cannot decode: a long code, a long match, the end of a block, or an invalid
-    /// code. It has length 1 and distance 0, so the check for matches that overlap their source also sends it to the
-    /// slow path.
+    /// code. It has length 1 and distance 0, so it looks like a match that overlaps its source. The decoder's overlap
+    /// check therefore sends it to the slow path, with no extra test.
     const RARE: Self = Self(1 << 10);
     const LITERALS: u32 = 1 << 15;
 
@@ -48,20 +48,20 @@ impl Phrase {
         self.0 & Self::LITERALS != 0
     }
 
-    /// The literals, padded.
+    /// The literal bytes. The second byte is padding if there is only one literal.
     #[inline(always)]
     pub(super) fn literals(self) -> [u8; 2] {
         ((self.0 >> 16) as u16).to_le_bytes()
     }
 
-    /// The distance of a match. The arguments are those of [`Entry::value`].
+    /// The distance of a match. The arguments are the same as for [`Entry::value`].
     #[inline(always)]
     pub(super) fn distance(self, bits: u64, low_bits: impl Fn(u64, u32) -> u64) -> usize {
         (self.0 >> 16) as usize + (low_bits(bits, self.bits().into()) >> (self.0 >> 6 & 15)) as usize
     }
 }
 
-/// The table for one block of deflate: the phrase that each pattern of [`BITS`] input bits begins with.
+/// The phrase table of one deflate block. Maps the next [`BITS`] bits of input to the phrase that they begin with.
 pub(super) struct Phrases([Phrase; 1 << BITS]);
 
 impl Phrases {
@@ -75,8 +75,9 @@ impl Phrases {
         self.0[bits as usize % (1 << BITS)]
     }
 
-    /// Fills the table from the codes of literals and lengths, and those of distances. `bytes` is the expected length of
-    /// the block: a short one gets only short phrases, because filling would take longer than decoding.
+    /// Fills the table from the literal/length code `first` and the distance code. `bytes` is the expected decoded size
+    /// of the block. For a small block only short phrases are added, because filling the whole table would take longer
+    /// than decoding.
     pub(super) fn fill(&mut self, first: &Code, distances: &Code, bytes: usize) {
         let longest = (bytes.max(1).ilog2() as usize / 2 + 4).max(9);
         self.0[0] = Phrase::RARE;
@@ -89,7 +90,8 @@ impl Phrases {
         }
     }
 
-    /// Adds the phrases whose codes take `len` bits, counting the extra bits of a length but not those of a distance.
+    /// Adds the phrases that are encoded in exactly `len` bits. This includes the extra bits of a match's length, but
+    /// not the extra bits of its distance.
     fn put_all(&mut self, len: usize, first: &Code, distances: &Code) {
         for (bits, entry) in first.literals(len) {
             self.0[*bits] = Phrase::of_literals(len, 1, entry.base());

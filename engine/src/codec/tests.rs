@@ -1,5 +1,5 @@
-//! Every codec decodes what its encoder wrote. Truncated files, flipped bytes, trailing garbage and unsupported
-//! features are reported as errors.
+//! Tests that every codec decodes the output of its encoder, and reports truncated files, flipped bytes, trailing
+//! garbage and unsupported features as errors.
 
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -28,7 +28,7 @@ const ALL: [Compression; 8] = [
 /// A zstd or lz4 skippable frame of five bytes.
 const SKIPPABLE: &[u8] = b"\x53\x2a\x4d\x18\x05\0\0\0skip!";
 
-/// A file as jobs write it.
+/// Compresses `content` with the encoder that jobs use for their output.
 fn output(kind: Compression, content: &[u8]) -> Vec<u8> {
     let mut encoder = Encoder::new(kind, Vec::new()).unwrap();
     encoder.write_all(content).unwrap();
@@ -84,7 +84,7 @@ fn encode_lzw(content: &[u8], most: u32) -> Vec<u8> {
         let next = 257 + table.len() as u32;
         if next < 1 << most {
             table.insert((code, *byte), next);
-            // The decoder adds this code one step later.
+            // The decoder defines this code one step later, so widen the codes only once it does not fit.
             if next == 1 << bits && bits < most {
                 bits += 1;
             }
@@ -95,7 +95,7 @@ fn encode_lzw(content: &[u8], most: u32) -> Vec<u8> {
     }
     codes.extend(before.map(|code| (code, bits)));
     let mut last = 0;
-    // Groups are complete where the size changes and after a clear code.
+    // A change of code size or a clear code ends a group, which is then padded to eight codes.
     for codes in codes.chunk_by(|a, b| a.1 == b.1 && a.0 != 256) {
         let bits = codes[0].1 as usize;
         let mut packed = vec![0u8; codes.len().div_ceil(8) * bits];
@@ -216,7 +216,7 @@ fn codecs_are_detected_by_magic_number_or_else_by_extension() {
             assert_eq!(detect(name, content), Ok(None), "{name} {}", content.escape_ascii());
         }
     }
-    // A damaged or empty file keeps the codec of its extension, whose decoder reports the damage.
+    // For a damaged or empty file, the extension picks the codec, whose decoder then reports the damage.
     assert_eq!(detect("a.gz", &[0; 100]), Ok(Some(Compression::Gzip)));
     assert_eq!(detect("a.gz", b""), Ok(Some(Compression::Gzip)));
 }
@@ -262,7 +262,7 @@ fn damaged_blocks_are_errors() {
             let error = decode(kind, &file[..cut]).unwrap_err();
             assert!(matches!(error, Error::Truncated { .. }), "{kind} {cut}: {error}");
         }
-        // The length of a piece exceeds the limit; the content of a piece exceeds its block.
+        // Two cases: a piece is longer than the limit, and a piece decompresses to more than its block's length.
         for lengths in [[0, 0, 9, 9, 0x7f, 0, 0, 0], [0, 0, 0, 3, 0, 0, 0, 9]] {
             let error = decode(kind, &[&lengths[..], &file[8..]].concat()).unwrap_err();
             assert!(matches!(error, Error::Corrupt { .. }), "{kind}: {error}");
@@ -321,7 +321,7 @@ fn lz4_frames_with_all_options_are_read() {
 #[test]
 fn empty_lz4_blocks_do_not_end_a_frame() {
     let mut file = encode(Compression::Lz4, b"content");
-    // After the 7 bytes of the header: an uncompressed block of no bytes.
+    // Insert an empty uncompressed block after the 7-byte header.
     file.splice(7..7, [0, 0, 0, 0x80]);
     assert_eq!(decode(Compression::Lz4, &file).unwrap(), b"content");
     let error = decode(Compression::Lz4, &file[..11]).unwrap_err();
@@ -345,7 +345,7 @@ fn every_truncation_is_an_error() {
 
 #[test]
 fn flipped_bytes_never_give_wrong_content() {
-    // The checksum of zlib misses some changes of short content.
+    // Skip zlib: its Adler-32 checksum misses some changes to short content.
     for kind in CHECKED.into_iter().filter(|kind| *kind != Compression::Deflate) {
         let content = text(60);
         let sound = encode(kind, &content);
@@ -421,7 +421,7 @@ fn errors_name_unsupported_features() {
     let error = decode(Compression::Zstd, &encoder.finish().unwrap()).unwrap_err();
     assert!(matches!(error, Error::Unsupported { .. }), "{error}");
 
-    // What `lz4 -l` writes: this magic number, then blocks up to the end of the file.
+    // The legacy format of `lz4 -l`: this magic number, then blocks up to the end of the file.
     let old = b"\x02\x21\x4c\x18\x02\0\0\0\x10x";
     let error = decode(Compression::Lz4, old).unwrap_err();
     assert!(matches!(error, Error::Unsupported { .. }), "{error}");

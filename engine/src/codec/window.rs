@@ -1,5 +1,5 @@
-//! The memory for the windows of zstd and xz, which hold the bytes that were decoded last. The system commits a window's
-//! pages only as they are written, so a small file may have any window.
+//! The memory budget for the windows of zstd and xz, which hold the most recently decoded bytes. The operating system
+//! commits a window's pages only as they are written, so a small zstd file may declare a window of any size.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,7 +26,7 @@ impl Windows {
         FREE.max(self.own + self.left.load(Ordering::Relaxed))
     }
 
-    /// Grows the share to `bytes`. Returns whether that is possible.
+    /// Grows this decoder's share to `bytes`. Returns false if the budget has too little left.
     pub(super) fn grow(&mut self, bytes: u64) -> bool {
         if bytes <= FREE.max(self.own) {
             return true;

@@ -16,12 +16,13 @@ pub(crate) struct Decoder<R> {
 
 impl<R: Read> Decoder<R> {
     pub(crate) fn new(packed: R, windows: Windows) -> io::Result<Self> {
-        // The lowest limit makes liblzma report each dictionary before it allocates it.
+        // Start with a memory limit of 1 byte. liblzma then returns `MemLimit` before it allocates a dictionary, so
+        // that `make_room` can charge the dictionary to the budget.
         let stream = Stream::new_stream_decoder(1, CONCATENATED)?;
         Ok(Self { packed: BufReader::with_capacity(64 << 10, packed), stream, windows, has_ended: false })
     }
 
-    /// Raises the limit of memory until the next dictionary fits.
+    /// Raises liblzma's memory limit until the next dictionary fits. Fails if the window budget does not allow that.
     fn make_room(&mut self) -> io::Result<()> {
         let mut limits = std::iter::successors(Some(1u64 << 20), |limit| limit.checked_add(limit / 4));
         let fits = limits.find(|limit| *limit > self.windows.most() || self.stream.set_memlimit(*limit).is_ok());

@@ -1,10 +1,12 @@
-//! Gathers equal keys from the tables of all spans, sorts them, and reduces them into pieces of parts.
+//! Collects the keys from the hash tables of all spans of input, sorts them, and reduces them. Each group of keys
+//! produces one piece of an output part.
 //!
-//! A partition is a range of every table. Its entries are scattered into buckets by the first bytes of their keys and
-//! sorted there while they are in the cache. Equal keys of different tables become neighbours, in input order. Nothing
-//! is serialised. If memory runs short, the tables are spilled as sorted runs and merged instead.
+//! A partition is a contiguous range of every table. Its entries are scattered into buckets by the first bytes of their
+//! keys, and each bucket is sorted while it is in the cache. Equal keys from different tables end up adjacent, in input
+//! order. Nothing is serialised. If memory runs short, the tables are spilled as sorted runs and merged instead.
 //!
-//! Tables are not merged into one hash table: sorting is as fast, and serves folded and grouped values alike.
+//! The tables are not merged into one hash table, because sorting is just as fast, and works for both folded and
+//! grouped values.
 
 use super::key_sort::{Item, Sort, first_bytes};
 use super::overflow::Drained;
@@ -21,18 +23,19 @@ use crate::value::Value;
 
 /// Average number of keys in a bucket: few enough for insertion sort.
 const EACH: usize = 8;
-/// Number of sampled keys that the buckets are fitted to.
+/// Number of keys that are sampled to choose the bucket boundaries.
 const SAMPLE: usize = 1 << 14;
 
-/// The data of a slot `S` that the reducer needs once the key has been copied out of the table.
+/// The data that is copied out of a table's slot `S` along with the key, for use by the reducer.
 pub(crate) trait Kept<S>: Copy + Send + Sync {
     fn keep(slot: &S, table: usize) -> Self;
-    /// Number of the slot's table, if the order of tables matters; otherwise 0.
+    /// Index of the table that the slot came from, used to keep values in input order. 0 if their order does not
+    /// matter.
     fn table(&self) -> usize;
     fn slot(&self) -> &S;
 }
 
-/// An accumulator is kept as it is.
+/// For a folding table, the accumulator itself is copied.
 impl<S: Copy + Send + Sync> Kept<S> for S {
     #[inline(always)]
     fn keep(slot: &S, _: usize) -> S {

@@ -1,8 +1,8 @@
-//! Keys taken out of the tables to be reduced, and the sort that puts them in order.
+//! Sorts the keys of the hash tables before they are reduced. Each key is copied out of its table as an `Item`.
 //!
-//! An item holds 16 bytes of its key, which usually decide the order. Where the 16 bytes of long keys are equal, their
-//! next 16 bytes replace them, and so on. Long keys lie all over memory, so items are finished in small windows: the
-//! keys of the next window are prefetched while this one is sorted and reduced in the cache.
+//! An item holds 16 bytes of its key, which usually decide the order. If long keys tie on these bytes, their items load
+//! the next 16 bytes and are compared again. Long keys are scattered all over memory, so items are processed in small
+//! windows. The keys of the next window are prefetched while the current window is sorted and reduced.
 
 use std::hint::select_unpredictable;
 use std::ops::Range;
@@ -13,23 +13,24 @@ use crate::mem::hash::INLINE;
 use crate::mem::prefetch::{LINE, TOUCHED, prefetch, touch_bytes};
 use crate::sort::compact;
 
-/// Rounds of 16 bytes before plain comparison takes over. Bounds the recursion for long common prefixes.
+/// Maximum number of rounds that compare 16 bytes each. After that, the rest of the keys is compared directly. This
+/// bounds the recursion depth for long common prefixes.
 const ROUNDS: usize = 6;
 const _: () = assert!((ROUNDS + 1) * INLINE < KeyPtr::VERY_LONG, "an item's length tells whether its key has ended");
 /// Maximum number of items that are sorted by insertion.
 const FEW: usize = 20;
-/// Number of items in a window, unless its last run is longer.
+/// Target number of items in a window. A window is extended to the end of its last run.
 const WINDOW: usize = 32;
-/// Maximum number of items whose keys stay in the cache, and their pages in the TLB, while they are sorted. Fewer
-/// in tests, so that small cases have large runs.
+/// Maximum number of items whose keys fit in the cache, and whose pages fit in the TLB, while they are sorted. Smaller
+/// in tests, so that small inputs also exercise the code for large runs.
 const CACHED: usize = if cfg!(test) { 30 } else { 1024 };
 
 /// A key from a table, with the data that the reducer needs from its slot.
 pub(crate) struct Item<K> {
-    /// Sixteen bytes of the key, big-endian, padded with zeros. Initially the key's first 16 bytes; sorting replaces
-    /// them by later bytes in long keys.
+    /// Sixteen bytes of the key, big-endian, padded with zeros. Initially these are the key's first 16 bytes. For a
+    /// long key, sorting replaces them with later bytes.
     words: [u64; 2],
-    /// For an inline key, its length + 1. For a long key `LONG`, and its [`KeyPtr`] in the bits above.
+    /// For an inline key, its length + 1. For a long key, `LONG` in the low byte and its [`KeyPtr`] in the higher bits.
     tag: u64,
     pub(crate) kept: K,
 }
@@ -42,7 +43,7 @@ impl<K: Copy> Clone for Item<K> {
 impl<K: Copy> Copy for Item<K> {}
 
 impl<K: Copy> Item<K> {
-    /// Takes only the first eight bytes of a long key, which are in the table.
+    /// For a long key, this copies only the first eight bytes, because the table entry holds no more.
     #[inline(always)]
     fn new(key: &Key, kept: K) -> Self {
         let words = [first_bytes(key), if key.is_long() { 0 } else { key.words[1].swap_bytes() }];
@@ -93,7 +94,7 @@ impl<K: Copy> Item<K> {
         unsafe { self.pointer().key() }
     }
 
-    /// The key's bytes. Those of an inline key are copied to `inline`.
+    /// The key's bytes. An inline key is copied into the buffer `inline`.
     ///
     /// # Safety
     /// The bytes of a long key must be alive for `'a`.
@@ -111,7 +112,7 @@ impl<K: Copy> Item<K> {
         ((self.tag & 0xff) as usize).saturating_sub(1).min(INLINE)
     }
 
-    /// The key's length, at most [`KeyPtr::VERY_LONG`].
+    /// The key's length, capped at [`KeyPtr::VERY_LONG`].
     #[inline(always)]
     fn len(&self) -> usize {
         if self.is_long() { self.pointer().capped_len() } else { self.len_inline() }
@@ -140,8 +141,8 @@ impl<K: Copy> Item<K> {
     }
 }
 
-/// Loads the first and the last byte of the range `bytes` of each long key into the cache. Offsets beyond the end of a
-/// key are clamped to its last byte.
+/// For each long key, loads the first and the last byte of the range `bytes` into the cache. Offsets beyond the end of
+/// a key are clamped to its last byte.
 ///
 /// # Safety
 /// The bytes of long keys must be alive.
@@ -172,7 +173,7 @@ pub(crate) fn first_bytes(key: &Key) -> u64 {
     key.words[usize::from(key.is_long())].swap_bytes()
 }
 
-/// Loads 16 bytes of each long key from byte `done` on. Each must have more than `done` bytes.
+/// Loads the 16 bytes at offset `done` of each long key into its item. Each long key must be longer than `done`.
 ///
 /// # Safety
 /// The bytes of long keys must be alive.
@@ -184,7 +185,7 @@ unsafe fn take_words<K: Copy>(items: &mut [Item<K>], done: usize) {
     }
 }
 
-/// Sixteen bytes of a long key from byte `done` on, padded with zeros, as a number with the same sort order.
+/// The 16 bytes at offset `done` of a long key, padded with zeros, as a number with the same sort order.
 #[inline(always)]
 fn number_at(key: &[u8], done: usize) -> u128 {
     if let Some(bytes) = key.get(done..).and_then(<[u8]>::first_chunk) {
@@ -212,8 +213,9 @@ impl<K: Copy> Sort<'_, K> {
         unsafe { self.runs(items, 0, |items, at| ends.find(|end| *end > at).unwrap_or(items.len())) }
     }
 
-    /// Sorts the items within each run. The runs must already be in order. `end_of` finds the end of the run that
-    /// begins at an index. The keys of a run are equal in their first `round * 16` bytes, when padded with zeros.
+    /// Sorts the items within each run. A run is a range of items whose keys share their first `round * 16` bytes, when
+    /// padded with zeros. The runs themselves must already be in order. `end_of` returns the end of the run that begins
+    /// at an index.
     ///
     /// # Safety
     /// As above.
@@ -267,7 +269,7 @@ impl<K: Copy> Sort<'_, K> {
         }
     }
 
-    /// Sorts items whose keys are equal in all bytes before the 16 bytes that each item holds.
+    /// Sorts items by the 16 key bytes that they currently hold. Their keys must be equal in all earlier bytes.
     ///
     /// # Safety
     /// As above.
@@ -313,8 +315,8 @@ impl<K: Copy> Sort<'_, K> {
         }
     }
 
-    /// Splits ties into the keys that end within the compared bytes, sorted, and the longer ones. The former differ only
-    /// in length: shorter ones are prefixes of longer ones.
+    /// Splits tied items into two slices: the keys that end within the bytes compared so far, and the longer keys. The
+    /// first slice is sorted by length, which suffices because each of its keys is a prefix of any longer one.
     fn split_ended<'i>(&self, ties: &'i mut [Item<K>], round: usize) -> (&'i mut [Item<K>], &'i mut [Item<K>]) {
         let mut ended = 0;
         for i in 0..ties.len() {
@@ -333,7 +335,7 @@ impl<K: Copy> Sort<'_, K> {
     }
 }
 
-/// Number of items at the start that have the same words.
+/// Number of leading items whose `words` equal those of the first item.
 #[inline(always)]
 fn tied<K: Copy>(items: &[Item<K>]) -> usize {
     items.iter().position(|item| item.words != items[0].words).unwrap_or(items.len())
@@ -377,7 +379,8 @@ mod tests {
         Key { words: [arena.put_key(bytes).0, first_word(bytes)], tag: LONG }
     }
 
-    /// Compares with a standard sort. Places count down, so that items with equal keys must be reversed.
+    /// Checks the result against a standard sort. `place` decreases along the input, so the sort must reverse items
+    /// with equal keys.
     fn check(keys: &[Vec<u8>]) {
         let mut arena = Arena::default();
         let item = |(i, bytes): (usize, &Vec<u8>)| Item::new(&key_of(bytes, &mut arena), i);
@@ -407,7 +410,7 @@ mod tests {
         fn matches_a_standard_sort(
             keys in prop::collection::vec((0usize..200, prop::collection::vec(prop_oneof![Just(0), Just(1), Just(0xff)], 0..6)), 0..200)
         ) {
-            // Long common prefixes of zeros, where padding and lengths matter.
+            // Use long common prefixes of zeros, which the sort must not confuse with padding.
             let keys: Vec<Vec<u8>> = keys.into_iter().map(|(n, tail)| [vec![0; n], tail].concat()).collect();
             check(&keys);
         }

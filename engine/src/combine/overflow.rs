@@ -1,9 +1,9 @@
-//! Keys that were drained from a folding table, so that it need not grow.
+//! Holds keys that were drained (moved out) from a folding table, so that the table need not grow.
 //!
-//! If most keys are new, as in `distinct`, a large table combines little, and each of its probes misses the cache. So
-//! the table stays small and catches the frequent keys, and whenever it is full its keys move here. Equal keys of
-//! different drains meet in the sort, like those of different threads. If drained keys recur too often, the table grows
-//! instead.
+//! If most keys occur only once, as in `distinct`, a large table combines little, and each of its probes misses the
+//! cache. So the table stays small, which still lets it combine frequent keys, and is drained whenever it is full.
+//! Equal keys from different drains are combined after the sort, just like equal keys from different threads. If
+//! drained keys recur too often, the table grows instead.
 
 use std::collections::BTreeSet;
 
@@ -12,25 +12,27 @@ use super::table::Table;
 use crate::mem::hash::{HASH_BITS, hash_range};
 use crate::mem::huge_pages::Pages;
 
-/// Minimum number of homes for draining a table, and the table's size after a drain. This size fits the L3 cache.
+/// A table is drained only once it has this many homes, and shrinks to this size after a drain. This size fits in the
+/// L3 cache.
 pub(crate) const DRAINED_HOMES: usize = 1 << 18;
-/// Maximum number of homes for draining a table. Up to this size, a table that grew during a stretch of input with few
-/// new keys can be drained again.
+/// A table with more homes than this is never drained. The margin lets a table that grew during a stretch of input with
+/// few new keys go back to draining.
 pub(crate) const MAX_DRAINED_HOMES: usize = 1 << 20;
-/// A table is drained only if at least one in this many pairs had a new key.
+/// A table is drained only if at least one in this many emitted pairs added a new key.
 const PAIRS_PER_KEY: u64 = 4;
-/// Keys whose hash is below this are sampled: one in 256.
+/// Keys whose hash is below this value (one in 256) are sampled, to estimate how often drained keys recur.
 const SAMPLED: u64 = 1 << (HASH_BITS - 8);
 
 /// The drained keys of one table, with their accumulators. Long keys stay in the table's arena or in the input.
 pub(crate) struct Drained<S> {
-    /// The items of each drain, ordered by part, and the indices of the part boundaries, including both ends.
+    /// For each drain: its items, ordered by part, and the start index of each part, followed by the total number of
+    /// items.
     drains: Vec<(Pages<Item<S>>, Vec<u32>)>,
     len: usize,
     bytes: usize,
     /// Number of pairs added to the table since the last drain.
     pub(crate) pairs: u64,
-    /// The hashes of the sampled keys, and how often a sampled key was drained again.
+    /// The hashes of the sampled keys. `repeats` counts how often one of these keys was drained again.
     sample: BTreeSet<u64>,
     repeats: usize,
 }
@@ -125,8 +127,8 @@ mod tests {
         }
     }
 
-    /// Maps lines of these numbers. Returns the number of drains, the table's homes, and the bytes of its copied keys.
-    /// If `stays`, the input outlives the table, so keys need no copy.
+    /// Maps one line for each number. Returns the number of drains, the table's number of homes, and the bytes of its
+    /// copied keys. If `stays` is true, the input outlives the table, so keys need no copy.
     fn map(numbers: impl Iterator<Item = usize>, stays: bool) -> (usize, usize, usize) {
         let text: Vec<u8> = numbers.flat_map(|n| format!("{n:020}\n").into_bytes()).collect();
         let app = Lines;

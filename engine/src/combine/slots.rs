@@ -1,8 +1,8 @@
 //! The values that tables store for a key: an accumulator ([`Fold`]) or a list of values in input order ([`Group`]).
 //!
-//! A list keeps its last value in the table's entry, where the next value may be combined with it. The other values are
-//! in nodes in one region of memory. Nodes hold 4 values, then 8, and so on up to 256; each ends with the index of the
-//! next.
+//! A list keeps its last value in the table's entry, so that the next value can be combined with it. The earlier values
+//! are in linked nodes, which are allocated from one region of memory. The first node holds 4 values, the next 8, and
+//! so on up to 256. Each node ends with the index of the next node.
 
 use std::mem::MaybeUninit;
 
@@ -38,7 +38,8 @@ impl<A: App> Slots for Fold<'_, A> {
 
 const FIRST_NODE: u32 = 4;
 const LARGEST_NODE: u32 = 256;
-/// Number of units kept free for one batch of values, each of which may begin a node.
+/// Number of units kept free so that a whole batch of values fits, even if each value starts a new node of the largest
+/// size.
 const RESERVE: usize = 128 * (LARGEST_NODE as usize + 1);
 
 /// A list of values: the last is stored here, all others in nodes.
@@ -48,7 +49,7 @@ pub(crate) struct List<V> {
     /// Number of values in nodes.
     count: u32,
     head: u32,
-    /// Index of the unit for the next value.
+    /// Index of the unit where the next value will be written.
     tail: u32,
 }
 
@@ -60,7 +61,7 @@ impl<V> List<V> {
     }
 }
 
-/// A value, or at a node's end the index of the next node.
+/// One element of a node: a value or, in the node's last element, the index of the next node.
 #[derive(Clone, Copy)]
 pub(crate) union Unit<V: Copy> {
     value: MaybeUninit<V>,
@@ -90,9 +91,9 @@ impl<'a, A: App> Group<'a, A> {
     }
 }
 
-/// The size of the next node, if a list with `count` values in nodes has filled its last one. Sizes are 4, 8, .. 256
-/// and then always 256, so that nodes are full at the counts 0, 4, 12, .. 508, 764 and so on. Adding 4 to these counts
-/// gives the powers of two up to 512, then multiples of 256.
+/// Returns the size of the node to allocate if a list with `count` values in nodes has no room left, and `None`
+/// otherwise. Node sizes are 4, 8, .. 256 and then always 256, so a list is out of room at the counts 0, 4, 12, .. 508,
+/// 764 and so on. Adding 4 to these counts gives the powers of two up to 512, then multiples of 256.
 #[inline(always)]
 fn next_node(count: u32) -> Option<u32> {
     let n = count + FIRST_NODE;
@@ -155,7 +156,7 @@ impl<A: App> Slots for Group<'_, A> {
 
     #[inline(always)]
     fn prefetch_end(&self, list: &MaybeUninit<List<Stored<A>>>) {
-        // SAFETY: the field is a number, which was written or is zero.
+        // SAFETY: `tail` is an integer, and is either written or still zeroed.
         let tail = unsafe { (&raw const (*list.as_ptr()).tail).read() };
         prefetch(self.nodes.as_ptr().wrapping_add(tail as usize).addr());
     }
@@ -175,7 +176,7 @@ impl<A: App> Slots for Group<'_, A> {
 struct ListValues<'s, V: Value> {
     nodes: &'s [MaybeUninit<Unit<V::Stored>>],
     left: u32,
-    /// Values left in the current node, and its size.
+    /// Number of unread value slots in the current node. `size` is that node's capacity.
     room: u32,
     size: u32,
     at: u32,
@@ -191,7 +192,7 @@ impl<V: Value> Iterator for ListValues<'_, V> {
             return self.last.take();
         }
         if self.room == 0 {
-            // SAFETY: a node that is full and followed by more values ends in the index of the next.
+            // SAFETY: the node is full and more values follow, so its last unit holds the index of the next node.
             self.at = unsafe { self.nodes[self.at as usize].assume_init_ref().next };
             self.size = (self.size * 2).min(LARGEST_NODE);
             self.room = self.size;
@@ -203,13 +204,13 @@ impl<V: Value> Iterator for ListValues<'_, V> {
         }
         if V::REFERS && self.room == self.size {
             for unit in &self.nodes[self.at as usize..][..self.left.min(self.room) as usize] {
-                // SAFETY: `left` and `room` say that a value was written here.
+                // SAFETY: this unit is within both `left` and `room`, so it holds a value.
                 V::prefetch(unsafe { unit.assume_init_ref().value.assume_init_ref() });
             }
         }
         self.left -= 1;
         self.room -= 1;
-        // SAFETY: `left` says that a value was written here.
+        // SAFETY: `left` was not zero, so this unit holds a value.
         let value = unsafe { self.nodes[self.at as usize].assume_init_ref().value.assume_init() };
         self.at += 1;
         Some(value)

@@ -1,9 +1,10 @@
-//! The combining table: open addressing over huge pages, one per thread and span of input.
+//! The hash table that combines values by key. It uses open addressing and huge pages. Each span of input has its own
+//! table, which one thread fills.
 //!
-//! An entry holds a key, a tag with 56 bits of the key's hash and its length, and a slot: the accumulator or list of
-//! values that the job keeps for the key. Keys of at most 16 bytes are inline; longer keys are in the arena or in
-//! pinned input. The top bits of the hash give a key's home, so that entries lie in hash order and a partition is a
-//! contiguous range of every table. `emit` probes the batches of pending pairs.
+//! An entry holds a key, a tag and a slot. The tag has 56 bits of the key's hash, and the key's length. The slot is the
+//! key's accumulator or list of values. Keys of at most 16 bytes are inline; longer keys are in the arena or in pinned
+//! input. A key's *home* is the entry where its probe starts. The top bits of the hash select the home, so entries are
+//! roughly in hash order and each partition is a contiguous range of the table. The fast path for probing is in `emit`.
 
 use crate::mem::arena::{Arena, KeyPtr};
 use crate::mem::hash::{INLINE, Seed, hash_long, hash_short};
@@ -16,8 +17,8 @@ use std::mem::MaybeUninit;
 pub(crate) const LONG: u64 = 0xff;
 /// Extra entries after the last home, so that a probe never wraps around.
 const SLACK: usize = 1024;
-/// Probe length that only keys chosen to collide can reach. In a full table the longest expected probe is about 190
-/// entries for 2^26 keys.
+/// A probe longer than this means that keys were crafted to collide, so the table is reseeded. For comparison, the
+/// longest expected probe in a full table with 2^26 keys is about 190 entries.
 const HOSTILE: usize = 512;
 const SMALLEST: usize = 1 << 12;
 /// Tables with at least this many homes get a higher load factor.
@@ -27,9 +28,11 @@ const HUGE: usize = 1 << 24;
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[repr(C)]
 pub(crate) struct Key {
-    /// Inline: the key's bytes, little-endian, padded with zeros. Long: its [`KeyPtr`] and first eight bytes.
+    /// For an inline key, its bytes, little-endian and padded with zeros. For a long key, its [`KeyPtr`] and its first
+    /// eight bytes.
     pub(crate) words: [u64; 2],
-    /// Top 56 bits of the hash; below them, length + 1 of an inline key, or [`LONG`]. 0: no key.
+    /// The top 56 bits of the hash. The low byte is the length + 1 for an inline key, or [`LONG`]. The tag of an empty
+    /// entry is 0.
     pub(crate) tag: u64,
 }
 
@@ -71,7 +74,7 @@ impl Key {
         unsafe { KeyPtr(self.words[0]).key() }
     }
 
-    /// The key's bytes. Those of an inline key are copied to `inline`.
+    /// The key's bytes. An inline key is copied into the buffer `inline`.
     ///
     /// # Safety
     /// The bytes of a long key must be alive for `'a`.
@@ -103,9 +106,9 @@ pub(crate) trait Slots {
     /// Prefetches the memory where the slot's next value will be stored. The slot's bytes are zero if its entry is
     /// empty.
     fn prefetch_end(&self, _: &MaybeUninit<Self::Slot>) {}
-    /// Touches the first values of a slot, which will be read soon.
+    /// Loads the first values of a slot into the cache, because they will be read soon.
     fn touch(&self, _: &Self::Slot) {}
-    /// Whether the memory for values may be too full for another batch.
+    /// Whether the storage for values may lack room for another batch.
     fn is_full(&self) -> bool {
         false
     }
@@ -113,7 +116,7 @@ pub(crate) trait Slots {
 
 pub(crate) struct Table<S> {
     entries: Pages<Entry<S>>,
-    /// Number of homes, a power of two.
+    /// Number of entries that can be a key's home, a power of two. Excludes the slack.
     homes: usize,
     slack: usize,
     shift: u32,
@@ -122,7 +125,8 @@ pub(crate) struct Table<S> {
     pub(crate) seed: Seed,
 }
 
-// SAFETY: the entries are plain data (`Slots::Slot` is `Copy`) that point into memory owned beside them.
+// SAFETY: the entries are plain data (`Slots::Slot` is `Copy`). They only point into memory that is owned together with
+// the table.
 unsafe impl<S: Copy> Send for Table<S> {}
 // SAFETY: as above; shared access only reads.
 unsafe impl<S: Copy> Sync for Table<S> {}
@@ -152,7 +156,7 @@ impl<S: Copy> Table<S> {
         self.homes
     }
 
-    /// Whether keys are placed by a random hash because some were chosen to collide.
+    /// Whether the table has switched to a random seed, after it detected keys crafted to collide.
     pub(crate) fn is_reseeded(&self) -> bool {
         self.seed != Seed::STABLE
     }
@@ -171,7 +175,7 @@ impl<S: Copy> Table<S> {
         self.keys = Arena::default();
     }
 
-    /// Removes all entries, but keeps their long keys. Resizes the table to `homes` homes.
+    /// Removes all entries, but keeps the arena with the bytes of their long keys. Resizes the table to `homes` homes.
     pub(crate) fn empty(&mut self, homes: usize) {
         if homes != self.homes {
             *self = Self { keys: std::mem::take(&mut self.keys), ..Self::with(homes, self.slack, self.seed) };
@@ -188,8 +192,8 @@ impl<S: Copy> Table<S> {
         unsafe { self.entries.as_ptr().add((tag >> self.shift) as usize) }
     }
 
-    /// An address to prefetch: that of the stored long key that probably equals a key with this tag, or else that of
-    /// the tag's home.
+    /// Returns an address to prefetch before a long key is compared. If an entry at or just after the key's home has
+    /// the same tag, this is the address of that entry's key. Otherwise it is the address of the home.
     #[inline(always)]
     pub(crate) fn likely_equal(&self, tag: u64) -> usize {
         // SAFETY: the slack follows the last home, and zeroed memory is an empty entry.
@@ -229,7 +233,7 @@ impl<S: Copy> Table<S> {
     pub(crate) fn each_in<'t>(&'t self, (low, high): (u64, u64), visit: impl FnMut(&'t Entry<S>)) {
         let first = (low << 8 >> self.shift) as usize;
         let last = ((high << 8).wrapping_sub(1) >> self.shift) as usize;
-        // Keys of the range may lie after its last home, up to the first empty entry.
+        // Collisions may have pushed keys of the range past its last home, so scan on to the first empty entry.
         let end = last + 1 + self.all()[last + 1..].iter().take_while(|e| !e.is_empty()).count();
         each_where(&self.all()[first..end], |e| !e.is_empty() & (low..high).contains(&e.key.hash()), visit);
     }
@@ -258,7 +262,7 @@ impl<S: Copy> Table<S> {
                 let key = if seed == self.seed { entry.key } else { rehashed(&entry.key, seed) };
                 let mut at = to.home(key.tag);
                 let end = to.last();
-                // SAFETY: `at` stays below `last`, which is within the new table.
+                // SAFETY: `at` never passes `last`, which is within the new table.
                 unsafe {
                     while !(*at).is_empty() && at < end {
                         at = at.add(1);
@@ -270,13 +274,13 @@ impl<S: Copy> Table<S> {
             },
         );
         if full {
-            // The keys cluster at the end of the table and overflow the slack: retry with more.
+            // The keys cluster at the end of the table and overflow the slack, so retry with a larger slack.
             return self.rebuild(homes, slack * 4, seed);
         }
         to.used = self.used;
         to.keys = std::mem::take(&mut self.keys);
         let old = std::mem::replace(self, to).entries;
-        // Long keys will soon need about as much memory again: reuse the memory of the old table.
+        // If long keys use much memory, their arena will soon have to grow too. Give it the old table's memory.
         if self.keys.bytes() > old.bytes() / 2 {
             self.keys.take_over(old.into_bytes());
         }
@@ -298,11 +302,11 @@ impl<S: Copy> Table<S> {
         }
     }
 
-    /// Adds a value. `long` holds the bytes of a long key; `key.words[0]` of such a key is set here. They are copied
-    /// unless they lie in `stable`, which must outlive the table.
+    /// Adds a value to a key. For a long key, `long` holds its bytes, and this function sets `key.words[0]` to their
+    /// final address. The bytes are copied unless they lie in `stable`, which must outlive the table.
     ///
-    /// This is the slow path, which handles full slack and keys chosen to collide. `hashed` is the seed that the key
-    /// was hashed with.
+    /// This is the slow path. It also handles probes that reach the end of the slack, and keys crafted to collide.
+    /// `hashed` is the seed that the key was hashed with.
     #[inline]
     pub(crate) fn add<M: Slots<Slot = S>>(
         &mut self,
@@ -342,7 +346,7 @@ impl<S: Copy> Table<S> {
                 self.rebuild(self.homes, self.slack * 4, self.seed);
                 return self.add(key, self.seed, (long, stable), value, slots);
             }
-            // SAFETY: below `last`.
+            // SAFETY: `at` is below `last`, so the next entry exists.
             at = unsafe { at.add(1) };
             steps += 1;
         }
@@ -370,7 +374,7 @@ fn each_where<'t, S>(entries: &'t [Entry<S>], wanted: impl Fn(&Entry<S>) -> bool
 #[inline(always)]
 pub(crate) unsafe fn same<S>(entry: &Entry<S>, key: &Key, long: &[u8]) -> bool {
     if key.is_long() {
-        // SAFETY: guaranteed by the caller; equal tags, so the entry's key is long too.
+        // SAFETY: guaranteed by the caller. The tags are equal, so the entry's key is long too.
         entry.key.words[1] == key.words[1] && unsafe { entry.key.long() } == long
     } else {
         entry.key.words == key.words
@@ -441,7 +445,7 @@ mod tests {
 
     fn content<'a>(entries: impl Iterator<Item = &'a Entry<u64>>) -> BTreeMap<Vec<u8>, u64> {
         let mut inline = [0; INLINE];
-        // SAFETY: entries in use, arena alive.
+        // SAFETY: the entries are in use, and the arena is alive.
         entries.map(|e| unsafe { (e.key.bytes(&mut inline).to_vec(), e.slot.assume_init()) }).collect()
     }
 
@@ -476,7 +480,7 @@ mod tests {
 
     #[test]
     fn hostile_keys_are_placed_by_a_random_hash() {
-        // Inline keys whose first word cancels the seed all hash to zero.
+        // An inline key whose first word equals the seed hashes to zero, so all of these keys collide.
         let keys: Vec<Vec<u8>> =
             (0..2000u64).map(|i| [Seed::STABLE.0.to_le_bytes(), (i + (1 << 60)).to_le_bytes()].concat()).collect();
         let mut table = Table::new();

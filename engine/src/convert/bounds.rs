@@ -1,10 +1,11 @@
-//! `--max-file-rows` and `--max-file-size`: when a file is full, and where in its part the next file begins.
+//! Implements `--max-file-rows` and `--max-file-size`: decides when an output file is full, and at which row the next
+//! file starts.
 
 use std::ops::Range;
 
 use crate::format::records;
 
-/// The bounds of each file.
+/// The maximum number of rows and bytes of each output file.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Bounds {
     pub(super) rows: Option<u64>,
@@ -16,8 +17,8 @@ impl Bounds {
         self != Self::default()
     }
 
-    /// How many more rows of `row_bytes` bytes fit into a file that has `rows` rows in `bytes` bytes. At least 1 if the
-    /// file is empty.
+    /// How many more rows of `row_bytes` bytes fit into a file that already has `rows` rows and `bytes` bytes. At least
+    /// 1 if the file is empty.
     pub(super) fn room(self, rows: u64, bytes: impl FnOnce() -> u64, row_bytes: usize) -> usize {
         let by_rows = self.rows.map_or(u64::MAX, |most| most.saturating_sub(rows));
         let by_bytes = self.bytes.map_or(u64::MAX, |most| most.saturating_sub(bytes()) / row_bytes.max(1) as u64);
@@ -25,12 +26,12 @@ impl Bounds {
     }
 }
 
-/// The first row that a file had no room for.
+/// The position of the first row that did not fit into a file.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rest {
-    /// Number of records before it.
+    /// Number of stored records before the record that contains the row.
     pub(super) records: usize,
-    /// Its number within its record, which may be a batch.
+    /// Index of the row within its record, which may be a batch of many rows.
     pub(super) row: usize,
 }
 

@@ -1,4 +1,4 @@
-//! The pass that finds the columns of all rows. It writes them as one record.
+//! The pass that determines the output's columns from all rows. It writes the columns as a single record.
 
 use super::stored::{Record, after_file};
 use crate::app::{App, Bytes, Chunk, Emit, Format, Output, Shuffle, Values};
@@ -8,18 +8,19 @@ use crate::row::columns::Columns;
 use crate::row::schema::Fields;
 
 pub(super) struct FindColumns {
-    /// Whether the format has types. Otherwise only names are collected.
+    /// Whether the output format has typed columns. If not, only the column names are collected.
     pub(super) has_types: bool,
 }
 
 impl App for FindColumns {
     type Value = Bytes;
-    // Grouping keeps the columns of each chunk in input order, which determines the order of the output's columns.
+    // `Group` delivers the columns of the chunks to the reducer in input order. This fixes the order of the output's
+    // columns.
     const SHUFFLE: Shuffle = Shuffle::Group;
 
     fn map<E: Emit<Bytes>>(&self, chunk: &Chunk<'_>, out: &mut E) {
         let (mut columns, mut of_rows, mut example) = (Columns::default(), Fields::default(), Vec::new());
-        // The pass that writes the rows reports damaged ones.
+        // Ignore damaged records here. The pass that writes the rows reports them.
         let _ = records::read(after_file(chunk.bytes()), |record| {
             let later = match Record::of(record)? {
                 Record::Row(row) => {
@@ -52,7 +53,7 @@ impl App for FindColumns {
         records::FORMAT
     }
 
-    /// There is one record, and so one part.
+    /// Forces a single part, which holds the pass's only record.
     fn top(&self) -> Option<usize> {
         Some(1)
     }

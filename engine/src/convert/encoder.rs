@@ -1,8 +1,8 @@
-//! Stores the rows and batches of a task for the conversion.
+//! Stores a task's output rows and batches as records, which the conversion step reads later.
 //!
-//! For Parquet, a task encodes its part right away, with the columns that it has seen. If all tasks end with the same
-//! columns, the last pass only copies these files. A task that finds new columns begins another file. After `MAX_FILES`
-//! files it falls back to storing rows and batches.
+//! For Parquet, a task encodes its part right away, with the columns that it has seen so far. If all tasks end up with
+//! the same columns, the last pass only copies these files. A task that encounters new columns starts another file.
+//! After `MAX_FILES` files, it falls back to storing unencoded rows and batches.
 
 use super::bounds::Bounds;
 use super::folders;
@@ -20,12 +20,12 @@ pub struct Encoder {
     format: OutputFormat,
     compress: Option<Compression>,
     partition_by: Vec<String>,
-    /// The open file with its number of rows, and the columns of all files so far.
+    /// The open Parquet file, and its number of rows. `columns` holds the merged columns of all files so far.
     file: Option<(Writer<Vec<u8>>, u64)>,
     columns: Columns,
     /// Number of files that the task may still begin.
     files_left: usize,
-    /// The first batch without rows, and whether there have been rows.
+    /// The first empty batch. If the task has no rows at all, this batch is stored so that its columns are known.
     empty: Option<Batch>,
     has_rows: bool,
     /// The batches that have only metadata.
@@ -46,15 +46,17 @@ impl Encoder {
         Self { format, compress, partition_by, file, columns, files_left, empty, has_rows, metadata, buffer }
     }
 
-    /// Whether rows with different columns are stored as they are. False for Parquet, which merges their columns.
+    /// Whether rows keep their own set of fields when stored, so that a missing field stays missing. False for Parquet,
+    /// which merges the columns of all rows.
     pub fn shows_missing_fields(&self) -> bool {
         self.format != OutputFormat::Parquet
     }
 
-    /// Appends the records of some rows.
+    /// Encodes rows, and appends the resulting records to `out`.
     ///
     /// # Errors
-    /// This and the other methods fail for a type that cannot be written. The conversion reports rows that do not fit together.
+    /// This and the other methods fail for a type that cannot be written. Rows with incompatible types do not fail
+    /// here; the conversion step reports them.
     pub fn rows(&mut self, rows: &[Value<'_>], out: &mut Vec<u8>) -> Result<(), String> {
         if rows.is_empty() {
             return Ok(());
@@ -68,7 +70,7 @@ impl Encoder {
         Ok(())
     }
 
-    /// Appends the records of a batch.
+    /// Encodes a batch, and appends the resulting records to `out`.
     pub fn batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
         if batch.is_only_metadata() {
             self.metadata.extend((self.format == OutputFormat::Parquet).then(|| batch.clone()));
@@ -89,7 +91,7 @@ impl Encoder {
         }
     }
 
-    /// Appends the last records.
+    /// Closes the open file, if any, and appends all remaining records to `out`.
     pub fn finish(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
         let empty = self.empty.take().filter(|_| !self.has_rows && self.format != OutputFormat::Jsonl);
         self.close(out)?;

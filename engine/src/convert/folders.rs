@@ -1,4 +1,5 @@
-//! `--partition-by`: the folder of each row, as Hive names it. `input/partitions.rs` reads such names.
+//! Implements `--partition-by`: computes the Hive-style folder of each row, such as `year=2026/`. `input/partitions.rs`
+//! parses such names.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -10,15 +11,15 @@ use crate::error::Error;
 use crate::format::records;
 use crate::row::{Batch, NO_VALUE, OutputFormat, Value};
 
-/// Longest name of a folder in bytes, as file systems allow it.
+/// Maximum length of a folder name in bytes, which is the limit of common file systems.
 const MAX_NAME: usize = 255;
 
-/// The byte ranges of a part's rows, by the path of their folder. Any text after the path's last slash is a suffix for
-/// the file name.
+/// Maps the path of each partition folder to the byte ranges of the part that belong in it. Any text after the path's
+/// last slash is a suffix for the file name.
 pub(super) type Folders = BTreeMap<String, Vec<Range<usize>>>;
 
-/// Finds the folders of the rows in a part, and of the batches that [`divide`] produced. A damaged row goes into the
-/// folder "", where the writer reports it.
+/// Groups the records of a part by partition folder. Each batch must have been split by [`divide`] already. A damaged
+/// record is assigned to the folder "", so that the writer reports it later.
 pub(super) fn of_part(part: &[u8], columns: &[String], format: OutputFormat) -> Result<Folders, Error> {
     let (mut folders, mut path, mut start) = (Folders::new(), String::new(), 0);
     while start < part.len() {
@@ -66,8 +67,8 @@ pub(super) fn divide(batch: &Batch, columns: &[String]) -> Option<Vec<Batch>> {
     batch.groups(columns, usize::MAX).filter(|groups| groups.iter().all(has_folder))
 }
 
-/// Appends the folders of a row. Empty text shares the folder of missing values, so its file name gets the suffix
-/// `-empty-N`, where N counts the partition columns from 1.
+/// Appends a row's partition folders to `path`. An empty string goes into the same folder as a missing value. To tell
+/// them apart, its file name gets the suffix `-empty-N`, where N is the position of the partition column, from 1.
 fn add_path(row: &Value<'_>, columns: &[String], path: &mut String) -> Result<(), String> {
     columns.iter().try_for_each(|column| add_folder(row, column, path))?;
     let empty = columns.iter().zip(1..).filter(|(column, _)| row.field(column) == Some(&Value::text(b"")));
@@ -85,7 +86,7 @@ fn add_folder(row: &Value<'_>, column: &str, path: &mut String) -> Result<(), St
     path.push('=');
     match value {
         Value::Null => path.push_str(NO_VALUE),
-        // Spark refuses a folder without a value.
+        // Spark rejects a folder name with an empty value, such as `column=`.
         Value::Text(text) if text.is_empty() => path.push_str(NO_VALUE),
         Value::Bytes(_) | Value::List(_) | Value::Tuple(_) | Value::Struct(_) => {
             return Err(format!("{column} cannot name a folder; partition by text, numbers, dates or times"));
@@ -102,8 +103,9 @@ fn add_folder(row: &Value<'_>, column: &str, path: &mut String) -> Result<(), St
     Ok(())
 }
 
-/// Percent-encodes the characters that stores, globs or readers would misinterpret. DuckDB reads `null` as a missing
-/// value. Spark decodes each `%XX` as a whole character, so non-ASCII characters are not encoded.
+/// Percent-encodes the characters that object stores, globs or readers would misinterpret. The first letter of `null`
+/// is encoded too, because DuckDB would read that word as a missing value. Printable non-ASCII characters are not
+/// encoded, because Spark decodes each `%XX` as a whole character instead of a UTF-8 byte.
 fn escape(text: &str, path: &mut String) {
     let is_reserved = text.starts_with('.') || text == NO_VALUE || text.eq_ignore_ascii_case("null");
     for (at, c) in text.char_indices() {

@@ -1,10 +1,10 @@
 //! Jobs with `--output-format` and `--columns`.
 //!
 //! A job with an output format runs as a job with steps, whose last step is a
-//! [conversion](crate::steps::Graph::conversion). The job itself writes typed rows, or uses an `encoder` to write
-//! batches and Parquet files; `stored` defines these records. `columns` is the pass that finds their schema. `parts` is
-//! the pass that writes each part as a `table`. It splits a part into `folders` with `--partition-by`, and into several
-//! files if the part exceeds the `bounds`.
+//! [conversion](crate::steps::Graph::conversion). The job itself writes typed rows, or uses `encoder` to write batches
+//! and Parquet files. `stored` defines the format of these records. `columns` is the pass that determines their schema.
+//! `parts` is the pass that converts each part, and uses `table` to write each file. `folders` splits a part for
+//! `--partition-by`, and `bounds` splits it at the file size limits.
 
 #![warn(missing_docs)]
 
@@ -73,7 +73,7 @@ pub(crate) struct TableFlags {
     #[arg(id = "rows.max-file-size", long = "max-file-size", value_name = "SIZE", requires = "rows.format")]
     #[arg(help_heading = "Output")]
     pub(crate) max_file_size: Option<Size>,
-    // The schema of the table that a local job adds to. No flag sets it.
+    // The schema of the existing table, if a local job appends to one. No flag sets it.
     #[arg(skip)]
     pub(crate) schema: Schema,
 }
@@ -84,7 +84,8 @@ impl TableFlags {
     }
 }
 
-/// Builds a job with these settings, or one of its own passes. Also returns the names of its columns, if they are fixed.
+/// Builds the underlying job with the given row settings, or the job of one of its passes. Also returns the job's
+/// column names, if they are fixed.
 pub type Build =
     Arc<dyn Fn(Rows, Option<Pass>) -> Result<(Box<dyn Job>, &'static [&'static str]), String> + Send + Sync>;
 
@@ -109,7 +110,7 @@ impl RowFlags {
         self.columns.is_empty() && self.table.format.is_none()
     }
 
-    /// The whole job, or the job of a pass.
+    /// Builds the job of `pass`, or the whole job if `pass` is `None`.
     ///
     /// # Errors
     /// Fails if `build` fails, or if the flags need something that this binary or this job does not support.
@@ -205,8 +206,8 @@ impl Job for Converted {
     }
 
     fn steps(&self, options: &Options, context: &Context<'_>) -> Result<Option<Steps>, Error> {
-        // A job without steps of its own looks like an ordinary job to the caller. On a cluster, the masters add the
-        // conversion steps themselves.
+        // Return `None` for a job without steps of its own, so that the caller treats it as an ordinary job. On a
+        // cluster, the masters add the conversion step themselves.
         Ok(Some(self.all_steps(options, context)?).filter(|steps| *steps.graph.own() != Graph::of_whole_job()))
     }
 

@@ -1,5 +1,5 @@
-//! The pass that writes each part of the rows as a file of the output's format. The files are side files, because only
-//! those have names of their own on a cluster.
+//! The pass that converts each part of the stored rows into files of the output format. It writes them as side files,
+//! because on a cluster only side files can have custom names.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -28,7 +28,8 @@ use crate::scratch::{Folder, Scratch};
 use crate::sync::lock;
 use crate::task::{self, MapTask, Object, Objects, PartOutput, Range, TaskPlan};
 
-/// Bytes of memory that a writer of Parquet may take. The job's memory bounds how many run at once.
+/// Memory budget of one Parquet writer, in bytes. The job's memory divided by this limits the number of concurrent
+/// writers.
 const WRITER_BYTES: u64 = 160 << 20;
 
 const EMPTY_TEXT: &str = "empty text has no folder of its own, as in Spark; other tools read it as a missing value";
@@ -36,7 +37,7 @@ const EMPTY_TEXT: &str = "empty text has no folder of its own, as in Spark; othe
 /// The job of the pass.
 pub(super) struct Parts {
     pub(super) format: OutputFormat,
-    /// The columns of an output without rows.
+    /// The column names to use if the output has no rows.
     pub(super) names: Vec<String>,
     pub(super) flags: TableFlags,
     pub(super) pass: Pass,
@@ -54,8 +55,8 @@ impl Parts {
         (options, scratch): (&Options, &'t dyn Scratch),
         context: &'t Context<'t>,
     ) -> Result<Table<'t>, Error> {
-        // As in Hive, Parquet files omit the partition columns, whose values are in the folder names. Readers of CSV
-        // and JSON do not look at folders.
+        // As in Hive, Parquet files omit the partition columns, whose values are in the folder names. CSV and JSON
+        // files keep these columns, because their readers ignore folder names.
         let left_out = if self.format == OutputFormat::Parquet { &self.flags.partition_by[..] } else { &[] };
         let mut all = self.flags.schema.to_columns();
         let read = each_record(Rows::Parts(parts), context, &mut |record, _| {
@@ -69,7 +70,7 @@ impl Parts {
             if !all.fields.all.is_empty() {
                 return Err(Error::Usage("a Parquet file needs a column besides those that partition it".into()));
             }
-            // A Parquet file cannot be without columns.
+            // A Parquet file needs at least one column.
             let only = (self.names.is_empty() && self.format == OutputFormat::Parquet).then_some("value");
             let names = self.names.iter().map(String::as_str).chain(only);
             columns.fields.add(&Value::Struct(names.map(|name| (name.as_bytes().into(), Value::Null)).collect()), true);
@@ -82,8 +83,8 @@ impl Parts {
             is_empty,
             left_out,
             of_folders,
-            // The dataset of columns has one part. On a cluster, a second part holds the columns of the table that the
-            // job appends to.
+            // The dataset of columns normally has one part. A second part means that a cluster job appends to a table:
+            // it holds that table's columns.
             keeps_types: !self.flags.schema.is_empty() || parts.len() > 1,
             has_told: std::sync::Once::new(),
             compress,
@@ -129,7 +130,7 @@ impl Parts {
         Ok(())
     }
 
-    /// Adds one file, with the arguments and the result of [`Table::write`].
+    /// Adds one file to the output. `rows` and the return value are as for [`Table::write`].
     fn add_file(
         &self,
         (folder, stem): (&str, &str),
@@ -157,8 +158,8 @@ impl Parts {
     }
 }
 
-/// Saves an error about the rows in `failed` and returns a placeholder. Otherwise the destination would report the
-/// error as its own write failure.
+/// Saves an error about the rows in `failed`, and returns a placeholder I/O error. If the real error were returned, the
+/// destination would report it as a failure to write the file.
 fn stop(error: Error, failed: &mut Option<Error>) -> io::Error {
     *failed = Some(error);
     io::ErrorKind::Other.into()
@@ -203,8 +204,8 @@ impl Job for Parts {
         let output = Output::begin(target, options, &scratch, 0)?;
         let has_rows = inputs.iter().any(|input| input.len > 0 && self.has_rows(&input.name()));
         let writers = (options.memory / WRITER_BYTES).clamp(1, context.exec.threads() as u64) as usize;
-        // Report the error of the lowest-numbered part that fails, whichever part fails first. Parts start in order, so
-        // this does not depend on timing.
+        // If several parts fail, report the error of the lowest-numbered part, even if another failed earlier. Parts
+        // start in order, so the reported error does not depend on timing.
         let (next, failed) = (Mutex::new(0..rows.len()), Mutex::new(None::<(usize, Error)>));
         let take = || lock(&next).next();
         in_order(context.exec, writers, &|_| {

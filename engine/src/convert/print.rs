@@ -1,6 +1,7 @@
-//! Prints the parts of an output as one text: CSV with one header, and Parquet as JSON Lines.
+//! Prints all parts of an output as one text stream. CSV is printed with a single header, and Parquet as JSON Lines.
 //!
-//! A part of CSV keeps its header if that differs from the one before, as in a table that has gained columns.
+//! The header of a later CSV part is printed only if it differs from the previous header, for example because the table
+//! has gained columns.
 
 #![expect(clippy::disallowed_types, reason = "a part is buffered in a temporary file")]
 
@@ -15,12 +16,12 @@ use crate::input::decode::ReadOptions;
 use crate::options::Options;
 use crate::row::OutputFormat;
 
-/// Prints parts in sequence. Takes their decompressed bytes.
+/// Prints the parts of an output one after another. The caller must decompress them first.
 #[derive(Debug)]
 pub struct Printer<W> {
     to: W,
     format: Option<OutputFormat>,
-    /// Within a header: its bytes so far, and whether a quote is open.
+    /// While a CSV header is being read: its bytes so far, and whether a quote is open.
     header: Option<(Vec<u8>, bool)>,
     /// The header that was printed last.
     printed: Vec<u8>,
@@ -76,7 +77,7 @@ impl<W: Write> Printer<W> {
             let (reading, read) = (ReadOptions::new(Format::Json, &Options::default()), move |out: &mut [u8], at| {
                 file.read_exact_at(out, at)
             });
-            // Pass only the file name: its folders would add partition columns.
+            // Pass only the file name, because folder names such as `year=2026` would add partition columns.
             let file =
                 reading.open_parquet(0, &[name.rsplit('/').next().unwrap_or(name).into()], Arc::new(read), len)?;
             reading.load_parquet((0, name), &file, 0..len, &mut |rows| {
@@ -87,7 +88,7 @@ impl<W: Write> Printer<W> {
     }
 }
 
-/// The state at the start of a part.
+/// The initial value of `Printer::header` for a new part.
 fn header_of(format: Option<OutputFormat>) -> Option<(Vec<u8>, bool)> {
     (format == Some(OutputFormat::Csv)).then(Default::default)
 }

@@ -1,5 +1,5 @@
-//! The records of the dataset that a conversion reads. The first byte tells their kind: a row, a batch, some bytes of a Parquet
-//! file, or the end of such a file.
+//! The records of the dataset that a conversion reads. The first byte of a record identifies its kind: a row, a batch,
+//! a piece of a Parquet file, or the end of such a file.
 
 use crate::codec::Compression;
 use crate::format::records;
@@ -8,7 +8,7 @@ use crate::row::{Batch, Value};
 
 const FILE: u8 = b'P';
 const ENDING: u8 = b'E';
-/// Maximum bytes of a file in one record.
+/// Maximum number of bytes of a Parquet file that one record holds.
 const PIECE: usize = 256 << 10;
 
 pub(super) enum Record<'r> {
@@ -18,7 +18,7 @@ pub(super) enum Record<'r> {
     Ending(Ending),
 }
 
-/// Summary of the preceding Parquet file.
+/// The record that follows the last piece of a Parquet file, and summarises that file.
 pub(super) struct Ending {
     pub(super) columns: Columns,
     pub(super) rows: u64,
@@ -45,7 +45,7 @@ pub(super) fn after_file(mut bytes: &[u8]) -> &[u8] {
     bytes
 }
 
-/// Appends the records with the next bytes of a file.
+/// Appends the next bytes of a Parquet file to `out`, as one or more records.
 pub(super) fn write_file(bytes: &[u8], out: &mut Vec<u8>) {
     bytes.chunks(PIECE).for_each(|piece| records::write_fields([&[FILE], piece, &[], &[]], out));
 }

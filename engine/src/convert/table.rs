@@ -17,7 +17,7 @@ use crate::row::parquet::{Layout, Reader, Writer};
 use crate::row::{Batch, OutputFormat, Value, text};
 use crate::scratch::{Mapping, Scratch, Temporary};
 
-/// Bytes of rows that are read at a time, and bytes of text that are written at a time.
+/// Block size in bytes for reading stored rows, and for buffering the output file.
 const BLOCK: usize = 1 << 20;
 
 /// Maps a part of a dataset into memory.
@@ -26,7 +26,7 @@ type Open<'o> = dyn Fn() -> io::Result<Arc<dyn Mapping>> + Sync + 'o;
 /// A part of a dataset, with its name.
 pub(super) type Stored<'s> = (String, Box<Open<'s>>);
 
-/// The rows of a file.
+/// The stored rows to write to one output file.
 #[derive(Clone, Copy)]
 pub(super) enum Rows<'r> {
     Parts(&'r [Stored<'r>]),
@@ -34,8 +34,8 @@ pub(super) enum Rows<'r> {
     Ranges(&'r str, &'r dyn Mapping, &'r [Range<usize>]),
 }
 
-/// A callback that gets a record, both decoded and as stored bytes. An error about the rows is an [`Error`] within the
-/// `io::Error`.
+/// A callback that gets each record, both decoded and as stored bytes. It reports an invalid row as an [`Error`]
+/// wrapped in an `io::Error`.
 type Take<'t> = dyn FnMut(Record<'_>, &[u8]) -> io::Result<()> + 't;
 
 pub(super) fn open((name, open): &Stored<'_>) -> Result<Arc<dyn Mapping>, Error> {
@@ -63,7 +63,7 @@ pub(super) fn each_record(rows: Rows<'_>, context: &Context<'_>, f: &mut Take<'_
         std::mem::replace(&mut done, Ok(()))?;
         read.ok_or_else(damaged)?;
         context.observer.advance(block.len() as u64);
-        // Release only full blocks: the pages of a short block also hold rows of other files.
+        // Release the pages of full blocks only. A short block shares its pages with rows that go to other files.
         if block.len() == BLOCK {
             part.release(block);
         }
@@ -78,12 +78,13 @@ pub(super) fn each_record(rows: Rows<'_>, context: &Context<'_>, f: &mut Take<'_
 pub(super) struct Table<'t> {
     pub(super) format: OutputFormat,
     pub(super) columns: Columns,
-    /// Whether only batches without rows were stored.
+    /// Whether the job stored only empty batches, so that the output has columns but no rows.
     pub(super) is_empty: bool,
     /// The partition columns that are omitted from the files.
     pub(super) left_out: &'t [String],
     pub(super) of_folders: Option<Layout>,
-    /// Whether the output is appended to a table. Then even the partition columns must not mix types.
+    /// Whether the output is appended to an existing table. If so, mixed types are an error in the partition columns
+    /// too.
     pub(super) keeps_types: bool,
     /// Ensures that the note about empty text in a partition column is reported only once.
     pub(super) has_told: std::sync::Once,
@@ -96,7 +97,7 @@ pub(super) struct Table<'t> {
 
 impl Table<'_> {
     /// Writes `rows` as one file, skipping the first `skipped` rows of the first batch. If the file fills up, also
-    /// returns the first row that did not fit. An error about a row is an [`Error`] within the `io::Error`.
+    /// returns the first row that did not fit. An invalid row is reported as an [`Error`] wrapped in an `io::Error`.
     pub(super) fn write(
         &self,
         (rows, skipped): (Rows<'_>, usize),
@@ -117,8 +118,8 @@ impl Table<'_> {
         Ok((PartSummary { records, ..file.get_ref().summary }, rest))
     }
 
-    /// Calls `f` with each record until the file is full. `f` signals that by returning the index, within the record,
-    /// of the first row that does not fit.
+    /// Calls `f` with each record until the file is full. To signal a full file, `f` returns the index, within the
+    /// record, of the first row that does not fit.
     fn fill(
         &self,
         rows: Rows<'_>,
@@ -196,7 +197,7 @@ impl Table<'_> {
             match record {
                 Record::Row(mut row) => {
                     let is_full = |writer: &Writer<_>| self.bounds.room(records, || writer.size(), stored.len()) == 0;
-                    // Buffered rows shrink when they are encoded, so encode them and check again.
+                    // The file seems full, but buffered rows shrink when they are encoded. Encode them and check again.
                     if is_full(&writer) && writer.write_rows().map(|()| is_full(&writer))? {
                         return Ok(Some(0));
                     }

@@ -1,9 +1,10 @@
-//! The operations of datasets that shuffle: aggregates by key, sorts and joins.
+//! The dataset operations that need a shuffle: aggregates by key, sorts and joins.
 //!
-//! Values of a fixed size without floats are folded in the tables of the mappers. All others are grouped, and then reduced
-//! in input order, so that a sum of floats has the same digits in each run.
+//! Fixed-size values without floats are folded in the mappers' hash tables. All other values are grouped, and then
+//! reduced in input order, so that a sum of floats has the same digits in each run.
 //!
-//! Both ways compare keys by their encodings. Keys with an [`Order`] of their own also pass through a merge.
+//! Both methods compare keys by their encodings. Keys whose type has a custom [`Order`] are additionally sorted by that
+//! order in a merge step.
 
 use std::borrow::Borrow;
 use std::ops::Add;
@@ -26,7 +27,7 @@ pub(super) fn greatest<V: PartialOrd>(a: V, b: V) -> V {
 }
 
 impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
-    /// Each key with all its values, in input order. The values of one key must fit in memory.
+    /// Groups the values of each key into a vector, in input order. The values of one key must fit in memory.
     #[track_caller]
     pub fn group_by_key(&self) -> Dataset<(K, Vec<V>)> {
         let operation = Operation::here("group_by_key");
@@ -39,13 +40,13 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
         })
     }
 
-    /// Each key with its values combined into one. `f` must be associative and commutative.
+    /// Combines the values of each key into one with `f`, which must be associative and commutative.
     #[track_caller]
     pub fn reduce_by_key(&self, f: impl Fn(V, V) -> V + Send + Sync + 'static) -> Self {
         self.reduced(Operation::here("reduce_by_key"), f)
     }
 
-    /// Each key with the sum of its values.
+    /// Sums the values of each key.
     #[track_caller]
     pub fn sum_by_key(&self) -> Self
     where
@@ -54,7 +55,7 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
         self.reduced(Operation::here("sum_by_key"), V::add)
     }
 
-    /// Each key with the least of its values. If any value is NaN, the result is NaN.
+    /// Finds the minimum value of each key. If any value is NaN, the result is NaN.
     #[track_caller]
     pub fn min_by_key(&self) -> Self
     where
@@ -63,7 +64,7 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
         self.reduced(Operation::here("min_by_key"), least)
     }
 
-    /// Each key with the greatest of its values. If any value is NaN, the result is NaN.
+    /// Finds the maximum value of each key. If any value is NaN, the result is NaN.
     #[track_caller]
     pub fn max_by_key(&self) -> Self
     where
@@ -72,7 +73,7 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
         self.reduced(Operation::here("max_by_key"), greatest)
     }
 
-    /// Each key with the number of its values.
+    /// Counts the values of each key.
     #[track_caller]
     pub fn count_by_key(&self) -> Dataset<(K, u64)> {
         let ones = match round_trips::<K>() {
@@ -87,8 +88,8 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
 
     /// Inner join: pairs each value of this dataset with each value of `other` that has the same key.
     ///
-    /// If a dataset takes at most 64 MiB, the smaller one is held in memory and the result has the order of the other.
-    /// Otherwise both are sorted.
+    /// If the smaller dataset takes at most 64 MiB, it is held in memory, and the result has the order of the larger
+    /// dataset. Otherwise both are sorted.
     #[track_caller]
     pub fn join<W: Record>(&self, other: &Dataset<(K, W)>) -> Dataset<(K, (V, W))> {
         self.joined(Operation::here("join"), other, |chain, name, [left, right], next: Next<(K, (V, W))>| {
@@ -151,8 +152,8 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
         })
     }
 
-    /// Each key with the result of `reduce` for its encoded values. If `commutes` is set, audits check that `reduce`
-    /// does not depend on the order of the values.
+    /// Calls `reduce` with the encoded values of each key, and pairs the key with the result. If `commutes` is set,
+    /// audits check that `reduce` does not depend on the order of the values.
     fn grouped<U: Record>(
         &self,
         operation: Operation,
@@ -209,7 +210,8 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
 }
 
 impl<K: Record, V: Record> Dataset<(K, V)> {
-    /// Reduces the results of keys that have different encodings, but are equal by an `order` of their own.
+    /// If the key type has a custom `order`, reduces once more, to merge keys that are equal in that order but have
+    /// different encodings.
     fn reduced_again(
         self,
         operation: Operation,
@@ -222,8 +224,8 @@ impl<K: Record, V: Record> Dataset<(K, V)> {
         })
     }
 
-    /// Each key with the result of `f` for its values. These are in input order if `keeps_order` is set, and otherwise
-    /// sorted by the encodings of their keys.
+    /// Groups keys by their custom order, and pairs each key with the result of `f` for its values. The values are in
+    /// input order if `keeps_order` is set, and otherwise sorted by the encodings of their keys.
     fn regrouped<U: Record>(
         &self,
         by: (Operation, Order),
@@ -247,7 +249,7 @@ impl<K: Record, V: Record> Dataset<(K, V)> {
 }
 
 impl<T: Item + ?Sized> Dataset<T> {
-    /// Each distinct record with the number of its occurrences.
+    /// Counts how often each distinct record occurs.
     #[track_caller]
     pub fn count_by_value(&self) -> Dataset<(T::Owned, u64)>
     where
@@ -256,7 +258,7 @@ impl<T: Item + ?Sized> Dataset<T> {
         self.counted(Operation::here("count_by_value"), Order::by_ord::<T>(), as_keys(&ONE))
     }
 
-    /// Each distinct record once.
+    /// Removes duplicate records.
     #[track_caller]
     pub fn distinct(&self) -> Dataset<T::Owned>
     where
@@ -278,8 +280,8 @@ impl<T: Item + ?Sized> Dataset<T> {
         self.sorted(Operation::here("sort_by_descending"), key, u8::MAX)
     }
 
-    /// The records of both datasets. They are sorted by their fields, in the order of declaration.
-    /// [`Dataset::concat`] keeps their order, and is quicker.
+    /// The records of both datasets, sorted by their fields in declaration order. [`Dataset::concat`] is faster, and
+    /// keeps the records in their original order.
     #[track_caller]
     pub fn union(&self, other: &Self) -> Self {
         let (operation, sides) = (Operation::here("union"), [self.clone(), other.clone()]);
@@ -295,7 +297,7 @@ impl<T: Item + ?Sized> Dataset<T> {
         })
     }
 
-    /// Sorts by encoded keys, each byte of which is XORed with `flip`.
+    /// Sorts by encoded keys. Each byte of a key is XORed with `flip`, which is 0xff for descending order.
     fn sorted<K: Record + PartialOrd>(
         &self,
         operation: Operation,
@@ -308,15 +310,16 @@ impl<T: Item + ?Sized> Dataset<T> {
         let records = self.clone();
         let keyed = next::<T>(move |record, out| {
             out.write::<T>(|buffer| {
-                // In a tuple even a string is terminated, so that flipping its bytes reverses the order of prefixes too.
+                // Wrap the key in a tuple, so that a string key gets a terminator. Without it, "a" would still sort
+                // before "ab" after the bytes are flipped.
                 let len = binary::encode(&(key(record.borrow()),), &mut *buffer).map(|()| buffer.len())?;
                 buffer.iter_mut().for_each(|byte| *byte ^= flip);
                 binary::encode::<T>(record.borrow(), buffer).map(|()| len)
             });
         });
         self.then(operation, None, move |planner, after: Next<T>| {
-            // Store the keyed records as a step first. Only a step that reduces another step's result without a map is
-            // sorted across all its parts.
+            // Store the keyed records in a step of their own first. A step's output is sorted across all parts only if
+            // the step reduces a stored result directly, without a map function.
             let stage = planner.feed(&records, keyed.clone().checked());
             let step = planner.step(operation, stage);
             Stage::Step(planner.add(operation, |chain, name| {
@@ -353,7 +356,7 @@ impl<T: Item + ?Sized> Dataset<T> {
         })
     }
 
-    /// Counts the keys that `ones` emits with [`ONE`].
+    /// Counts keys. `ones` must emit the key of each record with the value [`ONE`].
     fn counted<K: Record>(&self, operation: Operation, order: Option<Order>, ones: Next<T>) -> Dataset<(K, u64)> {
         let records = self.clone();
         let counts = self.then(operation, None, move |planner, next: Next<(K, u64)>| {
@@ -406,8 +409,8 @@ impl<const N: usize> Fixed for Slot<N> {
     }
 }
 
-// `count` and `fold` are not generic, so that their pipelines are compiled once, and not in each build of a user's
-// program.
+// `count` and `fold` are not generic, so that their pipelines are compiled once with this crate, and not in each build
+// of a user's program.
 
 fn count(chain: &mut Chain, name: &str, ones: Source<Bytes>, finish: Finish<u64>) -> Step {
     chain.fold(name, ones.retyped::<u64>(), |sum, n| *sum += n, move |key, n, pairs| finish(key, &n, pairs))

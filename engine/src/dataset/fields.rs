@@ -1,4 +1,5 @@
-//! Fills a record from a typed row, with the conversions that the row's JSON would have, and finds the names of its fields.
+//! Deserializes a record from a typed row, with the same conversions as if the row were JSON. Also finds the field
+//! names of a record type.
 
 use serde::de::value::{Error, MapDeserializer, SeqDeserializer};
 use serde::de::{self, DeserializeOwned, IntoDeserializer, Visitor};
@@ -8,8 +9,8 @@ use crate::row::Value;
 /// Deserializes a record from a row.
 pub(super) fn record<T: DeserializeOwned>(row: &Value<'_>) -> Result<T, String> {
     T::deserialize(Cell(row)).or_else(|_| {
-        // Fall back to JSON. It supports more conversions, such as field names to numbers, and provides the error
-        // message.
+        // Fall back to real JSON. It supports more conversions, such as field names to numeric map keys, and gives the
+        // error message if the row does not fit the type.
         let mut json = Vec::new();
         row.json(&mut json)?;
         serde_json::from_slice(&json).map_err(|e| e.to_string())
@@ -85,7 +86,7 @@ impl<'d> serde::Deserializer<'d> for Cell<'_> {
     }
 }
 
-/// The names of a struct's fields, and their aliases. Other types have none.
+/// The field names of a struct, including aliases. Empty for other types.
 pub(super) fn names<T: DeserializeOwned>() -> &'static [&'static str] {
     let mut fields: &[&str] = &[];
     // This always fails; it is called only to capture the field names.

@@ -1,6 +1,7 @@
-//! Sorts pairs by the [`Order`] of their keys, where the engine's own sort by bytes would be wrong.
+//! Sorts pairs by a custom [`Order`] of their keys, for key types that the engine's bytewise sort would order wrongly.
 //!
-//! Each chunk of a step is sorted into a run, on all cores. The runs are the values of one key, whose reducer merges them.
+//! Each chunk of a step's result is sorted into a run, on all cores. All runs are emitted as values of the same key, so
+//! a single reduce call merges them.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -30,7 +31,8 @@ impl Planner {
         })
     }
 
-    /// Adds a step that stores each pair with its rank as the key, for binary search.
+    /// Adds a step that sorts the pairs, and stores each under its index in the sorted order. This allows binary
+    /// search.
     pub(super) fn ranked(&mut self, by: (Operation, Order), pairs: Step) -> Step {
         self.merged(by, pairs, |pairs, out| {
             let mut entry = Vec::new();
@@ -64,7 +66,7 @@ impl Planner {
     }
 }
 
-/// The first value of a key in a table of [`Planner::ranked`].
+/// Finds the first value of `key` by binary search, in a table that [`Planner::ranked`] built.
 pub(super) fn search<'t>(table: &Lookup<'t, Bytes>, order: Order, key: &[u8]) -> Option<&'t [u8]> {
     let (key, mut ranks, mut found) = ((order.decode)(key), 0..table.len() as u64, None);
     while !ranks.is_empty() {
@@ -96,7 +98,7 @@ pub(super) fn each_group<'p>(
     }
 }
 
-/// A sorted run for each chunk: keys and values in turn, each with its length before it.
+/// Sorts each chunk into a run. A run alternates between keys and values, each with a length prefix.
 fn runs(step: Step, order: Order, keeps_values: bool) -> Source<Bytes> {
     step.map_chunks(move |pairs, out| {
         let keys = Vec::from_iter(pairs.iter().map(|(key, _)| (order.decode)(key)));

@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::graph::{Graph, Progress};
 use crate::job::{Observer, Phase};
 
-/// Each flag and its replacement. A pattern comes before any shorter pattern that is its prefix.
+/// Each flag and its replacement. They are applied in order, so a pattern must come before any of its prefixes.
 const SETTINGS: [(&str, &str); 6] = [
     ("--input-format ", "read_rows with the format "),
     ("--input-format", "a format"),

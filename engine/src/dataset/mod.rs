@@ -10,11 +10,11 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! There is no second engine: `plan` turns the operations into a [`Chain`](crate::chain::Chain), with neighbouring
-//! functions fused. This file has the operations on single records, `read` the inputs, `by_key` the shuffles,
-//! `sequence` the operations that depend on position, `run` the actions, and `summaries` shorthands built on the
-//! others. `binary` encodes records between steps, and `rows` in outputs. `types` finds the keys that do not sort as
-//! their encodings do, and `merge` sorts them.
+//! Datasets run on the ordinary engine: `plan` turns the operations into a [`Chain`](crate::chain::Chain), and fuses
+//! adjacent functions. This file has the operations on single records. `read` has the inputs, `by_key` has the
+//! shuffles, and `sequence` has the operations that depend on a record's position. `run` has the actions, and
+//! `summaries` has shorthands for common ones. `binary` encodes records between steps, and `rows` formats them for
+//! output. `types` detects key types that sort differently from their encodings, and `merge` sorts such keys.
 
 #![warn(missing_docs)]
 
@@ -54,26 +54,27 @@ use types::Order;
 /// A type of records, keys or values: numbers, `String`, tuples, collections, and structs and enums that derive serde's
 /// traits.
 ///
-/// Keys are equal, and sorted, by their `Ord`. Keys are fastest if `Ord` compares their fields in declaration order, as
-/// a derived `Ord` does. Other keys, such as the times of chrono, pass through a merge on one core.
+/// Keys are compared and sorted with their `Ord`. This is fastest if `Ord` compares the fields in declaration order, as
+/// a derived `Ord` does. Other keys, such as chrono's time types, need an extra merge step on one core.
 ///
-/// Between steps records are stored without the names of fields. So a type must deserialize what it serializes, and a job
-/// fails if it must store one that does not, such as `serde_json::Value` or a struct with `#[serde(flatten)]`.
+/// Between steps, records are stored without field names. A type must be able to deserialize itself from that form. A
+/// job fails if it must store a type that cannot, such as `serde_json::Value` or a struct with `#[serde(flatten)]`.
 pub trait Record: Serialize + DeserializeOwned + 'static {}
 
 impl<T: Serialize + DeserializeOwned + 'static> Record for T {}
 
-/// The records of a [`Dataset`]: a [`Record`], which functions get by value, or `str`, which they borrow from the input.
+/// The element type of a [`Dataset`]. It is either a [`Record`], which functions get by value, or `str`, which they
+/// borrow from the input.
 pub trait Item: Serialize + 'static {
     /// The form in which functions get a record.
     type Arg<'a>: Borrow<Self>;
-    /// The form in which actions return a record, and in which it becomes a key.
+    /// The owned form of a record. Actions return this type, and operations use it when a record becomes a key.
     type Owned: Record + Borrow<Self>;
 
     #[doc(hidden)]
     fn decode(bytes: &[u8]) -> Result<Self::Arg<'_>, binary::Error>;
 
-    /// The encoded record, if that needs no copy.
+    /// The record's encoding, if it can be borrowed from the record without a copy.
     #[doc(hidden)]
     #[inline(always)]
     fn encoded(&self) -> Option<&[u8]> {
@@ -109,14 +110,15 @@ impl Item for str {
 /// A lazy collection of records of type `T`, represented by the operations that produce them. Clones share these
 /// operations.
 ///
-/// Functions run on several threads at once, and on a cluster maybe more than once for a record. Their results must depend
-/// only on their arguments. A dataset that several operations of a job read is computed once.
+/// Functions run on several threads at once. On a cluster, they may be called more than once for the same record. Their
+/// results must depend only on their arguments. If several operations of a job read the same dataset, it is computed
+/// only once.
 #[must_use = "a dataset does nothing without an action, such as collect or write"]
 pub struct Dataset<T: Item + ?Sized> {
     node: Arc<Node>,
     lower: Lower<T>,
     settings: Option<Arc<Settings>>,
-    /// The input, if the records are its lines.
+    /// The input's path, if this dataset is the unmodified lines of that input.
     lines_of: Option<Arc<Path>>,
 }
 
@@ -131,8 +133,8 @@ impl<T: Item + ?Sized> Clone for Dataset<T> {
 pub type Rejection = Box<dyn std::error::Error>;
 
 impl<T: Item + ?Sized> Dataset<T> {
-    /// The result of `f` for each record. The result cannot borrow from a `str` record, so copy the parts of a line
-    /// that you keep:
+    /// Applies `f` to each record. The result cannot borrow from a `str` record, so copy the parts of a line that you
+    /// keep:
     ///
     /// ```
     /// let ones = gristmill_engine::dataset::read_text("books").map(|line| (line.to_owned(), 1));
@@ -167,8 +169,8 @@ impl<T: Item + ?Sized> Dataset<T> {
         })
     }
 
-    /// All items of the result of `f` for each record. They cannot borrow from a `str`: collect them, or use
-    /// [`Dataset::split`].
+    /// Applies `f` to each record, and flattens the results. The items cannot borrow from a `str` record, so collect
+    /// them into owned values, or use [`Dataset::split`].
     #[track_caller]
     pub fn flat_map<I: IntoIterator<Item: Record>>(
         &self,
@@ -196,7 +198,7 @@ impl<T: Item + ?Sized> Dataset<T> {
             let pairs = order.map_or(pairs, |order| planner.ranked((operation, order), pairs));
             Stage::Source(records.map_batches_with(pairs, move |values, lookup, pairs| {
                 let (table, mut out) = (Table { lookup, order, types: PhantomData }, Out::new(pairs, &[]));
-                // Call `f` for the whole batch in a tight loop, so that the cache misses of their lookups overlap.
+                // Call `f` for the whole batch in a tight loop, so that the cache misses of its table lookups overlap.
                 let mut records = Vec::with_capacity(values.len());
                 values.iter().for_each(|value| out.decoded(T::decode(value), |record, _| records.push(record)));
                 for (result, value) in
@@ -209,7 +211,8 @@ impl<T: Item + ?Sized> Dataset<T> {
         })
     }
 
-    /// An operation that needs no step of its own: `f` passes its results for each record to the next operation.
+    /// Adds an operation that is fused into the surrounding step. `f` passes its results for each record directly to
+    /// the next operation.
     fn fused<U: Item + ?Sized>(
         &self,
         operation: Operation,
@@ -222,7 +225,7 @@ impl<T: Item + ?Sized> Dataset<T> {
         })
     }
 
-    /// The result of an operation that reads this dataset, and maybe another.
+    /// Creates the dataset that results from an operation on this dataset and, optionally, on `other`.
     fn then<U: Item + ?Sized>(
         &self,
         operation: Operation,
@@ -235,7 +238,7 @@ impl<T: Item + ?Sized> Dataset<T> {
 }
 
 impl<K: Record, V: Record> Dataset<(K, V)> {
-    /// The same keys, each with the result of `f` for its value.
+    /// Applies `f` to the value of each pair, and keeps the keys.
     #[track_caller]
     pub fn map_values<U: Record>(&self, f: impl Fn(V) -> U + Send + Sync + 'static) -> Dataset<(K, U)> {
         self.fused::<(K, U)>(Operation::here("map_values"), move |(key, value), out, next| next((key, f(value)), out))
@@ -246,7 +249,7 @@ impl<K: Record, V: Record> Dataset<(K, V)> {
 /// few gaps, and all values have the same size.
 pub struct Table<'t, K, V> {
     lookup: Lookup<'t, Bytes>,
-    /// Set if the keys have their own order. The pairs are then stored by rank, and found by binary search.
+    /// Set if the key type has a custom order. The pairs are then stored in sorted order, and found by binary search.
     order: Option<Order>,
     types: PhantomData<fn(K) -> V>,
 }

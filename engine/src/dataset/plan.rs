@@ -1,8 +1,9 @@
 //! Turns the operations of a dataset into the steps of a [`Chain`].
 //!
 //! Planning runs from the result back to the inputs. Each operation gets the function that consumes its records
-//! ([`Next`]), puts its own function in front, and passes the composition upstream. So functions are fused into the
-//! preceding map of an input or reduce of a shuffle. Only the last function of a step encodes records.
+//! ([`Next`]), composes its own function with it, and passes the composition upstream. In this way, functions are fused
+//! into the map function of an input, or into the reduce function of the preceding shuffle. Only the last function of a
+//! step encodes records.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -41,13 +42,14 @@ impl Display for Operation {
     }
 }
 
-/// A dataset without its type. Its address identifies it.
+/// A dataset in the graph of operations, with its type erased. Nodes are identified by their address.
 pub(super) struct Node {
     pub(super) operation: Operation,
     pub(super) sources: Vec<Arc<Node>>,
 }
 
-/// The rest of a step's fused functions: takes a record, and emits the resulting pairs.
+/// The remaining fused functions of a step, composed into one function that takes a record and emits the resulting
+/// pairs.
 pub(super) struct Next<T: Item + ?Sized> {
     take: Arc<Take<T>>,
     /// Set if the function only emits each record as a key with this value. A caller may then emit many records at
@@ -56,7 +58,7 @@ pub(super) struct Next<T: Item + ?Sized> {
 }
 
 type Take<T> = dyn Fn(<T as Item>::Arg<'_>, &mut Out<'_, '_>) + Send + Sync;
-/// Adds the steps that pass the records of a dataset to a function.
+/// Plans a dataset: adds the steps that compute its records and pass each to the given function.
 pub(super) type Lower<T> = Arc<dyn Fn(&mut Planner, Next<T>) -> Stage + Send + Sync>;
 /// The result of a step.
 pub(super) type Step = chain::Dataset<Bytes>;
@@ -66,8 +68,8 @@ pub(super) fn next<T: Item + ?Sized>(f: impl Fn(T::Arg<'_>, &mut Out<'_, '_>) + 
 }
 
 impl<T: Item + ?Sized> Next<T> {
-    /// Wraps a function that encodes its records. Checks first that each record round-trips, unless the type is known
-    /// to.
+    /// Wraps a function that encodes its records, so that each record is first checked to decode correctly. Types that
+    /// are known to round-trip skip the check.
     pub(super) fn checked(self) -> Self {
         if round_trips::<T>() {
             return self;
@@ -94,7 +96,7 @@ impl<T: Item + ?Sized> Deref for Next<T> {
     }
 }
 
-/// The pairs that a [`Next`] emits.
+/// Where the pairs that a [`Next`] emits are: still pending in a map function, or stored as the result of a step.
 pub(super) enum Stage {
     /// The pairs of a map function that can still be fused into the step that reads them.
     Source(Source<Bytes>),
@@ -113,7 +115,7 @@ impl From<Stage> for Source<Bytes> {
 /// Where the functions of a step emit pairs.
 pub(super) struct Out<'o, 'p> {
     pub(super) pairs: &'o mut Pairs<'p, Bytes>,
-    /// The bytes that an error is about: the record of the input, or the key of a reducer.
+    /// The bytes to show if an error occurs: the current input record in a map, or the current key in a reduce.
     pub(super) record: &'o [u8],
 }
 
@@ -137,7 +139,8 @@ impl<'o, 'p> Out<'o, 'p> {
         }
     }
 
-    /// Emits the pair that `write` appends to a buffer for a record of type `T`. `write` returns the length of the key.
+    /// Emits the pair that `write` encodes into a buffer. `write` returns the length of the key. `T` is the record type
+    /// to name if encoding fails.
     #[inline(always)]
     pub(super) fn write<T: ?Sized>(&mut self, write: impl FnOnce(&mut Vec<u8>) -> Result<usize, binary::Error>) {
         if let Err(e) = self.pairs.emit_written(write) {
@@ -183,11 +186,11 @@ pub(super) fn as_pairs<K: Record, V: Record>() -> Next<(K, V)> {
 /// How a plan will be used.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mode {
-    /// By an action of this process: inputs are paths.
+    /// An action runs the plan in this process. Inputs are paths.
     Local,
-    /// By an app: inputs are names, whose files its user chooses.
+    /// The plan runs as an app. Inputs are names, and the user supplies files for each name.
     App,
-    /// As [`Mode::App`], with a step for each operation, so that an audit can name the one that is wrong.
+    /// Like [`Mode::App`], but each operation gets its own step, so that an audit can name the faulty operation.
     Unfused,
 }
 
@@ -199,11 +202,11 @@ pub(super) struct Planner {
     pub(super) inputs: Vec<(PathBuf, Format, chain::Input)>,
     /// The first error.
     pub(super) failed: Option<Error>,
-    /// The folders of inputs that exist only for this plan.
+    /// Temporary input folders that must live as long as this plan.
     pub(super) folders: Vec<TempFolder>,
     /// Number of operations that read each node.
     readers: BTreeMap<*const Node, usize>,
-    /// The steps that hold the records of nodes, as [`as_values`] emits them.
+    /// For each node that is already stored, the step that holds its records, in the format of [`as_values`].
     stored: BTreeMap<*const Node, Step>,
     steps: usize,
 }
@@ -226,7 +229,8 @@ impl Planner {
         planner
     }
 
-    /// Adds the steps that compute `records` and call `next` with each. A dataset with several readers is stored first.
+    /// Adds the steps that compute `records` and call `next` with each. A dataset that several operations read is
+    /// stored in a step first, so that it is computed only once.
     pub(super) fn feed<T: Item + ?Sized>(&mut self, records: &Dataset<T>, next: Next<T>) -> Stage {
         if self.mode != Mode::Unfused && self.readers.get(&Arc::as_ptr(&records.node)) == Some(&1) {
             return (records.lower)(self, next);
@@ -236,7 +240,7 @@ impl Planner {
         }))
     }
 
-    /// The step that holds the records of a dataset as its values.
+    /// Returns the step that stores the records of a dataset as values, and adds that step on first use.
     pub(super) fn stored<T: Item + ?Sized>(&mut self, records: &Dataset<T>) -> Step {
         if let Some(step) = self.stored.get(&Arc::as_ptr(&records.node)) {
             return *step;
@@ -248,12 +252,12 @@ impl Planner {
         step
     }
 
-    /// A new step that holds the pairs of a dataset under their keys.
+    /// Adds a step that stores the pairs of a dataset under their keys.
     pub(super) fn keyed<K: Record, V: Record>(&mut self, pairs: &Dataset<(K, V)>) -> Step {
         self.emitted(pairs, as_pairs())
     }
 
-    /// A new step that holds what `next` emits for the records of a dataset.
+    /// Adds a step that stores the pairs that `next` emits for the records of a dataset.
     pub(super) fn emitted<T: Item + ?Sized>(&mut self, records: &Dataset<T>, next: Next<T>) -> Step {
         let stage = self.feed(records, next);
         self.step(records.node.operation, stage)
@@ -274,7 +278,8 @@ impl Planner {
         step
     }
 
-    /// The input with this path or name.
+    /// Returns the chain's input for this path and format, and adds it on first use. In an app, `path` is an input
+    /// name.
     pub(super) fn input(&mut self, path: &Path, format: Format) -> chain::Input {
         if let Some((.., input)) = self.inputs.iter().find(|known| known.0 == path && known.1 == format) {
             return *input;

@@ -1,4 +1,4 @@
-//! Datasets of files: lines, the pieces of lines, and rows as structs.
+//! Datasets that read files: as lines, as tokens of lines, or as rows that are deserialized into structs.
 
 use std::any::Any;
 use std::path::Path;
@@ -24,8 +24,8 @@ pub fn input_name(path: &Path) -> String {
     }
 }
 
-/// The lines of a file, a folder or a glob, without their ends. Compressed files are unpacked. A line that is not UTF-8 is a
-/// bad record.
+/// The lines of a file, a folder or a glob, without their line endings. Compressed files are decompressed. A line that
+/// is not UTF-8 is a bad record.
 ///
 /// In an [app](crate::registry::Entry::dataset), `path` is the name of an input, whose files the user chooses.
 #[track_caller]
@@ -42,22 +42,23 @@ pub fn read_json<T: Record>(path: impl AsRef<Path>) -> Dataset<T> {
     read_rows(path, Format::Json)
 }
 
-/// The rows of CSV files, below their header. `path` is as for [`read_text`]. The fields of a struct get the columns
-/// with their names, and a tuple gets the first columns. An empty cell is `None` for an `Option`.
+/// The rows of CSV files, without the header. `path` is as for [`read_text`]. Struct fields are filled from the columns
+/// of the same name, and tuples from the first columns. An empty cell becomes `None` in an `Option`.
 #[track_caller]
 pub fn read_csv<T: Record>(path: impl AsRef<Path>) -> Dataset<T> {
     read_rows(path, Format::Csv(Csv::default()))
 }
 
-/// The rows of Parquet files. Each row is deserialized as if it were JSON. So a date, a time, a decimal or a UUID fills
-/// a `String`, or a type that parses one, such as those of `chrono` and `rust_decimal`. Bytes are Base64, and NaN is
-/// `None`.
+/// The rows of Parquet files. Each row is deserialized as if it were JSON. So a date, a time, a decimal or a UUID can
+/// be read as a `String`, or as a type that parses a string, such as the types of `chrono` and `rust_decimal`. Bytes
+/// become Base64 strings, and NaN becomes `None`.
 #[track_caller]
 pub fn read_parquet<T: Record>(path: impl AsRef<Path>) -> Dataset<T> {
     read_rows(path, Format::Json)
 }
 
-/// Like [`read_csv`] for a dialect such as `"csv:;,header=none".parse()?`. Records of other formats must be JSON.
+/// Like [`read_csv`], but with a given format, such as `"csv:;,header=none".parse()?`. If the format is not CSV, each
+/// record must be a JSON value.
 #[track_caller]
 pub fn read_rows<T: Record>(path: impl AsRef<Path>, format: Format) -> Dataset<T> {
     input::<T>(Operation::here("read_rows"), path.as_ref(), format, |chunk, out, next| match chunk.format() {
@@ -119,8 +120,8 @@ fn csv_rows<'c, T: Record>(csv: Csv, chunk: &Chunk<'c>, out: &mut Out<'c, '_>, n
     }
 }
 
-/// Warns about each field of a struct that has no column. Fails the job if an unused column differs from such a field
-/// only in case, spaces, underscores or hyphens.
+/// Warns about each struct field that has no column. Fails the job instead if the field looks like a misspelling of an
+/// unused column: if they differ only in case, spaces, underscores or hyphens.
 fn check_columns<T: Record>(names: &csv::ByteRecord, chunk: &Chunk<'_>) {
     let fields = fields::names::<T>();
     let letters = |name: &[u8]| Vec::from_iter(name.to_ascii_lowercase().into_iter().filter(|b| !b" _-".contains(b)));
@@ -152,7 +153,7 @@ fn csv_row<T: Record>(cells: &csv::ByteRecord, names: Option<&csv::ByteRecord>) 
 
 #[inline(always)]
 fn each_line<'c>(chunk: &Chunk<'c>, out: &mut Out<'c, '_>, f: impl Fn(&str, &mut Out<'c, '_>)) {
-    // One check of the whole chunk is several times as fast as one for each line.
+    // Validating the whole chunk as UTF-8 is several times as fast as validating each line.
     let text = from_utf8(chunk.bytes()).unwrap_or_default();
     for line in chunk.records() {
         out.record = line;
@@ -165,7 +166,8 @@ fn each_line<'c>(chunk: &Chunk<'c>, out: &mut Out<'c, '_>, f: impl Fn(&str, &mut
 }
 
 impl Dataset<str> {
-    /// The pieces between the characters for which `is_separator` is true, without the empty ones. Nothing is copied.
+    /// Splits each record at the characters for which `is_separator` is true, and drops empty pieces. Nothing is
+    /// copied.
     #[track_caller]
     pub fn split(&self, is_separator: impl Fn(char) -> bool + Send + Sync + 'static) -> Self {
         let operation = Operation::here("split");
@@ -179,7 +181,7 @@ impl Dataset<str> {
             while !rest.is_empty() {
                 let (ascii, line);
                 (ascii, line, rest) = ascii_lines(rest);
-                // Vector instructions find the pieces of many lines at once.
+                // Fast path: split many ASCII lines at once with SIMD instructions.
                 match next.under_keys {
                     Some(value) => out.pairs.emit_under_tokens(&chunk.part(ascii), &set, value),
                     None => {

@@ -1,5 +1,5 @@
-//! The records of a dataset in its output: as typed rows, or as lines with tabs between their fields. Enums take the form
-//! that they have in JSON.
+//! Formats the records of a dataset for output, either as typed rows or as lines of tab-separated fields. Enums are
+//! represented as in JSON.
 
 use std::borrow::Borrow;
 
@@ -28,12 +28,12 @@ pub(super) fn shown<T: Item + ?Sized>(_: &[u8], record: &[u8], out: &mut Vec<u8>
     }
 }
 
-/// A record as a cell or a row.
+/// Converts a record to a `Value`.
 pub(super) fn value<T: Serialize + ?Sized>(record: &T) -> Cell {
     record.serialize(Cells(None, false))
 }
 
-/// Appends a record as an encoded row. `has_types`: see [`Cells`].
+/// Appends a record as an encoded row. See [`Cells`] for the meaning of `has_types`, which is its second field.
 pub(super) fn row<T: Serialize + ?Sized>(record: &T, has_types: bool, out: &mut Vec<u8>) -> Result<(), Error> {
     match record.serialize(Cells(None, has_types))? {
         row @ Value::Struct(_) => row.encode(out),
@@ -42,14 +42,15 @@ pub(super) fn row<T: Serialize + ?Sized>(record: &T, has_types: bool, out: &mut 
     Ok(())
 }
 
-/// Serializes a value into a cell. If the first field holds a line, appends the value's fields to that line instead,
-/// each followed by a tab. If the second field is true, dates, times, decimals and UUIDs keep their types.
+/// A serializer with two modes. If `self.0` is `None`, it returns the value as a cell. Otherwise it appends the value's
+/// fields to that line, each followed by a tab. If `self.1` is true, dates, times, decimals and UUIDs keep their types
+/// instead of becoming text.
 struct Cells<'l>(Option<&'l mut Vec<u8>>, bool);
 
 type Cell = Result<Value<'static>, Error>;
 
-/// Parses the text that a type of `chrono`, `jiff`, `rust_decimal` or `uuid` serialized into a typed value. serde does
-/// not identify these types, so they are recognised by name.
+/// Converts the serialized text of a `chrono`, `jiff`, `rust_decimal` or `uuid` type back into a typed value. serde
+/// passes only a string for these types, so they are recognised by their type name.
 fn typed(type_name: &str, text: &[u8]) -> Option<Value<'static>> {
     let path = type_name.trim_start_matches('&').split('<').next()?;
     let text = || str::from_utf8(text).ok();
@@ -134,7 +135,8 @@ impl<'l> ser::Serializer for Cells<'l> {
         self.put(Value::Null)
     }
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Cell {
-        // One field, as for `None`, even if the value has several.
+        // Write exactly one field, even for a tuple or a struct, so that `Some` and `None` take the same number of
+        // fields.
         self.inner(value).and_then(|cell| self.put(cell))
     }
     fn serialize_unit(self) -> Cell {
@@ -186,7 +188,8 @@ impl<'l> ser::Serializer for Cells<'l> {
     }
 }
 
-/// The items of a collection. The items of a hash table are sorted by their encodings; encoding errors are ignored.
+/// Collects the items of a collection in a deterministic order. The items of a hash table are sorted by their
+/// encodings; encoding errors are ignored.
 fn in_fixed_order<I: IntoIterator<Item: Serialize>>(items: I) -> Vec<I::Item> {
     let mut items = Vec::from_iter(items);
     if is_hashed::<I>() {
@@ -221,7 +224,7 @@ struct Parts<'l> {
 }
 
 impl Parts<'_> {
-    /// Whether each part is a field of a line.
+    /// Whether the elements are written directly to the line, as separate fields.
     #[inline(always)]
     fn is_flat(&self) -> bool {
         self.outer.0.is_some() && self.variant.is_none() && matches!(self.kind, Kind::Tuple | Kind::Struct)
@@ -273,7 +276,7 @@ parts!(SerializeTupleStruct, serialize_field());
 parts!(SerializeTupleVariant, serialize_field());
 parts!(SerializeStructVariant, serialize_field(name));
 parts!(SerializeStruct, serialize_field(name)
-    /// An omitted field keeps its place in a line.
+    /// Writes an empty field for a skipped field, so that later fields stay in their columns.
     fn skip_field(&mut self, name: &'static str) -> Result<(), Error> {
         self.push(Some(name), &None::<()>)
     }

@@ -1,5 +1,5 @@
-//! Runs datasets, either in this process through their actions, or as apps of a command line, a cluster or the
-//! simulator.
+//! Runs datasets. Actions run them in this process. A dataset can also become an app, which runs from the command line,
+//! on a cluster or in the simulator.
 
 use std::borrow::Borrow;
 use std::io::{self, Write};
@@ -28,14 +28,14 @@ use crate::sync::lock;
 /// How the actions of a dataset run: see [`Dataset::with`].
 #[derive(Clone)]
 pub struct Settings {
-    /// The options of its jobs. By default they may use half of the machine's memory.
+    /// The options for the dataset's jobs. By default a job may use half of the machine's memory.
     pub options: Options,
     /// Number of threads; by default one for each CPU.
     pub threads: usize,
     /// Whether a write replaces an earlier output.
     pub overwrite: bool,
-    /// Gets the progress of its jobs, and their notes about inputs that may be misread. By default notes go to standard
-    /// error.
+    /// Receives the progress of the dataset's jobs, and notes about inputs that may be misread. By default notes go to
+    /// standard error.
     pub observer: Arc<dyn Observer + Send>,
 }
 
@@ -50,7 +50,7 @@ impl Default for Settings {
 
 /// The form in which a job writes each record.
 enum Output {
-    /// Its encoding, as one of [`records`].
+    /// The binary encoding, in the file format of [`records`].
     Encoded,
     Line,
     /// A row of a table. The names are the columns to write if there are no rows.
@@ -58,7 +58,8 @@ enum Output {
 }
 
 impl Output {
-    /// The function that emits each record as a value, and the one that appends such a value to a part.
+    /// Returns two functions: the first formats a record and emits it as a value, and the second appends such a value
+    /// to a part.
     fn writers<T: Item + ?Sized>(&self) -> (Next<T>, WriteRecord) {
         let as_record: WriteRecord = |_, value, part| records::write(value, part);
         match self {
@@ -75,7 +76,7 @@ impl Output {
         }
     }
 
-    /// The job of a chain that writes this output, or of one of its passes.
+    /// Builds the job that runs `chain` and writes this kind of output, or the job of `pass` if given.
     fn job(self, chain: Chain, pass: Option<Pass>) -> Result<Box<dyn Job>, String> {
         let chain = Arc::new(chain);
         let (table, names) = if let Self::Row(table, names) = self { (table, names) } else { Default::default() };
@@ -85,13 +86,14 @@ impl Output {
 }
 
 impl<T: Item + ?Sized> Dataset<T> {
-    /// The same records, with these settings for its actions and those of the datasets that are made from it.
+    /// Returns this dataset with different settings. They apply to its actions, and to the actions of datasets derived
+    /// from it.
     pub fn with(&self, settings: Settings) -> Self {
         Self { settings: Some(Arc::new(settings)), ..self.clone() }
     }
 
-    /// The same records. The first action that needs them stores them in a temporary folder, and later ones read them
-    /// there. The folder is removed with the last dataset that uses it.
+    /// Caches the records on disk. The first action that needs them stores them in a temporary folder, and later
+    /// actions read them from there. The folder is removed when the last dataset that uses it is dropped.
     #[track_caller]
     pub fn cache(&self) -> Self {
         let (operation, records, kept) = (Operation::here("cache"), self.clone(), Mutex::new(None));
@@ -110,7 +112,7 @@ impl<T: Item + ?Sized> Dataset<T> {
         })
     }
 
-    /// Writes the records to a temporary folder. Returns it, and the dataset that reads it.
+    /// Writes the records to a temporary folder. Returns the folder, and a dataset that reads it.
     fn store(&self, operation: Operation) -> Result<(TempFolder, Self), Error> {
         let mut settings = self.settings();
         (settings.options.compress, settings.options.sync) = (None, false);
@@ -161,8 +163,8 @@ impl<T: Item + ?Sized> Dataset<T> {
         Ok(self.map(|_| ()).count_by_value().collect()?.pop().map_or(0, |((), n)| n))
     }
 
-    /// Writes a folder of parts with a line for each record. Tabs separate the fields of tuples and structs, `None` is an
-    /// empty field, and collections are JSON. Strings are written as they are, even tabs and line ends.
+    /// Writes a folder of parts with a line for each record. Tabs separate the fields of tuples and structs, `None` is
+    /// an empty field, and collections are JSON. Strings are not escaped, even if they contain tabs or line ends.
     ///
     /// The folder appears complete or not at all.
     pub fn write(&self, folder: impl AsRef<Path>) -> Result<Report, Error> {
@@ -184,8 +186,9 @@ impl<T: Item + ?Sized> Dataset<T> {
         self.write_partitioned(folder, OutputFormat::Parquet, &[])
     }
 
-    /// Writes a table with a folder such as `year=2026` for each value of these columns. Each part of the job becomes a file
-    /// in each folder for which it has records, so records that are sorted by these columns give the fewest files.
+    /// Writes a table with a folder such as `year=2026` for each value of the columns `by`. Each part of the job writes
+    /// one file to every folder that it has records for. To get the fewest files, sort the records by these columns
+    /// first.
     pub fn write_partitioned(
         &self,
         folder: impl AsRef<Path>,
@@ -210,7 +213,7 @@ impl<T: Item + ?Sized> Dataset<T> {
         run(Planner::of(self, Mode::Local, output.writers::<T>()), output, settings, target).map_err(reworded_error)
     }
 
-    /// The paths that it reads.
+    /// The input paths that this dataset reads.
     pub(crate) fn paths(&self) -> Vec<PathBuf> {
         Planner::of(self, Mode::App, Output::Line.writers::<T>()).inputs.into_iter().map(|(path, ..)| path).collect()
     }
@@ -254,7 +257,8 @@ fn run(planner: Planner, output: Output, settings: &Settings, target: Target) ->
     LocalJob { app: "dataset", steps, inputs, options, keep: None }.run(target, context)
 }
 
-/// Collects records. Once it has enough, it fails with a broken pipe, which ends the job early.
+/// A writer that collects records for `take`. Once it has enough, it returns a broken-pipe error, which ends the job
+/// early.
 struct Taken {
     bytes: Arc<Mutex<Vec<u8>>>,
     missing: u64,

@@ -16,8 +16,8 @@ use crate::scratch::{Folder, Scratch as _, TempFolder};
 /// Number of random bits that `drawn` returns.
 const DRAWN_BITS: u32 = 48;
 
-/// A dataset of the given records. They are written to a temporary folder immediately. An app cannot use such a
-/// dataset, because its inputs must be files.
+/// Creates a dataset from the given records, which are written to a temporary folder immediately. Such a dataset works
+/// only with actions, not in an app, because an app reads only the files that its user supplies.
 #[track_caller]
 pub fn from_iter<T: Record>(records: impl IntoIterator<Item = T>) -> Dataset<T> {
     let operation = Operation::here("from_iter");
@@ -35,7 +35,7 @@ impl<T: Record> FromIterator<T> for Dataset<T> {
     }
 }
 
-/// Writes records to a temporary folder. Returns it, and the dataset that reads it.
+/// Writes records to a temporary folder. Returns the folder, and a dataset that reads it.
 fn store<R: Record, T: Item + ?Sized>(
     operation: Operation,
     all: impl IntoIterator<Item = R>,
@@ -58,7 +58,8 @@ fn store<R: Record, T: Item + ?Sized>(
     Ok((folder, read::stored(operation, &files.place("records"))))
 }
 
-/// Passes stored records to `next`, or fails the plan.
+/// Plans reading the stored records and passing them to `next`. Marks the plan as failed if they could not be stored,
+/// or if the plan is for an app.
 fn lower_stored<T: Item + ?Sized>(
     operation: Operation,
     planner: &mut Planner,
@@ -75,8 +76,8 @@ fn lower_stored<T: Item + ?Sized>(
     }
 }
 
-/// A pseudo-random number for the record at this position. The parts of a concatenation depend only on its records, so
-/// each record has the same position in every run.
+/// A pseudo-random number derived from the seed and a record's position. A concatenation divides its records into parts
+/// deterministically, so a record has the same position and number in every run.
 fn drawn(seed: u64, [part, offset]: [u64; 2]) -> u64 {
     let [a, b, c, d, e, f, ..] = Digest::of([seed, part, offset].map(u64::to_le_bytes).as_flattened()).0;
     u64::from_le_bytes([a, b, c, d, e, f, 0, 0])
@@ -116,8 +117,8 @@ impl<T: Item + ?Sized> Dataset<T> {
         })
     }
 
-    /// The first `n` records, as for [`Dataset::take`]. An action first collects them in memory and then continues. An
-    /// app cannot use this operation.
+    /// The first `n` records, as for [`Dataset::take`]. An action runs a separate job to collect them in memory before
+    /// it runs the remaining operations. An app cannot use this operation.
     #[track_caller]
     pub fn limit(&self, n: usize) -> Self {
         let (operation, records) = (Operation::here("limit"), self.clone());
@@ -135,7 +136,8 @@ impl<T: Item + ?Sized> Dataset<T> {
         Self { node, lower: Arc::new(lower), settings: self.settings.clone(), lines_of: None }
     }
 
-    /// Concatenates both datasets, and calls `f` with each record and its place: the number of its part, and its offset there.
+    /// Concatenates this dataset and `other`, if given. Calls `f` with each record and its position, which is its part
+    /// number and its offset in that part.
     fn concatenated<U: Item + ?Sized>(
         &self,
         operation: Operation,

@@ -93,8 +93,8 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
         self.map_values(move |value| add(zero.clone(), value)).reduce_by_key(merge)
     }
 
-    /// Each key with the `n` of its values for which `rank` is greatest: the greatest first, and equal ones in input order.
-    /// The values of one key must fit in memory.
+    /// Keeps the `n` values of each key that have the greatest `rank`, in descending order of rank. Ties are in input
+    /// order. The values of one key must fit in memory.
     #[track_caller]
     pub fn top_by_key<R: Ord>(&self, n: usize, rank: impl Fn(&V) -> R + Send + Sync + 'static) -> Dataset<(K, Vec<V>)> {
         self.group_by_key().map_values(move |mut values| {

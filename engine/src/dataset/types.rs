@@ -1,9 +1,9 @@
 //! Detects and handles record types whose encoding does not preserve their values or their order.
 //!
-//! Most types are plain: they decode to what was encoded, and their encodings sort as they do. There is no way to know
-//! whether serde's traits and `Ord` were derived, so each type is tested with [`samples`]. If a type fails the
-//! round-trip trial, its records are checked one by one. If it fails the order trial, its keys are compared by their
-//! own [`Order`].
+//! Most types are *plain*: they decode to the value that was encoded, and their encodings sort in the same order as the
+//! values. There is no way to know whether serde's traits and `Ord` were derived, so each type is tested on
+//! [`samples`]. If a type fails the round-trip test, each of its records is checked when it is stored. If it fails the
+//! order test, its keys are decoded and compared with a custom [`Order`].
 
 use std::any::{Any, TypeId, type_name};
 use std::borrow::Borrow;
@@ -25,7 +25,7 @@ enum Trial {
     PartialOrd,
 }
 
-/// The result of a trial, which runs once for each type. A panic fails it.
+/// Runs a test on a type and caches the result, so that it runs once per type. A panic counts as a failure.
 fn passes(type_: TypeId, trial: Trial, run: fn() -> bool) -> bool {
     static RESULTS: Mutex<BTreeMap<(TypeId, Trial), bool>> = Mutex::new(BTreeMap::new());
     *lock(&RESULTS).entry((type_, trial)).or_insert_with(|| catch_unwind(run).unwrap_or(false))
@@ -38,7 +38,7 @@ pub(super) fn round_trips<T: Item + ?Sized>() -> bool {
     })
 }
 
-/// Fails the job unless a record decodes to what was encoded.
+/// Fails the job unless the record survives encoding and decoding unchanged.
 #[inline(never)]
 pub(super) fn check<T: Item + ?Sized>(record: &T) {
     round_trip(record).unwrap_or_else(|e| refuse::<T>(&e));
@@ -49,7 +49,7 @@ fn round_trip<T: Item + ?Sized>(record: &T) -> Result<(), binary::Error> {
     binary::encode(record, &mut first)?;
     binary::encode::<T>(T::decode(&first)?.borrow(), &mut second)?;
     if first != second {
-        // Decoding may have reordered a collection, so compare the bytes regardless of order.
+        // Decoding may have reordered a collection, so sort the bytes of both encodings before comparing them.
         first.sort_unstable();
         second.sort_unstable();
     }
@@ -61,12 +61,13 @@ pub(super) fn refuse<T: ?Sized>(why: &dyn Display) -> ! {
     fail(format!("cannot store or write {}: {why}", type_name::<T>()))
 }
 
-/// Fails the job because of a type. Unlike a bad record, that cannot be skipped.
+/// Fails the job because a record type is unusable. Unlike a bad record, this error cannot be skipped.
 pub(super) fn fail(message: String) -> ! {
     if cfg!(panic = "abort") {
         panic!("{message}");
     }
-    // The pipeline catches this, and no hook prints it.
+    // Unwind without calling the panic hook, so that nothing is printed. The pipeline catches the panic and reports the
+    // message.
     std::panic::resume_unwind(Box::new(message))
 }
 
@@ -86,7 +87,7 @@ impl Order {
         if self.descends { (self.ascending)(b, a) } else { (self.ascending)(a, b) }
     }
 
-    /// `None` for a plain type.
+    /// The custom order given by `T`'s `Ord`, or `None` if the encodings of `T` already sort in that order.
     pub(super) fn by_ord<T: Item + Ord + ?Sized>() -> Option<Self> {
         let is_plain = passes(TypeId::of::<T>(), Trial::Ord, || sorts_as_encoded(true, T::cmp));
         (!is_plain).then_some(Self {
@@ -96,7 +97,7 @@ impl Order {
         })
     }
 
-    /// `None` for a plain type.
+    /// Like `by_ord`, for `PartialOrd`.
     pub(super) fn by_partial_ord<T: Item + PartialOrd + ?Sized>() -> Option<Self> {
         let is_plain = passes(TypeId::of::<T>(), Trial::PartialOrd, || sorts_as_encoded(false, total_cmp::<T>));
         (!is_plain).then_some(Self {
@@ -107,7 +108,7 @@ impl Order {
     }
 }
 
-/// Keys without an order, such as NaN, come last.
+/// Extends `PartialOrd` to a total order: incomparable keys, such as NaN, come last.
 fn total_cmp<T: PartialOrd + ?Sized>(a: &T, b: &T) -> Ordering {
     a.partial_cmp(b).unwrap_or_else(|| a.partial_cmp(a).is_none().cmp(&b.partial_cmp(b).is_none()))
 }

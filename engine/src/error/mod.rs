@@ -1,5 +1,5 @@
-//! Errors of a job. Each is one line that says what failed, where, and what to do. It wraps the errors of
-//! listing inputs, of segments, and of scratch space.
+//! Errors of a job. Each message is one line that says what failed, where, and what to do. `Error` also wraps the
+//! errors from listing inputs, reading segments, and using scratch space.
 
 pub(crate) mod input;
 pub(crate) mod segment;
@@ -94,7 +94,7 @@ pub enum Error {
     Panic {
         /// `map` or `reduce`.
         phase: &'static str,
-        /// The input and offset, or the part.
+        /// Where the panic happened: the input and offset for `map`, or the part for `reduce`.
         place: String,
         /// The panic's message.
         message: String,
@@ -107,7 +107,7 @@ pub enum Error {
     Counters {
         /// A description of the counters and of the bound that they exceed.
         what: String,
-        /// The first bytes of a name, escaped.
+        /// The start of one counter's name, escaped.
         example: String,
     },
     /// The output exists, and the job may not overwrite it.
@@ -119,7 +119,7 @@ pub enum Error {
         .0.display()
     )]
     NotAnOutput(PathBuf),
-    /// A job cannot add its output to a table, which stays as it was.
+    /// A job cannot append its output to a table. The table is unchanged.
     #[error("cannot add to {}: {why}", table.display())]
     Table {
         /// The table's folder or URL.
@@ -140,13 +140,13 @@ pub enum Error {
     /// Standard output cannot be written.
     #[error("cannot write the result to standard output: {0}")]
     Stdout(#[source] io::Error),
-    /// Scratch cannot be written or read.
+    /// Scratch space cannot be written or read.
     #[error(transparent)]
     Scratch(#[from] scratch::Error),
     /// A run on disk is damaged.
     #[error(transparent)]
     Segment(#[from] segment::Error),
-    /// The options contradict each other or the app.
+    /// The options conflict with each other or with the app.
     #[error("{0}")]
     Usage(String),
     /// The job was asked to stop.
@@ -161,7 +161,7 @@ pub const OUTPUT_CHOICES: &str = "choose another name or pass --overwrite to rep
 pub const PARTITION_CHOICE: &str = "--overwrite leaves it alone; to replace a partition, write to its table with --partition-by and --replace-partitions";
 
 impl Error {
-    /// The message, with flags in place of the library's settings.
+    /// The error message, reworded to suggest command-line flags instead of library settings.
     pub fn for_command_line(&self) -> String {
         let (setting, flag) = match self {
             Self::BadRecord { .. } => (SKIP, "--skip-bad-records N skips up to N"),
@@ -193,7 +193,7 @@ impl Error {
 }
 
 impl From<scratch::Error> for io::Error {
-    /// Wraps the error, so that it can pass through writers of other modules.
+    /// Wraps the error in an `io::Error`, so that it can be returned through `io::Write` implementations.
     fn from(error: scratch::Error) -> Self {
         Self::other(Error::from(error))
     }
@@ -212,18 +212,18 @@ pub struct CodeFailed {
     pub task: String,
     /// Number of attempts.
     pub attempts: u32,
-    /// Position in its input, as in " in a.txt near byte 10"; empty if unknown.
+    /// Where in the task's input the failure happened, as in " in a.txt near byte 10"; empty if unknown.
     pub place: String,
     /// Description of the failure.
     pub what: String,
     /// The last lines that the code wrote to standard error.
     pub words: Vec<String>,
-    /// The command that repeats the last attempt.
+    /// A command with which the user can reproduce the last attempt.
     pub again: Option<String>,
 }
 
-/// Formats the last line of standard error for a message. Empty if the description `what` already begins with that
-/// line, as it does for Python.
+/// Formats the last line of standard error as a suffix for an error message. Returns an empty string if the description
+/// `what` already begins with that line, as it does for Python.
 pub(crate) fn last_words(what: &str, words: &[String]) -> String {
     let last = words.last().filter(|last| last.is_empty() || !what.starts_with(last.as_str()));
     last.map_or(String::new(), |last| format!("; last line of stderr: {last}"))

@@ -1,17 +1,15 @@
-//! Errors of reading a segment, worded for the person who has to act on them. Each message names the file, the byte
-//! offset, what is wrong and what to do.
+//! Errors from reading a segment. Each message gives the file, the byte offset, what is wrong and what to do.
 
 use std::{fmt, io, sync::Arc};
 
 /// The version of the segment format that this program writes and reads.
 pub(crate) const VERSION: u32 = 1;
 
-/// Why a segment could not be read. Each is one line: the file, the byte offset in it, what is
-/// wrong and what to do.
+/// Why a segment could not be read.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the error messages explain the fields")]
 pub enum Error {
-    /// The source could not be read. The message includes the cause, which is therefore not a
+    /// The file could not be read. The message already includes the cause, so the cause is not also returned by
     /// [`source`](std::error::Error::source).
     #[error(
         "{name}: cannot read {len} bytes at byte {at}: {cause}; check the disk and the file, then run the job again"
@@ -35,7 +33,7 @@ pub enum Error {
     )]
     Unsorted { name: Arc<str>, at: u64, record: u64 },
 
-    /// No memory for a block.
+    /// Memory for a block could not be allocated.
     #[error(
         "{name}: block at byte {at}: no memory for {bytes} bytes; run fewer tasks at once or give the worker more memory"
     )]
@@ -45,7 +43,7 @@ pub enum Error {
 /// The part of a segment that an error refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
-    /// The range given for the segment as a whole.
+    /// The byte range of the whole segment.
     Segment,
     /// One block.
     Block,
@@ -80,7 +78,7 @@ pub enum Fault {
     /// Stored and computed CRC32C differ.
     #[error("checksum mismatch (stored 0x{stored:08x}, computed 0x{computed:08x})")]
     Checksum { stored: u32, computed: u32 },
-    /// The footer and the range disagree on the length.
+    /// The total length of the blocks does not match the segment's byte range.
     #[error("blocks of {found} bytes in a segment with room for {room}")]
     Length { found: u64, room: u64 },
     /// A block header whose lengths are impossible or exceed the rest of the segment.
@@ -89,8 +87,8 @@ pub enum Fault {
     /// LZ4 cannot decompress the stored bytes, or their decompressed length is wrong.
     #[error("stored bytes do not decompress to {raw_len} bytes")]
     Compression { raw_len: usize },
-    /// A record extends past its block, claims a shared prefix longer than the previous key, or is the last record but
-    /// ends before its block. `at` counts from the start of the raw block.
+    /// A record extends past its block, shares a prefix that is longer than the previous key, or is the block's last
+    /// record but leaves bytes after it. `at` is an offset in the uncompressed block.
     #[error("malformed record at raw byte {at}")]
     Record { at: usize },
     /// A total in the footer differs from the total counted in the blocks.

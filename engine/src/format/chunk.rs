@@ -40,7 +40,7 @@ pub struct Chunk<'c> {
     header: &'c [u8],
     /// Offset in the input of the first row after the header.
     rows: u64,
-    /// `None` for samples.
+    /// Where to collect warnings about the input. `None` for chunks that are only read for sampling.
     warnings: Option<&'c InputWarnings>,
     /// Whether the job writes rows for `--output-format`.
     pub(crate) is_for_rows: bool,
@@ -65,20 +65,20 @@ impl<'c> Chunk<'c> {
         Self { bytes, offset: after_mark, begins_input: offset == 0, ..self }
     }
 
-    /// Sets the separator and the header of a CSV input that begins with `start`.
+    /// Detects the separator and the header of a CSV input from its first bytes, `start`, and stores them in the chunk.
     pub(crate) fn of_table(self, csv: Csv, start: &'c [u8]) -> Self {
         let Header { csv, row } = csv.header(start);
         let rows = if csv.has_names() { row.end } else { row.start } as u64;
         Self { format: Format::Csv(csv), rows, header: &start[row], ..self }
     }
 
-    /// The header row of a CSV input, with its line end. It is also a record of the input's first chunk. For a file
-    /// without a header, its first row. Empty for other formats.
+    /// The header row of a CSV input, with its line end. The header also appears as a record in the input's first
+    /// chunk. For a file without a header, this is the first row. Empty for other formats.
     pub fn header(&self) -> &'c [u8] {
         self.header
     }
 
-    /// The rows of a CSV input, without the header and the titles before it.
+    /// The chunk's data rows: its bytes without the CSV header and any title rows above the header.
     pub(crate) fn rows(&self) -> &'c [u8] {
         let header = self.rows.saturating_sub(self.offset).min(self.bytes.len() as u64);
         &self.bytes[header as usize..]
@@ -99,7 +99,7 @@ impl<'c> Chunk<'c> {
         self.offset_of(record) >= self.rows
     }
 
-    /// Raises a warning for each sign that a CSV input has a different header from the one that was detected.
+    /// Raises warnings if the row that was detected as the header of a CSV input may not be the real header.
     pub(crate) fn check_header(&self, csv: Csv) {
         let Some(warnings) = self.warnings.filter(|_| self.begins_input) else { return };
         let row = Self { bytes: self.rows(), ..*self }.records().next().unwrap_or_default();
@@ -114,7 +114,7 @@ impl<'c> Chunk<'c> {
         }
     }
 
-    /// Warns if inputs differ in their separators. For apps that write rows as they have read them.
+    /// Warns if the inputs use different separators. This matters for apps that copy rows to the output unchanged.
     pub(crate) fn check_separator(&self, csv: Csv) {
         if let Some((warnings, separator)) = self.warnings.zip(csv.separator()).filter(|_| self.begins_input) {
             warnings.add_separator(self.input, separator);
@@ -126,7 +126,7 @@ impl<'c> Chunk<'c> {
         Self { warnings: Some(warnings), ..self }
     }
 
-    /// Whether raising this warning would change the job's notes.
+    /// Whether raising this warning would change the notes that the user sees. If not, the caller can skip its check.
     pub(crate) fn may_raise(&self, warning: InputWarning) -> bool {
         self.warnings.is_some_and(|warnings| warnings.is_open(warning, self.input))
     }
@@ -206,19 +206,20 @@ impl<'c> Chunk<'c> {
         }
     }
 
-    /// Calls `f` with batches of runs, as far as the whole chunk can be searched at once. Returns the remaining bytes,
-    /// which need [`Chunk::runs_of_each_record`].
+    /// Calls `f` with batches of runs, using the fast search over the whole chunk where that is possible. Returns the
+    /// bytes that were not searched, which the caller must pass to [`Chunk::runs_of_each_record`].
     #[inline(always)]
     pub(crate) fn run_batches(&self, class: Class<'_>, f: impl FnMut(words::Batch<'c, '_>)) -> &'c [u8] {
         if self.separates(class) { words::batches(self.isa, class, self.bytes, f) } else { self.bytes }
     }
 
-    /// A chunk with only these records. Use it only for its bytes: it keeps the offset of the whole chunk.
+    /// A copy of this chunk that holds only the records in `bytes`. Its offset is not adjusted, so do not use it to
+    /// compute positions.
     pub(crate) fn part(&self, bytes: &'c [u8]) -> Self {
         Self { bytes, ..*self }
     }
 
-    /// Searches record by record. Rare, and therefore not compiled into the loop over whole chunks.
+    /// Finds the runs in each record separately. This is rarely needed, so it is kept out of the inlined fast path.
     #[cold]
     #[inline(never)]
     pub(crate) fn runs_of_each_record(&self, left: &'c [u8], class: Class<'_>, f: &mut dyn FnMut(&'c [u8])) {
@@ -243,8 +244,8 @@ impl<'c> Chunk<'c> {
 #[derive(Debug)]
 pub struct Records<'c> {
     rest: &'c [u8],
-    /// Length of every record, although the last may be shorter. 0 if a separator byte ends records, and `usize::MAX`
-    /// if `Format::split` finds their ends.
+    /// For fixed-length records, their length; the last record may be shorter. 0 if a separator byte ends each record,
+    /// and `usize::MAX` if `Format::split` must find the end of each record.
     size: usize,
     format: Format,
     separators: Separators<'c, 1>,
@@ -269,7 +270,7 @@ impl<'c> Iterator for Records<'c> {
             self.rest = rest;
             return Some(record);
         }
-        // The last line may lack its line feed. A carriage return at its end is then a part of it.
+        // The last line may lack its line feed. In that case, a trailing carriage return is kept.
         let Some(end) = self.separators.next() else { return Some(std::mem::take(&mut self.rest)) };
         let at = end - (self.separators.bytes.len() - self.rest.len());
         let record = &self.rest[..at];

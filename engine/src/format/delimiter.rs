@@ -1,8 +1,8 @@
 //! Records that end with a string of the user's choice, for example records of several lines.
 //!
 //! Delimiters are matched from the start of the input and do not overlap: with `\n\n`, `a\n\n\nb` has the records `a`
-//! and `\nb`. A chunk finds the same records without reading the input before it, except for a run of overlapping
-//! matches at its start.
+//! and `\nb`. A chunk can find the same records without reading all the input before it. It only has to look back past
+//! any overlapping matches at its start.
 
 use std::fmt;
 use std::ops::Range;
@@ -10,11 +10,11 @@ use std::str::FromStr;
 
 use memchr::memmem;
 
-/// Maximum length in bytes, with escapes as [`Display`](fmt::Display) writes them. Clusters accept format names of up
-/// to 64 bytes.
+/// Maximum length of a delimiter in bytes, in the escaped form that [`Display`](fmt::Display) writes. With the prefix
+/// `delimiter:`, this is the 64 bytes that clusters allow for a format name.
 const MAX_LEN: usize = 54;
 
-/// A string that ends a record. It has 1 to 54 bytes, counted with its escapes.
+/// A string that ends a record. Its escaped form has 1 to 54 bytes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Delimiter {
     len: u8,
@@ -45,7 +45,7 @@ impl Delimiter {
         Self { len: 1, bytes }
     }
 
-    /// The delimiter without escapes.
+    /// The raw bytes of the delimiter.
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes[..usize::from(self.len)]
     }
@@ -81,8 +81,8 @@ impl Delimiter {
         ends.map(|at| from + at + self.as_bytes().len()).find(|at| *at >= start).filter(|at| *at < end)
     }
 
-    /// An offset before `start` that no delimiter crosses. Delimiters can overlap, and only the first of them ends a
-    /// record, so the search for records must begin at such an offset.
+    /// Finds an offset before `start` that is not inside any match of the delimiter. A search for records must begin at
+    /// such an offset, because matches can overlap, and only the first of two overlapping matches ends a record.
     fn uncrossed(self, input: &[u8], start: usize) -> usize {
         let delimiter = self.as_bytes();
         let len = delimiter.len();
@@ -96,7 +96,8 @@ impl Delimiter {
         }
     }
 
-    /// Whether the records from `start` on can be found in `input` although bytes before it are missing.
+    /// Whether the records from `start` on can be found reliably, given that `input` is a window that lacks the start
+    /// of the file.
     pub(crate) fn is_clear(self, input: &[u8], start: usize) -> bool {
         start > 0 && self.uncrossed(input, start) + 1 >= self.as_bytes().len()
     }

@@ -6,22 +6,22 @@ use std::io::{self, BufRead, BufReader, Read};
 
 use serde::de::IgnoredAny;
 
-/// Maximum bytes to search for the end of the first line. If a longer line begins an array, that array is assumed to be
-/// the whole file.
+/// Maximum bytes to search for the end of the first line. If the first line is longer and starts with `[`, the whole
+/// file is assumed to be one array.
 const FIRST_LINE: u64 = 16 << 20;
 
 /// Whether a file that begins with `head` may have to be read by [`Relined`].
 pub(crate) fn needs_lines(name: &str, head: &[u8]) -> bool {
     let text = head.strip_prefix(super::MARK).unwrap_or(head).trim_ascii_start();
     let line = text.split(|byte| *byte == b'\n').next().unwrap_or_default();
-    // serde_json reports a number that is truncated after a sign, a point or an `e` as invalid instead of incomplete,
-    // so trim these characters.
+    // `head` may end in the middle of a number. If it ends after a sign, a point or an `e`, serde_json reports invalid
+    // instead of incomplete input, so trim these characters.
     let whole = text.len() - text.iter().rev().take_while(|byte| b"+-.eE".contains(byte)).count();
     let mut values = serde_json::Deserializer::from_slice(&text[..whole]).into_iter::<IgnoredAny>();
     let is_valid = matches!(text.first(), Some(b'[' | b'{'));
     match values.next().filter(|_| is_valid) {
         None => false,
-        // JSON Lines whose first record is bad.
+        // Invalid JSON: treat the file as JSON Lines whose first record is bad.
         Some(Err(e)) if !e.is_eof() => false,
         Some(Err(_)) => text[0] == b'[' || (line.len() < text.trim_ascii_end().len()),
         Some(Ok(_)) => match line.get(values.byte_offset()..).map(<[u8]>::trim_ascii_start) {
@@ -32,7 +32,8 @@ pub(crate) fn needs_lines(name: &str, head: &[u8]) -> bool {
     }
 }
 
-/// For a file whose only line is an array: whether each element is a record. Otherwise the whole array is one record.
+/// For a file whose only line is an array: true if each element should be a record, false if the whole array is one
+/// record.
 fn is_table(name: &str, array: &[u8]) -> bool {
     let endings = name.rsplit('/').next().unwrap_or(name).split('.').skip(1);
     match endings.filter(|ending| matches!(*ending, "json" | "jsonl" | "ndjson")).last() {
@@ -41,8 +42,8 @@ fn is_table(name: &str, array: &[u8]) -> bool {
     }
 }
 
-/// A reader that puts each JSON value on its own line. Line ends within values become spaces, so offsets are preserved,
-/// except that a line feed is inserted between top-level values that nothing separates.
+/// A reader that puts each JSON value on its own line. Line ends within values become spaces, so byte offsets are
+/// preserved. The exception is two top-level values with nothing between them, where a line feed is inserted.
 pub(crate) struct Relined<R> {
     text: BufReader<io::Chain<io::Cursor<Vec<u8>>, R>>,
     /// Whether the text is one array, whose elements are the values.
@@ -59,9 +60,9 @@ enum State {
     Outside,
     InString,
     AfterBackslash,
-    /// A value has ended, and its line has not.
+    /// A top-level value has just ended, and a line feed must be written next.
     AfterValue,
-    /// The array of all values has ended.
+    /// The top-level array has ended.
     AfterArray,
 }
 
@@ -69,7 +70,7 @@ impl<R: Read> Relined<R> {
     pub(crate) fn new(name: &str, mut text: R) -> io::Result<Self> {
         let mut start = Vec::new();
         let mut read = |start: &mut Vec<u8>| text.by_ref().take(start.len().max(4096) as u64).read_to_end(start);
-        // The first line and the text after it show whether an array is the first of many.
+        // Read past the first line, to tell a file that is one array from JSON Lines whose records are arrays.
         while read(&mut start)? > 0 && !start.trim_ascii().contains(&b'\n') && (start.len() as u64) < FIRST_LINE {}
         let first = start.strip_prefix(super::MARK).unwrap_or(&start).trim_ascii();
         let line = first.split(|byte| *byte == b'\n').next().unwrap_or_default();

@@ -1,9 +1,9 @@
-//! The formats that cut inputs into records, and the [`chunk`] of records that an app maps. [`words`] finds its words,
-//! `warnings` collects signs of a misread input, and [`records`] is the format of results between steps.
+//! The formats that cut inputs into records, and the [`chunk`] of records that an app maps. [`words`] finds the words
+//! in a chunk, `warnings` collects signs of a misread input, and [`records`] is the format of results between steps.
 //!
-//! A record belongs to the chunk that holds its first byte. Cutting reads only the bytes around a nominal border, so
-//! that any chunk can be found without reading those before it. CSV rows and XML elements may need some of the text
-//! before the border.
+//! A record belongs to the chunk that holds its first byte. Finding a chunk's boundaries needs only the bytes around
+//! its nominal start and end, so any chunk can be read without reading the earlier chunks. For CSV rows and XML
+//! elements, some of the preceding text may be needed too.
 
 #![warn(missing_docs)]
 
@@ -43,10 +43,10 @@ pub enum Format {
     Nul,
     /// Records end with this string, which is not part of the record.
     Delimited(Delimiter),
-    /// Records are the rows of a table, the header among them. Quoted cells may contain line ends. Empty lines are left
-    /// out.
+    /// Records are the rows of a CSV file, including the header. Quoted cells may contain line ends. Empty lines are
+    /// skipped.
     Csv(Csv),
-    /// Lines with a JSON value each. Python functions get the value.
+    /// One JSON value per line. Python functions receive the parsed value.
     Json,
     /// Records begin and end with these marks, as the elements of an XML file do. Text between records is skipped.
     Marked(Marks),
@@ -59,7 +59,8 @@ impl FromStr for Format {
             "lines" => return Ok(Self::Lines),
             "whole" => return Ok(Self::Whole),
             "nul" => return Ok(Self::Nul),
-            // Parquet files are recognised by their content, and their rows are records of JSON for most apps.
+            // `parquet` needs no format of its own: Parquet files are recognised by their content, and most apps get
+            // their rows as JSON records.
             "json" | "jsonl" | "parquet" => return Ok(Self::Json),
             _ => {}
         }
@@ -98,8 +99,8 @@ impl fmt::Display for Format {
 }
 
 impl Format {
-    /// The byte that ends a record in the output, if the format has one. Rows, and records with a delimiter or marks,
-    /// are written as lines.
+    /// The byte that ends a record in the output, if the format has one. CSV rows, and records with a custom delimiter
+    /// or marks, are written as lines.
     pub fn separator(self) -> Option<u8> {
         match self {
             Self::Lines | Self::Json | Self::Delimited(_) | Self::Csv(_) | Self::Marked(_) => Some(b'\n'),
@@ -108,7 +109,7 @@ impl Format {
         }
     }
 
-    /// The format of an input that begins with `start`: for CSV, with the separator detected from its header.
+    /// Completes this format from the first bytes of an input. For CSV, this detects the separator from the header.
     pub(crate) fn of(self, start: &[u8]) -> Self {
         match self {
             Self::Csv(csv) => Self::Csv(csv.header(start).csv),
@@ -124,7 +125,8 @@ impl Format {
         }
     }
 
-    /// Whether `bytes`, which begin with a record, contain a record that no further input can complete.
+    /// Whether `bytes` contain a malformed record that would never end, however much more input is read. `bytes` must
+    /// begin with a record.
     pub(crate) fn is_broken(self, bytes: &[u8]) -> bool {
         matches!(self, Self::Csv(csv) if csv.is_broken(bytes))
     }
@@ -144,16 +146,17 @@ impl Format {
         matches!(self, Self::Lines | Self::Json)
     }
 
-    /// The records whose first byte lies in `start..end` of `input`, as a range of bytes.
+    /// The byte range of the records whose first byte lies in `start..end` of `input`.
     ///
-    /// Unless the format [looks back](Self::looks_back), searches only `start - 1..end` and on to the end of the last
-    /// record. A chunk in the middle of a record of a gigabyte therefore reads no more than its own bytes.
+    /// Unless the format [looks back](Self::looks_back), this searches only from `start - 1` to the end of the last
+    /// record that begins in the range. So a chunk that lies in the middle of a huge record reads only its own bytes.
     pub(crate) fn cut(self, input: &[u8], start: usize, end: usize) -> Range<usize> {
         self.cut_from(None, input, start, end)
     }
 
-    /// Like `cut`. `first` is the first record that begins at `start` or later, if it is known: the end of the previous
-    /// range, even if that was empty. Only formats that [look back](Self::looks_back) use it.
+    /// Like `cut`. `first` is the offset of the first record that begins at `start` or later, if known. Pass the end of
+    /// the previous chunk's range, even if that range was empty. Only formats that [look back](Self::looks_back) use
+    /// it.
     pub(crate) fn cut_from(self, first: Option<usize>, input: &[u8], start: usize, end: usize) -> Range<usize> {
         self.of(input).cut_known(first, input, start, end)
     }
@@ -182,8 +185,8 @@ impl Format {
         }
     }
 
-    /// The first record of `bytes` and the rest after it. Only for formats whose records have neither a separator of
-    /// one byte nor a fixed length.
+    /// Splits `bytes` into its first record and the rest. Only for CSV, marked and delimited records; the other formats
+    /// have faster paths.
     #[inline(never)]
     pub(crate) fn split<'b>(&self, bytes: &'b [u8]) -> Option<(&'b [u8], &'b [u8])> {
         let mut rest = bytes;
@@ -195,7 +198,7 @@ impl Format {
         }
     }
 
-    /// The start of an input without its byte order mark, which is not part of the first record. Binary data keeps it.
+    /// Strips a byte order mark from the start of an input, unless the format is binary.
     pub(crate) fn unmarked(self, start: &[u8]) -> &[u8] {
         if self.is_binary() { start } else { start.strip_prefix(MARK).unwrap_or(start) }
     }
@@ -214,7 +217,8 @@ impl Format {
         }
     }
 
-    /// Length of the first record with its separator, or 0 if the separator is not in `bytes`. Only for samples.
+    /// Length of the first record with its separator, or 0 if the separator is not in `bytes`. Used only when sampling
+    /// inputs.
     pub(crate) fn first(self, bytes: &[u8]) -> usize {
         match self {
             Self::Whole => bytes.len(),

@@ -1,7 +1,8 @@
-//! The format of datasets that hold typed pairs: records of any bytes, each followed by the byte F5.
+//! The file format of intermediate datasets: records of arbitrary bytes, each terminated by the byte F5.
 //!
-//! Within a record, F5 is written as F6 00, and F6 as F6 01. So a part can be divided at any offset, like lines. Neither
-//! byte occurs in UTF-8. Only the code that writes and reads a record knows its meaning.
+//! Within a record, F5 is escaped as F6 00, and F6 as F6 01. So a reader can find the next record from any offset, as
+//! with lines. Neither byte occurs in UTF-8, so text needs no escapes. This module does not interpret the content of
+//! records.
 
 use std::mem::MaybeUninit;
 use std::ops::Range;
@@ -19,14 +20,14 @@ const LONGEST: usize = 1 << 30;
 /// The format in which jobs read such a dataset.
 pub const FORMAT: Format = Format::Delimited(Delimiter::of_byte(END));
 
-/// Why the bytes of a dataset cannot be read.
+/// The error message for a dataset that cannot be decoded.
 pub(crate) const DAMAGED: &str = "the result of an earlier step is damaged, or was written by another program";
 
-/// Bytes that are copied and tested at once.
+/// Number of bytes that are copied, and checked for bytes to escape, at once.
 const BLOCK: usize = 16;
 
-/// Sets the top bit of each byte of `word` that is [`END`] or [`ESCAPE`]. More significant bytes than a match may be
-/// false positives.
+/// Sets the top bit of each byte of `word` that is [`END`] or [`ESCAPE`]. Bytes above a real match may be set falsely,
+/// but the result is zero only if there is no match.
 #[inline(always)]
 fn specials(word: u64) -> u64 {
     const ONES: u64 = u64::MAX / 0xff;
@@ -58,7 +59,8 @@ pub(crate) fn write_fields([a, b, c, d]: [&[u8]; 4], out: &mut Vec<u8>) {
 }
 
 /// Copies `bytes` to the start of `room`, which must be at least [`BLOCK`] bytes longer. Returns whether any byte must
-/// be escaped. The test runs during the copy, because loading bytes that several stores have just written would stall.
+/// be escaped. The check reads the source during the copy. Reading the destination afterwards would stall the CPU,
+/// because one load would span several recent stores.
 #[inline(always)]
 fn copy(bytes: &[u8], room: &mut [MaybeUninit<u8>]) -> bool {
     let Some(last) = bytes.last_chunk::<BLOCK>() else {
@@ -91,7 +93,7 @@ fn escape(out: &mut Vec<u8>, Range { start, end }: Range<usize>) {
     }
 }
 
-/// Number of records that end in these bytes.
+/// Number of record terminators in `bytes`.
 pub fn count(bytes: &[u8]) -> u64 {
     memchr::memchr_iter(END, bytes).count() as u64
 }

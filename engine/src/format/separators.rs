@@ -1,5 +1,5 @@
-//! Finds the bytes that end records, 64 bytes at a time. Most records are short, and one search per record would cost more
-//! than the record.
+//! Finds the bytes that end records, 64 bytes at a time. Most records are short, so starting a separate search for each
+//! record would cost more than processing it.
 
 use crate::mem::prefetch::{AHEAD, prefetch};
 
@@ -9,7 +9,7 @@ pub(crate) struct Separators<'c, const N: usize> {
     pub(crate) bytes: &'c [u8],
     pub(crate) wanted: [u8; N],
     mask: u64,
-    /// Offset of the next 64 bytes.
+    /// Offset of the next 64-byte block to scan.
     next: usize,
 }
 

@@ -34,8 +34,8 @@ pub(crate) enum InputWarning {
     UnendedBgzip,
 }
 
-/// The text after the input's name in the note of each warning, in the order of [`InputWarning`]. `{}` is replaced by
-/// the warning's detail.
+/// The message of each warning, in the order of [`InputWarning`]. A note consists of the input's name and this text,
+/// with `{}` replaced by the warning's detail.
 const NOTES: [&str; 21] = [
     "is not UTF-8 and was read as it is; if all inputs have another encoding, name it with --encoding",
     "has NUL bytes at a line end and was read as it is; if it is UTF-16, add --encoding utf-16le or utf-16be",
@@ -75,8 +75,8 @@ pub(crate) struct InputWarnings {
     separators: Variants,
 }
 
-/// The first two distinct values, in input order, of a property that all inputs should share. Each is stored with the
-/// first input that has it.
+/// Tracks a property that all inputs should share, such as the header. Keeps the first two distinct values in input
+/// order, each with the first input that has it.
 #[derive(Debug, Default)]
 struct Variants(Mutex<BTreeMap<Vec<u8>, u32>>);
 
@@ -108,7 +108,8 @@ impl Default for InputWarnings {
 }
 
 impl InputWarnings {
-    /// Whether this input could still change the note of a warning. If not, it need not be examined.
+    /// Whether no input up to and including `input` has raised this warning yet. A note names only the first such
+    /// input, so later inputs need not be checked.
     pub(crate) fn is_open(&self, warning: InputWarning, input: u32) -> bool {
         input < self.first[warning as usize].load(Ordering::Relaxed)
     }
@@ -124,12 +125,14 @@ impl InputWarnings {
         }
     }
 
-    /// Records the names in the header of an input, so that the first input with other names gets a note.
+    /// Records the column names of an input. The first input whose names differ from the earlier inputs' names gets a
+    /// note.
     pub(crate) fn add_header(&self, input: u32, names: Vec<u8>) {
         self.headers.add(input, names);
     }
 
-    /// Like [`InputWarnings::add_header`] for the separator, if rows are written as they were read.
+    /// Like [`InputWarnings::add_header`], but for the CSV separator. Used when rows are copied to the output
+    /// unchanged.
     pub(crate) fn add_separator(&self, input: u32, separator: u8) {
         self.separators.add(input, vec![separator]);
     }

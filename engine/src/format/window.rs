@@ -1,14 +1,14 @@
-//! Finds records in a part of an input, for inputs that are read piece by piece. [`Format::cut`] finds the same records
-//! in the whole input.
+//! Finds records when only a window of an input is in memory, for inputs that are read piece by piece. The results are
+//! the same as from [`Format::cut`] on the whole input.
 
 use std::ops::Range;
 
 use super::chunk::Format;
 
-/// A part of an input.
+/// A contiguous byte range of an input.
 pub(crate) struct Window<'w> {
     pub(crate) bytes: &'w [u8],
-    /// Offset of the first byte in the input.
+    /// Offset of the window's first byte in the input.
     pub(crate) from: u64,
     /// Length of the whole input in bytes.
     pub(crate) len: u64,
@@ -23,7 +23,7 @@ impl Window<'_> {
         }
         let (start, end) = ((range.start - self.from) as usize, (range.end.min(self.len) - self.from) as usize);
         let begins = match format {
-            // Only the first range has a record.
+            // The whole input is one record, which belongs to the range that starts at 0.
             Format::Whole if range.start > 0 => return Some(0..0),
             Format::Delimited(delimiter) => delimiter.is_clear(self.bytes, start),
             _ => start > 0,

@@ -1,9 +1,9 @@
-//! Finds runs of bytes of a class (words), 64 bytes at a time.
+//! Finds words, 64 bytes at a time. A word is a maximal run of bytes that belong to a given class.
 //!
-//! A mask with one bit for each of 64 bytes marks those that belong to a word; a word begins or ends where the bit
-//! changes. SSE2, AVX2 or AVX-512 compute the mask; without them, bytes are tested one by one. The positions of 8 KiB
-//! are collected first and the words handed out afterwards, so that neither loop waits for the other's branches. Every
-//! load stays within the slice: the last partial block is copied out.
+//! For each block of 64 bytes, a bit mask marks the bytes in the class. A word begins or ends wherever the bit changes.
+//! The mask is computed with SSE2, AVX2 or AVX-512; without them, bytes are tested one by one. One loop collects the
+//! word boundaries of 8 KiB of input, and a second loop then yields the words, so that mispredicted branches in one
+//! loop do not stall the other. No load reads past the slice: the last partial block is copied to a buffer first.
 
 use std::mem::MaybeUninit;
 
@@ -76,7 +76,7 @@ pub(crate) fn batches<'c>(isa: Isa, class: Class<'_>, bytes: &'c [u8], mut f: im
     bytes.get(edges.base..).unwrap_or_default()
 }
 
-/// Consecutive runs.
+/// A batch of consecutive runs.
 #[derive(Clone, Copy)]
 pub(crate) struct Batch<'c, 'e> {
     bytes: &'c [u8],
@@ -92,7 +92,7 @@ impl<'c> Batch<'c, '_> {
 
     #[inline(always)]
     pub(crate) fn iter(self) -> impl Iterator<Item = &'c [u8]> {
-        // SAFETY: edges ascend and stay within `bytes`.
+        // SAFETY: the offsets are in ascending order and within `bytes`.
         self.runs.iter().map(move |[from, to]| unsafe { self.bytes.get_unchecked(*from as usize..*to as usize) })
     }
 
@@ -102,7 +102,8 @@ impl<'c> Batch<'c, '_> {
         Self { runs: &self.runs[n..], ..self }
     }
 
-    /// Number of leading runs that begin at least `n` bytes before the end of the searched bytes.
+    /// Number of runs at the start of the batch for which `n` bytes can be read from the run's start without leaving
+    /// `bytes`.
     pub(crate) fn with_room(self, n: usize) -> usize {
         self.runs.iter().rposition(|[from, _]| *from as usize + n <= self.bytes.len()).map_or(0, |last| last + 1)
     }
@@ -122,22 +123,22 @@ pub(crate) fn runs_bytewise<'c>(class: Class<'_>, bytes: &'c [u8], f: &mut dyn F
     }
 }
 
-/// Number of bytes searched before their runs are passed on. The positions found in them fit into the L1 cache.
+/// Number of bytes that are scanned for each batch of runs. The offsets found in that many bytes fit in the L1 cache.
 const GATHER: usize = 8192;
 
 /// Longest run whose length fits the 32-bit positions. Shorter in tests, which could not hold a run of 4 GiB.
 const LONGEST: usize = if cfg!(test) { 100_000 } else { u32::MAX as usize };
 
-/// Where runs begin and end in the bytes searched last.
+/// The start and end offsets (edges) of the runs in the most recently scanned bytes.
 struct Edges {
-    /// The first `n` are valid: the start of a run, its end, the start of the next run, and so on. Counted from `base`,
-    /// so that they fit into 32 bits.
+    /// Alternating start and end offsets of runs. The first `n` are initialised. They are relative to `base`, so that
+    /// they fit into 32 bits.
     found: [MaybeUninit<u32>; GATHER + 128],
     n: usize,
     base: usize,
     /// Number of bytes searched so far.
     done: usize,
-    /// 1 if the last of these bytes belongs to a run, otherwise 0.
+    /// 1 if the last byte searched belongs to a run, otherwise 0.
     inside: u64,
 }
 
@@ -147,11 +148,12 @@ impl Edges {
         Self { found: [MaybeUninit::uninit(); GATHER + 128], n: 0, base: 0, done: 0, inside: 0 }
     }
 
-    /// Searches the next bytes. Returns false at the end of `bytes`, or if a run that continues into them is too long.
+    /// Finds the edges in the next `GATHER` bytes. Returns false at the end of `bytes`, or if an unfinished run has
+    /// become too long for 32-bit offsets.
     #[inline(never)]
     fn find(&mut self, isa: Isa, class: Class<'_>, bytes: &[u8]) -> bool {
         if self.n % 2 == 1 {
-            // The last run of the previous bytes continues.
+            // The previous batch ended inside a run. Make that run's start the new base.
             self.base += self.valid()[self.n - 1] as usize;
             (self.found[0], self.n) = (MaybeUninit::new(0), 1);
         } else {
@@ -266,7 +268,8 @@ mod x86 {
         _mm512_cmplt_epu8_mask(letter, _mm512_set1_epi8(26)) | _mm512_cmplt_epu8_mask(digit, _mm512_set1_epi8(10))
     }
 
-    /// Membership of 32 bytes: the low nibble picks a row of high-nibble bits, one table for each half of the bytes.
+    /// Computes the mask of the 32 bytes at `p` that are in `set`. Each byte's low nibble selects a row of
+    /// `set.nibbles`, and its high nibble selects a bit in that row.
     #[inline]
     #[target_feature(enable = "avx2")]
     unsafe fn member32(set: &ByteSet, p: *const u8) -> u64 {
@@ -282,7 +285,7 @@ mod x86 {
         };
         let nibble = _mm256_set1_epi8(15);
         let column = _mm256_and_si256(v, nibble);
-        // The sign bit of a byte chooses its half.
+        // The top bit of each byte selects the table: `low` for 0 to 127, `high` for 128 to 255.
         let row = _mm256_blendv_epi8(_mm256_shuffle_epi8(low, column), _mm256_shuffle_epi8(high, column), v);
         let bit = _mm256_shuffle_epi8(bit, _mm256_and_si256(_mm256_srli_epi16(v, 4), nibble));
         let member = _mm256_cmpeq_epi8(_mm256_and_si256(row, bit), bit);
@@ -296,7 +299,8 @@ mod x86 {
         unsafe { member32(set, p) | member32(set, p.add(32)) << 32 }
     }
 
-    /// Membership of 64 bytes by two lookups in 128 bytes each.
+    /// Computes the mask of the 64 bytes at `p` that are in `set`, with one lookup in each 128-byte half of
+    /// `set.member`.
     #[inline]
     #[target_feature(enable = "avx512f,avx512bw,avx512vbmi")]
     unsafe fn member_avx512(set: &ByteSet, p: *const u8) -> u64 {
@@ -363,8 +367,8 @@ mod x86 {
         n
     }
 
-    /// Like `positions`, but compresses the numbers 0 to 63 by the mask. May write up to 64 positions, even if fewer
-    /// bits are set.
+    /// Like `positions`, but uses a compress instruction to select the set bits' positions from the numbers 0 to 63.
+    /// May write up to 64 positions, even if fewer bits are set.
     #[inline]
     #[target_feature(enable = "avx512f,avx512bw,avx512vbmi2,popcnt")]
     unsafe fn positions_avx512(bits: u64, base: u32, out: *mut u32) -> usize {
@@ -409,8 +413,9 @@ mod x86 {
                 let (found, base) = (&mut edges.found, edges.base);
                 let (mut n, mut done, mut inside) = (edges.n, edges.done, edges.inside);
                 while done < end {
-                    // SAFETY: 64 bytes from `done` on are within the slice, or copied out of it; `found` has room for
-                    // one edge per byte of this round, one carried over from the previous round, and 64 more.
+                    // SAFETY: the 64 bytes at `done` are within the slice, or else the remaining bytes are copied to a
+                    // buffer. `found` has room for one edge per byte of this batch, one edge carried over from the
+                    // previous batch, and 64 more.
                     unsafe {
                         let start = bytes.as_ptr().add(done);
                         prefetch(start.addr() + AHEAD);
@@ -485,8 +490,8 @@ mod tests {
         }
     }
 
-    /// Up to 20,000 bytes: a third spaces, a third letters, a third any byte. Each drawn number gives four bytes, since
-    /// proptest is slow at drawing single bytes.
+    /// Generates up to 20,000 bytes: a third spaces, a third letters, and a third arbitrary bytes. Each random `u64`
+    /// yields four bytes, because proptest is slow at generating single bytes.
     fn text() -> impl Strategy<Value = Vec<u8>> {
         let byte = |&[kind, byte]: &[u8; 2]| [b' ', b'a', byte][usize::from(kind) % 3];
         (prop::collection::vec(any::<u64>(), 0..5_000), 0usize..4).prop_map(move |(words, less)| {

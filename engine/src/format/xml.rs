@@ -1,7 +1,7 @@
 //! Records between two marks, such as the elements of an XML file. Text between records is skipped.
 //!
-//! A record goes from a begin mark through the next end mark. Marks do not overlap. So the last mark before a chunk
-//! tells whether the chunk begins within a record.
+//! A record extends from a begin mark through the next end mark. Marks do not overlap, so the last mark before a chunk
+//! shows whether the chunk begins inside a record.
 
 use std::fmt;
 use std::ops::Range;
@@ -10,10 +10,10 @@ use memchr::memmem;
 
 use super::delimiter::Delimiter;
 
-/// Minimum distance in bytes that the search for the last mark before a chunk looks back. Longer records may be cut
-/// wrongly.
+/// The search for the last mark before a chunk gives up only after looking back at least this many bytes. Longer
+/// records may be cut wrongly.
 const LONGEST: usize = 1 << 30;
-/// Bytes before a chunk that are searched first. Each further search covers four times as many.
+/// Number of bytes before a chunk that the first search covers. Each further search covers four times as many.
 const NEAR: usize = 64 << 10;
 /// Maximum number of XML comments per chunk that are searched for elements.
 const COMMENTS: usize = 64;
@@ -23,8 +23,8 @@ const COMMENTS: usize = 64;
 pub struct Marks {
     begin: Delimiter,
     end: Delimiter,
-    /// Whether the begin mark is the start of a tag, which may have attributes. The end mark is then the end tag, but
-    /// an empty element such as `<p/>` has none: its tag is the whole record.
+    /// Whether the marks are XML tags. The begin mark is then the start of a tag, which may have attributes, and the
+    /// end mark is the end tag. A self-closing tag such as `<p/>` is a whole record by itself.
     tags: bool,
 }
 
@@ -66,7 +66,8 @@ impl Marks {
         Ok(Self { begin: Delimiter::new(begin.as_bytes())?, end: Delimiter::new(end.as_bytes())?, tags: true })
     }
 
-    /// The begin mark at `at`; `None` if a tag there has a longer name or is not complete.
+    /// Parses the begin mark at `at`. `None` if the tag there is incomplete, or only starts with the element's name,
+    /// like `<pp>` for `p`.
     fn begin_at(&self, text: &[u8], at: usize) -> Option<Mark> {
         let after = at + self.begin.as_bytes().len();
         if !self.tags {
@@ -95,8 +96,8 @@ impl Marks {
         if !self.tags {
             return end;
         }
-        // The tag of an empty element ends the record too: otherwise the last mark before a chunk would not tell
-        // whether the chunk begins within a record.
+        // A nested self-closing tag such as `<p/>` also ends the record. A chunk that starts after such a tag sees only
+        // that tag, and must be able to conclude that it is outside a record.
         let within = &text[..end.unwrap_or(text.len())];
         let mut at = mark.after;
         while let Some(inner) = self.begin_from(within, at) {
@@ -133,12 +134,13 @@ impl Marks {
         }
     }
 
-    /// Whether the records from `start` on can be found in `text` although bytes before it are missing.
+    /// Whether the records from `start` on can be found reliably, given that `text` is a window that lacks the start of
+    /// the file.
     pub(crate) fn is_clear(&self, text: &[u8], start: usize) -> bool {
         start > 0 && self.last_before(text, start).is_some()
     }
 
-    /// The first record that begins at `at` or later. Returns the length of the text if there is none.
+    /// Offset of the first record that begins at `at` or later, or the length of the text if there is none.
     fn record_from(&self, text: &[u8], at: usize) -> usize {
         if at == 0 {
             return 0;
@@ -151,8 +153,9 @@ impl Marks {
         from.and_then(|from| self.begin_from(text, from)).map_or(text.len(), |mark| mark.at)
     }
 
-    /// See [`Format::cut`](super::Format::cut). `record` is the first record that begins at `start` or later,
-    /// if it is known. The range ends where the next chunk begins, even if it is empty.
+    /// See [`Format::cut`](super::Format::cut). `record` is the offset of the first record that begins at `start` or
+    /// later, if known. Even an empty result ends where the next chunk begins, so the caller can pass its end as the
+    /// next `record`.
     pub(crate) fn cut(&self, text: &[u8], start: usize, end: usize, record: Option<usize>) -> Range<usize> {
         let end = end.min(text.len());
         let from = record.unwrap_or_else(|| self.record_from(text, start));
@@ -184,8 +187,8 @@ impl Marks {
         }
     }
 
-    /// Whether, near the start of a chunk, the element is nested in itself or appears inside a comment. Both cases are
-    /// misread.
+    /// Whether, near the start of a chunk, the element is nested in itself or appears inside a comment. This format
+    /// splits records incorrectly in both cases.
     pub(crate) fn is_enclosed(&self, chunk: &[u8]) -> bool {
         let mut rest = &chunk[..chunk.len().min(NEAR)];
         let comments = memmem::find_iter(rest, b"<!--").map(move |at| &rest[at..]);
@@ -210,13 +213,13 @@ impl Marks {
     }
 }
 
-/// Whether a character after the name of a tag shows that the name is complete.
+/// Whether this byte ends the name in a tag.
 fn ends_name(byte: u8) -> bool {
     matches!(byte, b'>' | b'/' | b' ' | b'\t' | b'\r' | b'\n')
 }
 
-/// Length of the rest of a tag, including its `>`. A `>` in a quoted attribute does not end the tag. `None` if it has a
-/// `<`, which XML forbids in tags: otherwise a tag without an end would hide the marks after it.
+/// Length of the rest of a tag, including its `>`. A `>` in a quoted attribute does not end the tag. Returns `None` if
+/// the tag contains a `<`, which XML forbids. Without that check, an unclosed tag would swallow the marks after it.
 fn tag_end(rest: &[u8]) -> Option<usize> {
     let mut at = 0;
     loop {
@@ -309,7 +312,7 @@ mod tests {
             }
             prop_assert_eq!(end, text.len());
             prop_assert_eq!(&all, &records(&marks, &text));
-            // The same from a stream that returns `size` bytes at a time.
+            // Check that a stream that delivers `size` bytes at a time gives the same records.
             let (mut all, mut from) = (Vec::new(), 0);
             for end in (0..text.len()).step_by(size).map(|at| (at + size).min(text.len())) {
                 let whole = marks.complete(&text[from..end]);

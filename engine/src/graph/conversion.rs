@@ -1,5 +1,6 @@
-//! The last step of a job with `--output-format`. The job's own last pass writes rows to a dataset. This step finds the
-//! columns of all rows, and then converts each part, so that all parts have one schema wherever they are written.
+//! The conversion step, which is appended to a job with `--output-format`. The job's own last pass writes rows to a
+//! dataset. This step first determines the columns of all rows, and then converts each part. So all parts have the same
+//! schema, even if different workers write them.
 
 use std::borrow::Cow;
 
@@ -8,7 +9,7 @@ use crate::row::OutputFormat;
 
 /// Name of the dataset with the rows.
 pub(crate) const ROWS: &str = "rows";
-/// Name of the dataset with their columns.
+/// Name of the dataset that holds the columns of these rows.
 pub const COLUMNS: &str = "columns";
 
 /// A step that maps one source.
@@ -17,7 +18,7 @@ fn step(name: String, source: &str, reduces: bool) -> Step {
     Step { name, sources, reduces, repeat: None, join: None }
 }
 
-/// The name of a conversion. It contains a space, so it cannot clash with the name of a user's step.
+/// The name of the conversion step. It contains a space, so it cannot clash with the name of a user's step.
 fn name(format: OutputFormat) -> String {
     format!("as {}", format.name())
 }
@@ -66,7 +67,7 @@ impl Pass {
         self.reads.first().is_some_and(|dataset| dataset == ROWS)
     }
 
-    /// Whether the pass runs all of a job that has no steps of its own.
+    /// Whether this pass runs an entire ordinary job, which has no steps besides the conversion.
     pub(crate) fn is_whole_job(&self) -> bool {
         self.graph == Some(Graph::of_whole_job().checksum())
     }

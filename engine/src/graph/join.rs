@@ -1,5 +1,5 @@
-//! Joins whose function gets one value of each source at a time. Such a join need not sort: it can broadcast a small
-//! source, which means loading it into memory wherever the other source is read.
+//! Joins whose function is called with one value from each source at a time. Such a join need not sort. It can instead
+//! broadcast a small source, which means loading that source into the memory of every task that reads the other source.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +10,7 @@ use crate::sizes::Size;
 /// depend on the machine or on the job's memory.
 const MAX_BROADCAST: u64 = 64 << 20;
 
-/// Which pairs without a match a join keeps.
+/// The kind of join, which determines whether pairs without a match are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Join {
@@ -23,8 +23,8 @@ pub enum Join {
 }
 
 impl Join {
-    /// Name of the counter for the extra bytes that a source needs in memory, beyond the size of its records. The
-    /// decoded rows of a batch are an example.
+    /// Name of the counter that reports how many bytes a source needs in memory beyond the size of its records, for
+    /// example for the decoded rows of a batch.
     pub const MORE_BYTES: &str = "gristmill:bytes to look up";
 
     /// Chooses the source to broadcast, given the size of each in memory in bytes. `None` if both must be sorted.
@@ -33,8 +33,8 @@ impl Join {
         (bytes[side] <= knob!(MAX_BROADCAST, 0, 4096)).then_some(side)
     }
 
-    /// The only source that an outer join may broadcast. A task sees only some keys of the other source, so it cannot tell
-    /// which broadcast pairs have no match.
+    /// For an outer join, the only source that may be broadcast: the source whose unmatched pairs are dropped. Each
+    /// task sees only a part of the other source, so no task could tell that a broadcast pair has no match anywhere.
     fn only_broadcast(self) -> Option<usize> {
         match self {
             Self::Inner => None,

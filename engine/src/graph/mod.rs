@@ -1,7 +1,9 @@
-//! The steps of a job and what each reads. User code describes them as JSON, so [`Graph::check`] trusts nothing.
+//! The graph of a job's steps and their sources. User code supplies the graph as JSON, so [`Graph::check`] validates
+//! all of it.
 //!
-//! `progress` turns steps into passes (`pass`), and `join` decides which side of a join is sent to all maps.
-//! `conversion` is the step of `--output-format`. Nothing here runs a job: [`crate::steps`] does, and exports these types.
+//! `progress` turns steps into passes, which `pass` defines. `join` decides which side of a join is broadcast to all
+//! map tasks. `conversion` is the step that `--output-format` adds. Nothing here runs a job. [`crate::steps`] does
+//! that, and re-exports these types.
 
 #![warn(missing_docs)]
 
@@ -44,27 +46,29 @@ pub struct Graph {
 pub struct NamedInput {
     /// Its name in `--input NAME=INPUT`.
     pub name: String,
-    /// Format of its records, as `--input-format` takes it; `None` leaves it to that flag.
+    /// Format of the input's records, in the syntax of `--input-format`. If `None`, that flag decides.
     pub format: Option<String>,
 }
 
 /// A step: map, reduce or both, or a [concatenation](Step::concatenates).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
-    /// Its name, for later steps and in reports.
+    /// The name by which later steps and reports refer to this step.
     pub name: String,
-    /// What it reads. Several sources are joined by their keys.
+    /// The inputs and steps that this step reads. Several sources are joined by their keys.
     pub sources: Vec<Source>,
     /// Whether it shuffles and reduces.
     pub reduces: bool,
-    /// If set, each further round reads the result of the round before in place of the last source.
+    /// If set, the step runs in rounds. Each round after the first reads the previous round's result in place of the
+    /// last source.
     pub repeat: Option<Repeat>,
-    /// If set, its function gets one value of each of its two sources, instead of all values of a key.
+    /// If set, the step is a join whose function is called with one value from each of the two sources, instead of with
+    /// all values of a key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub join: Option<Join>,
 }
 
-/// An input of the job or an earlier step, as a step reads it.
+/// A source of a step: an input of the job, or the result of an earlier step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Source {
     /// Name of the input or the step.
@@ -89,9 +93,9 @@ pub struct Repeat {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Until {
-    /// A round leaves the counter of this name at zero.
+    /// Stop after a round in which the counter with this name stays at zero.
     Counter(String),
-    /// A round changes no key's values, as the step's own function judges.
+    /// Stop after a round that changes no key's values. A function of the step decides what counts as a change.
     Converged,
 }
 
@@ -99,7 +103,7 @@ impl Graph {
     /// Checks names, limits, and that each step can read its sources.
     ///
     /// # Errors
-    /// Says what is wrong with the first step or input that has a mistake.
+    /// Returns a message that describes the first invalid step or input.
     pub fn check(&self) -> Result<(), String> {
         if let Some(format) = self.conversion() {
             let is_usual = *self == self.with_conversion(format) && self.own().conversion().is_none();
@@ -161,11 +165,11 @@ impl Graph {
         }
     }
 
-    /// Checks that no step concatenates. In steps that users write by hand, a concatenation means that a function is
-    /// missing.
+    /// Checks that no step is a concatenation. If a step that a user wrote by hand looks like a concatenation, the user
+    /// has forgotten its map or reduce function.
     ///
     /// # Errors
-    /// Says which function the first such step needs.
+    /// Returns a message that names the function missing from the first such step.
     pub fn refuse_concatenation(&self) -> Result<(), String> {
         self.steps.iter().try_for_each(Step::refuse_concatenation)
     }
@@ -180,7 +184,7 @@ impl Graph {
         self.inputs.iter().position(|input| input.name == name)
     }
 
-    /// The numbers of the steps that read an input or a step.
+    /// The numbers of the steps that read the input or step with this name.
     pub(crate) fn readers(&self, name: &str) -> impl Iterator<Item = usize> {
         let reads = move |step: &Step| step.sources.iter().any(|source| source.name == name);
         self.steps.iter().enumerate().filter_map(move |(n, step)| reads(step).then_some(n))
@@ -230,7 +234,8 @@ impl std::str::FromStr for Graph {
     }
 }
 
-/// Whether an input or a step may have this name. Names become folders and parts of flags.
+/// Whether `name` is valid for an input or a step. Names are restricted because they are used in folder names and
+/// flags.
 pub(crate) fn is_name(name: &str) -> bool {
     let is_plain = |c: char| c.is_alphanumeric() || c == '-' || c == '_';
     name.starts_with(char::is_alphanumeric) && name.len() <= LONGEST_NAME && name.chars().all(is_plain)
@@ -257,8 +262,8 @@ impl NamedInput {
 }
 
 impl Step {
-    /// Whether the step concatenates the pairs of its sources. That is so if it does not reduce, and is not just a map
-    /// of a single source.
+    /// Whether the step only concatenates the pairs of its sources. This is true for any step without a reduce
+    /// function, except for a step that maps a single source.
     pub fn concatenates(&self) -> bool {
         !self.reduces && self.only_mapped().is_none()
     }
@@ -269,12 +274,13 @@ impl Step {
         if self.concatenates() { Err(format!("step {} needs {needed}", self.name.escape_debug())) } else { Ok(()) }
     }
 
-    /// The source that is looked up.
+    /// The source that is loaded into memory for lookups, if any.
     fn lookup(&self) -> Option<&Source> {
         self.sources.iter().find(|source| source.is_lookup)
     }
 
-    /// The number of the only source that is not looked up, if it is mapped. One pass then does a whole round.
+    /// If the step has exactly one source besides its lookup source, and that source has a map function, returns its
+    /// index. Each round of such a step needs only one pass.
     pub(crate) fn only_mapped(&self) -> Option<usize> {
         let mut others = self.sources.iter().enumerate().filter(|(_, source)| !source.is_lookup);
         others.next().filter(|(_, source)| source.maps && others.next().is_none()).map(|(n, _)| n)
@@ -315,8 +321,9 @@ impl std::fmt::Display for Step {
 pub(crate) mod tests {
     use super::*;
 
-    /// A graph from words such as `in other | a=in*,other* | b=a!3`: the inputs, then each step with its sources. A `*`
-    /// marks a mapped source, a `?` one that is looked up, a leading `-` a step without reduce, and `!N` N rounds.
+    /// Parses a graph from a string such as `in other | a=in*,other* | b=a!3`: first the inputs, then each step with
+    /// its sources. `*` marks a mapped source, and `?` a lookup source. A leading `-` marks a step without reduce, and
+    /// `!N` repeats a step N times.
     pub(in crate::graph) fn graph(text: &str) -> Graph {
         let mut words = text.split('|').map(str::trim);
         let input = |name: &str| NamedInput { name: name.into(), format: None };

@@ -1,20 +1,21 @@
-//! A pass: one run of map and reduce, which does a step or a part of it.
+//! Passes. A pass is one run of map and reduce. Each step of a job runs as one or more passes.
 
 use serde::{Deserialize, Serialize};
 
 use super::MAX_SOURCES;
 
-/// One run of map and reduce, which does a step or a part of it. It is passed to workers in a flag.
+/// One run of map and reduce, which performs all or part of a step. Workers receive it as JSON in the `--pass` flag.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pass {
     /// Number of the step, from 0.
     pub step: usize,
-    /// Number of the round, from 1; 0 for a pass before or after the rounds.
+    /// Number of the round, from 1. It is 0 for a pass that belongs to no round, such as the one-time map of a repeated
+    /// join's constant source.
     #[serde(default)]
     pub round: u64,
     /// The part of the step that the pass performs.
     pub work: Work,
-    /// Which of the step's sources it maps, from 0.
+    /// Index of the step's source that the pass maps.
     pub source: usize,
     /// Names of the folders of the datasets that it reads. Empty if it reads an input of the job.
     pub reads: Vec<String>,
@@ -32,9 +33,9 @@ pub struct Pass {
 pub enum Work {
     /// Maps one source, without a shuffle.
     Map,
-    /// Maps the only source that is not looked up, and reduces.
+    /// Maps the step's single source, and reduces. The map function may look up keys in a second source.
     MapReduce,
-    /// Reduces the pairs of datasets as they are. With several datasets, this is a join.
+    /// Reduces the pairs of datasets without mapping them. With several datasets, this is a join.
     Reduce,
     /// Writes a record for each key whose values differ between two datasets.
     Compare,

@@ -1,5 +1,5 @@
-//! Sorting of records in total order (OSDI 2004, section 5.3; the TeraSort benchmark). The engine sorts keys by their
-//! raw bytes, so `order` encodes other orders in the keys, once for each record.
+//! Sorts records in total order (OSDI 2004, section 5.3; the TeraSort benchmark). The engine only compares raw bytes.
+//! For other orders, such as numeric, `order` encodes each record's key once into bytes that sort in the desired order.
 
 mod numbers;
 mod order;
@@ -67,7 +67,7 @@ pub struct Sort {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Key {
     part: Part,
-    /// `None`: the flags for all keys apply.
+    /// This key's own ordering options. If `None`, the global flags such as `--numeric` apply.
     order: Option<Order>,
 }
 
@@ -197,7 +197,7 @@ impl App for SortWhole {
 /// Sorts by parts of the record.
 struct SortBy {
     keys: Vec<(Part, Order)>,
-    /// Set if the raw bytes of this part are the whole key, which then needs no encoding.
+    /// Set if the sort key is just the raw bytes of this one part of the record, and so needs no encoding.
     plain: Option<Part>,
     separator: Separator,
     decimal_mark: Option<DecimalMark>,
@@ -208,7 +208,7 @@ struct SortBy {
 }
 
 impl SortBy {
-    /// A part of a record; `None` if the record has too few fields.
+    /// Extracts a field or a byte range from a record. `None` if the record has too few fields.
     #[inline]
     fn part<'r>(&self, part: Part, record: &'r [u8]) -> Option<&'r [u8]> {
         match part {
@@ -289,7 +289,8 @@ impl App for SortBy {
     }
 }
 
-/// Writes the first header, then each header that differs from it, so that no record is lost if an input has no header.
+/// Writes the first header, and then every other header that differs from it. A differing "header" may really be the
+/// first record of an input without a header, so it must not be dropped.
 fn headers<V: Values<Bytes>>(records: &mut V, out: &mut Output<'_>) {
     let Some(first) = records.next().map(<[u8]>::to_vec) else { return };
     out.record(&first);

@@ -1,8 +1,8 @@
-//! Numbers as people and spreadsheets write them: with a decimal comma, and with marks between groups of digits.
+//! Normalises numbers in local formats, which may have a decimal comma and thousands separators, such as `1.200,50`.
 
 use std::str::FromStr;
 
-/// Marks between groups of digits: dot, comma, spaces (also no-break and narrow ones), and apostrophes.
+/// Thousands separators: dot, comma, spaces (also no-break and narrow ones), and apostrophes.
 const GROUPING: [&str; 7] = [".", ",", " ", "\u{a0}", "\u{202f}", "'", "\u{2019}"];
 
 /// The character before the fraction of a number: a dot or a comma.
@@ -21,7 +21,7 @@ impl FromStr for DecimalMark {
 }
 
 impl DecimalMark {
-    /// Writes a key with a decimal dot, and without the marks between groups of digits.
+    /// Copies `key` to `out`, replacing the decimal mark with a dot and removing thousands separators.
     pub(super) fn plain(self, mut key: &[u8], out: &mut Vec<u8>) {
         while let [byte, rest @ ..] = key {
             let after_mark = GROUPING.iter().find_map(|mark| key.strip_prefix(mark.as_bytes()));
@@ -30,7 +30,8 @@ impl DecimalMark {
             match (*byte, group) {
                 (mark, _) if mark == self.0 => out.push(b'.'),
                 (_, Some(group)) => key = group,
-                // A dot that is neither the decimal mark nor before a group ends the number.
+                // This dot is neither the decimal mark nor a thousands separator. Replace it with a comma, so that the
+                // number parser stops here.
                 (b'.', None) => out.push(b','),
                 (other, None) => out.push(other),
             }

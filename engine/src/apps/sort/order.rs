@@ -1,5 +1,6 @@
-//! The orders of `sort`, as encodings of keys. Keys compare as in GNU `sort` with `LC_ALL=C`, except that numbers may
-//! have a plus sign, an exponent or a unit, and that `ignore-case` works for all languages.
+//! The sort orders of the app `sort`. Each order encodes a key into bytes that compare in that order. Keys compare as
+//! in GNU `sort` with `LC_ALL=C`, except that numbers may have a plus sign, an exponent or a unit, and that
+//! `ignore-case` works for all languages.
 
 use std::borrow::Cow;
 use std::str::FromStr;
@@ -21,12 +22,12 @@ pub(super) struct Order {
 /// Interpretation of a key's text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Bytes.
+    /// Plain text, compared byte by byte.
     #[default]
     Text,
     /// A decimal number, which may have an exponent or a unit.
     Number,
-    /// A decimal number with a unit, such as 2K or 1.5G. The unit decides first.
+    /// A decimal number with a unit, such as 2K or 1.5G. Units are compared before numbers.
     Size,
     /// A name with numbers in it, such as v1.10.
     Version,
@@ -57,8 +58,8 @@ impl FromStr for Order {
 }
 
 impl Order {
-    /// Adds the option with this letter. Returns false if the letter is unknown or repeated, or conflicts with an
-    /// earlier one.
+    /// Sets the option that has this letter. Returns false if the letter is unknown or repeated, or conflicts with an
+    /// option that is already set.
     fn add(&mut self, letter: char) -> bool {
         let kind = match letter {
             'n' => Kind::Number,
@@ -76,8 +77,8 @@ impl Order {
         matches!(self.kind, Kind::Number | Kind::Size)
     }
 
-    /// Whether a numeric order would parse this key differently than a person would, such as 1,5, $3 or 40-. A unit
-    /// after the number is fine.
+    /// Whether a numeric sort would read this key as a different number than the user probably means, as with `1,5`,
+    /// `$3` or `40-`. A unit after the number is not a problem.
     pub(super) fn misreads(self, key: &[u8]) -> bool {
         let key = key.trim_ascii();
         if !self.is_numeric() || key.is_empty() {
@@ -93,7 +94,7 @@ impl Order {
     /// Appends the encoding of a key.
     pub(super) fn encode(self, key: &[u8], out: &mut Vec<u8>) {
         let from = out.len();
-        // Numeric keys keep their case, because it decides whether a letter after the number is a unit.
+        // Do not change the case for `Kind::Number`: `2M` has a unit, but `2m` does not.
         let key = if self.ignore_case && self.kind != Kind::Number { upper_case(key) } else { key.into() };
         match self.kind {
             Kind::Text => text(&key, out),
@@ -135,14 +136,15 @@ fn number(key: &[u8], out: &mut Vec<u8>) {
     number.encode(exponent, out);
 }
 
-/// Encodes a number with a unit. As in GNU `sort`, the unit decides first: 1M comes after 2000K.
+/// Encodes a number with a unit. As in GNU `sort`, units are compared first: 1M comes after 2000K.
 fn size(number: &Number<'_>, out: &mut Vec<u8>) {
     let unit = unit(number.rest).filter(|_| !number.is_zero()).map_or(0, |(unit, _)| unit as u8);
     out.push(if number.negative { 0x80 - unit } else { 0x80 + unit });
     number.encode(0, out);
 }
 
-/// The unit at the start of a text, such as `K` or `KiB`, as a power of 1000, and whether the word ends after it.
+/// Parses a unit such as `K` or `KiB` at the start of `text`. Returns its power of 1000 (1 for K, 2 for M), and whether
+/// the unit is a whole word, unlike the `K` of `Kelvin`.
 fn unit(text: &[u8]) -> Option<(i64, bool)> {
     let (first, rest) = text.split_first()?;
     let unit = b"kKMGTPEZYRQ".iter().position(|unit| unit == first)?;
@@ -151,7 +153,7 @@ fn unit(text: &[u8]) -> Option<(i64, bool)> {
     Some((unit.max(1) as i64, !rest.first().is_some_and(u8::is_ascii_alphanumeric)))
 }
 
-/// The exponent at the start of a text such as `e-5`. Limited to 10^15 in both directions.
+/// Parses an exponent such as `e-5` at the start of `text`. Its magnitude is capped at 10^15.
 fn exponent(text: &[u8]) -> Option<i64> {
     let (sign, text) = match text {
         [b'e' | b'E', b'-', rest @ ..] => (-1, rest),

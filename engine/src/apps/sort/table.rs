@@ -1,4 +1,4 @@
-//! Sorts CSV rows by their cells, and warns about plain lines that should have been read as CSV.
+//! Sorts CSV rows by their cells. Also warns if an input that is read as plain lines looks like CSV.
 
 use std::borrow::Cow;
 
@@ -8,14 +8,14 @@ use crate::format::chunk::Cells;
 use crate::format::warnings::InputWarning;
 use crate::row::Value;
 
-/// Bytes at the start of a chunk of lines that are searched for quotes.
+/// Number of bytes at the start of each chunk of lines that are searched for CSV quotes.
 const SEARCHED: usize = 64 << 10;
-/// Number of lines per chunk that are checked for quoted fields, and likewise for odd numbers. More would slow down
-/// plain sorts.
+/// Number of lines per chunk that are checked for quoted fields, and for numbers that would be misread. Checking more
+/// lines would slow down plain sorts.
 const EXAMINED: usize = 32;
 
 impl SortBy {
-    /// Maps rows of CSV. With `--header`, titles above the header are left out.
+    /// Maps CSV rows. With `--header`, any title rows above the header are dropped.
     #[inline(never)]
     pub(super) fn map_rows<E: Emit<Bytes>>(&self, csv: Csv, chunk: &Chunk<'_>, out: &mut E) {
         let columns = self.columns(csv, chunk);
@@ -62,8 +62,8 @@ impl SortBy {
         }
     }
 
-    /// The CSV dialect of a chunk, from `--separator` or else from the header. A sample has no header, so its separator
-    /// is detected from its rows.
+    /// The CSV dialect of a chunk, from `--separator` or else from the header. A chunk that is read for sampling has no
+    /// header, so its separator is detected from its rows.
     fn columns(&self, csv: Csv, chunk: &Chunk<'_>) -> Csv {
         let given = match self.separator {
             Separator::Byte(byte) if self.separator != Separator::default() => csv.with_separator(byte).ok(),

@@ -6,11 +6,11 @@
 
 use crate::sort::key_encoding::{Number, digits};
 
-/// Marks the end of a name. Only `~` has a lower code.
+/// Marks the end of a name. Only `~` is encoded as a lower byte.
 const END: u8 = 2;
 /// Precedes a number.
 const NUMBER: u8 = 3;
-/// Precedes a character that is not a letter. Letters are their own codes.
+/// Precedes a character that is not a letter. Letters are encoded as themselves.
 const OTHER: u8 = 0xff;
 
 /// Appends the encoding of a name.
@@ -31,7 +31,8 @@ pub(super) fn encode(name: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-/// The name without its extensions. An extension is a dot, a letter or `~`, then letters, digits and `~`.
+/// The name without its extensions. An extension is a dot, followed by a letter or `~`, followed by any number of
+/// letters, digits and `~`.
 fn stem(name: &[u8]) -> &[u8] {
     let belongs = |b: &u8| b.is_ascii_alphanumeric() || *b == b'~';
     let mut stem = name;

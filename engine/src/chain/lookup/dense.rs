@@ -1,5 +1,5 @@
-//! A table for a perfect hash join: its keys are numbers in a dense range, which index an array of values. A lookup
-//! takes one load, so the lookups of a loop overlap in the CPU.
+//! A lookup table for keys that are numbers in a dense range (a perfect hash join). The key is used directly as an
+//! index into an array of values. A lookup is a single memory load, so the CPU can overlap consecutive lookups.
 
 use std::mem::MaybeUninit;
 use std::sync::Mutex;
@@ -10,7 +10,8 @@ use crate::exec::{Exec, in_order};
 use crate::mem::huge_pages::Pages;
 use crate::sync::lock;
 
-/// Pairs with distinct keys of one length, up to eight bytes, and values of one length.
+/// A table whose keys are distinct and all have the same length, at most eight bytes. All values have the same length
+/// too.
 pub(super) struct Dense {
     /// The keys in the order of the dataset.
     keys: Pages<u8>,
@@ -18,9 +19,9 @@ pub(super) struct Dense {
     key_len: usize,
     /// The lowest key, as a big-endian number.
     first: u64,
-    /// A bit for each number from `first` on: whether it is a key.
+    /// A bitmap in which bit `i` is set if the key `first + i` exists.
     present: Vec<u64>,
-    /// One value slot for each number from `first` on.
+    /// The values. Slot `i` belongs to the key `first + i`.
     values: Pages<u8>,
     value_len: usize,
 }
@@ -33,7 +34,7 @@ fn number(key: &[u8]) -> u64 {
     }
 }
 
-/// The memory for the pairs of a slice.
+/// The region of the table's key and value arrays that one slice of the dataset is copied into.
 struct Room<'r> {
     keys: &'r mut [MaybeUninit<u8>],
     values: &'r mut [MaybeUninit<u8>],
@@ -43,8 +44,8 @@ struct Room<'r> {
 }
 
 impl Room<'_> {
-    /// Copies the pairs of a slice. Sets `is_full` only if all pairs are valid, have the given lengths, and fill the
-    /// room.
+    /// Copies the pairs of a slice into this region. Sets `is_full` only if all pairs are valid, have the given key and
+    /// value lengths, and fill the region exactly.
     #[inline(always)]
     fn fill(&mut self, slice: &[u8], (key_len, value_len): (usize, usize), is_valid: IsValid) {
         let (mut keys, mut values, mut next) = (&mut *self.keys, &mut *self.values, self.next);
@@ -65,7 +66,7 @@ impl Room<'_> {
 }
 
 impl Dense {
-    /// Reads a dataset into at most `most` bytes of memory. `None` if its pairs do not fit a dense table or are
+    /// Reads a dataset into at most `most` bytes of memory. `None` if the dataset is unsuitable for a dense table or is
     /// damaged.
     pub(super) fn read(slices: &[Slice<'_>], is_valid: IsValid, most: u64, exec: &dyn Exec) -> Option<Self> {
         let facts = |pair: Pair<'_>| (number(pair.key), pair.key.len(), pair.value().len());
@@ -96,7 +97,8 @@ impl Dense {
         if is_consecutive { Some(in_order) } else { in_order.indexed(most - bytes as u64) }
     }
 
-    /// Moves each value from its position in the dataset to the index of its key, using at most `most` more bytes.
+    /// For keys that are not consecutive: moves each value from its position in the dataset to the slot of its key.
+    /// Returns `None` if a key is repeated, or if this needs more than `most` extra bytes.
     fn indexed(self, most: u64) -> Option<Self> {
         let numbers = || self.keys().chunks_exact(self.key_len).map(number);
         let (first, last) = numbers().fold((u64::MAX, 0), |(first, last), key| (first.min(key), last.max(key)));

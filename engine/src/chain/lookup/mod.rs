@@ -14,7 +14,7 @@ use dense::Dense;
 /// Maximum size of a table in bytes, because its offsets have 32 bits.
 pub(super) const MAX_BYTES: u64 = u32::MAX as u64;
 
-/// The pairs of a dataset by their keys, with values of type `V`.
+/// An in-memory index of a dataset's pairs by key, with values of type `V`.
 ///
 /// Lookups are quickest if the keys are distinct big-endian numbers with few gaps, and all values have the same size.
 pub struct Lookup<'l, V> {
@@ -73,7 +73,7 @@ impl<'l, V: Value> Lookup<'l, V> {
     }
 }
 
-/// A [`Lookup`] without its type.
+/// The storage behind a [`Lookup`], with the value type erased.
 #[expect(private_interfaces, reason = "only fuzz targets name the table outside of chains")]
 pub(crate) enum Table {
     Dense(Dense),

@@ -9,7 +9,7 @@ use super::input_buffer::Compressed;
 
 /// The third byte of a header names the method of compression. The format defines only deflate.
 const DEFLATE: u8 = 8;
-/// Flags of a header, which say what follows its first ten bytes.
+/// Header flags. They say which optional fields follow the first ten bytes of the header.
 const HAS_CRC: u8 = 1 << 1;
 const HAS_EXTRA: u8 = 1 << 2;
 const HAS_NAME: u8 = 1 << 3;

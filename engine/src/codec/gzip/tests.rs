@@ -26,14 +26,15 @@ fn decode(file: &[u8], step: usize) -> io::Result<Vec<u8>> {
     Ok(content)
 }
 
-/// A member in which each piece ends with an empty block that is not compressed.
+/// Encodes a gzip member, and flushes after each piece. Each flush writes an empty stored block.
 fn encode(header: GzBuilder, level: u32, pieces: &[Vec<u8>]) -> Vec<u8> {
     let mut encoder = header.write(Vec::new(), Level::new(level));
     pieces.iter().for_each(|piece| encoder.write_all(piece).and_then(|()| encoder.flush()).unwrap());
     encoder.finish().unwrap()
 }
 
-/// Bytes that repeat with any period. With a high `skew` some are rare, and get long codes.
+/// Generates bytes that repeat with a random period. With a high `skew`, some byte values are rare and get long Huffman
+/// codes.
 fn piece(longest: usize) -> impl Strategy<Value = Vec<u8>> {
     let period = prop_oneof![1..40usize, 1..40_000usize, Just(usize::MAX)];
     (0..longest, period, 0..3u32, any::<u64>()).prop_map(|(len, period, skew, mut state)| {
@@ -68,7 +69,7 @@ proptest! {
         let sound = encode(GzBuilder::new(), level, &[piece]);
         for (at, bit) in flips {
             let mut file = sound.clone();
-            // Half of the flips hit the description of the codes.
+            // Aim half of the flips at the first 60 bytes, which describe the Huffman codes.
             file[at.index(if bit % 2 == 0 { sound.len() } else { sound.len().min(60) })] ^= 1 << bit;
             let mut content = Vec::new();
             let theirs = flate2::read::MultiGzDecoder::new(&file[..]).read_to_end(&mut content).map(|_| content);
@@ -97,7 +98,8 @@ fn all_fields_of_a_header_are_skipped() {
 #[test]
 fn a_match_cannot_reach_into_the_member_before() {
     let first = encode(GzBuilder::new(), 6, &[b"a".to_vec()]);
-    // A last block with the fixed codes: a match of three bytes at distance 1, and the end.
+    // The second member has one final block with fixed codes: a match of three bytes at distance 1, then the
+    // end-of-block code.
     let file = [&first[..], &first[..10], &[0x03, 0x02, 0x00], &[0; 8]].concat();
     assert!(decode(&file, 1).unwrap_err().to_string().contains("a match begins before the data"));
 }

@@ -6,7 +6,7 @@ use crate::mem::hash::INLINE;
 /// Sixteen bytes must be readable at the key's start.
 #[inline(always)]
 pub(super) unsafe fn load_within(key: &[u8]) -> [u64; 2] {
-    /// For each length, the bits of the two words that belong to a key.
+    /// For each key length, the masks that keep only the key's bytes in the two words.
     const MASKS: [[u64; INLINE + 1]; 2] = {
         let (mut masks, mut len) = ([[0; INLINE + 1]; 2], 1);
         while len <= INLINE {
@@ -46,7 +46,7 @@ mod tests {
                 // SAFETY: 32 more bytes follow.
                 assert_eq!(unsafe { load_within(key) }, pack(key));
                 if Isa::available().contains(&Isa::Avx512) {
-                    // SAFETY: just checked.
+                    // SAFETY: the CPU supports AVX-512, as checked above.
                     assert_eq!(unsafe { load_masked(key) }, pack(key));
                 }
             }

@@ -1,9 +1,9 @@
 //! Emits pairs from `App::map` into the hash table, in batches.
 //!
-//! `emit` loads and hashes the key. Once the batch is full, the home entries of all its keys are prefetched, and then
-//! probed. All of `App::map` runs inside one function per instruction set, so that the compiler optimises the emitter,
-//! the tokenizer and the app's own loop together. The emitter's buffers live in the [`Mapper`], which outlives the
-//! chunks of a span.
+//! `emit` loads and hashes the key, and adds the pair to a batch. Once the batch is full, the home entries of all its
+//! keys are prefetched, and then probed. All of `App::map` runs inside one function per instruction set, so that the
+//! compiler optimises the emitter, the tokenizer and the app's own loop together. The emitter's buffers live in the
+//! [`Mapper`], so they are reused for all chunks of a span (the range of input that one thread maps).
 
 mod load;
 mod words;
@@ -24,14 +24,14 @@ use crate::mem::prefetch::{LINE, prefetch};
 use crate::stats::Tally;
 use crate::value::{Stable, Value};
 
-/// Number of pairs that wait for their probe; inline keys and long keys each have a batch of this size. Large enough to
-/// hide memory latency, small enough for the L1 cache.
+/// Number of pairs that are buffered before the table is probed. Inline keys and long keys each have a batch of this
+/// size. Large enough to hide memory latency, small enough for the L1 cache.
 const BATCH: usize = 128;
 /// Number of long keys whose entries are prefetched together.
 const BURST: usize = 8;
-/// Bytes reserved for copies of waiting long keys that do not lie in the chunk.
+/// Bytes reserved for copying buffered long keys that are not slices of the chunk.
 const LONG_ROOM: usize = 64 << 10;
-/// Longest probe in the fast path, in entries.
+/// Maximum probe length of the fast path, in entries. Longer probes use `Table::add`.
 const NEAR: usize = 500;
 
 /// Spills a full table as a sorted run.
@@ -63,14 +63,14 @@ pub(crate) struct Mapper<'j, A: App, M: Slots<Value = Stored<A>>> {
     pub(crate) drained: Drained<M::Slot>,
     pub(crate) slots: M,
     pub(crate) values: Arena,
-    /// Arenas with the values of spilled tables. Pairs that waited during a spill went into the next table and still
-    /// refer to these values.
+    /// Value arenas of tables that were already spilled. They are kept because pairs that were buffered during the
+    /// spill went into the next table, and still point into these arenas.
     earlier: Vec<Arena>,
-    /// Number of arenas in `earlier` that no waiting pair refers to. The next spill frees them.
+    /// Number of arenas in `earlier` that no buffered pair points into. The next spill frees them.
     settled: usize,
     /// Bytes that the table may hold before it is spilled.
     budget: usize,
-    /// Share of the input mapped so far, 0 to 1. Predicts how large the table will grow.
+    /// Fraction of the input mapped so far, 0 to 1. Used to predict how large the table will grow.
     pub(crate) done: f64,
     pub(crate) tally: Tally,
     spill: Box<dyn Spill<M> + Send + 'j>,
@@ -121,7 +121,7 @@ impl<'j, A: App, M: Slots<Value = Stored<A>>> Mapper<'j, A, M> {
         }
     }
 
-    /// Maps one chunk. `stable` is the range of its bytes that outlive the mapper.
+    /// Maps one chunk. Bytes in the address range `stable` outlive the mapper, so they need not be copied.
     pub(crate) fn map(&mut self, chunk: &Chunk<'_>, stable: Stable) {
         match self.isa {
             #[cfg(target_arch = "x86_64")]
@@ -172,7 +172,7 @@ impl<'j, A: App, M: Slots<Value = Stored<A>>> Mapper<'j, A, M> {
             A::SHUFFLE == Shuffle::Fold && (now < DRAINED_HOMES || (self.drained.len() > 0 && now < MAX_DRAINED_HOMES));
         let most = if may_drain { least.max(DRAINED_HOMES) } else { now * 64 };
         let ahead = ((keys * 2.0) as usize).min(most).next_power_of_two().max(least);
-        // Growing ahead must not itself make the table spill.
+        // Grow beyond double only within half of the budget, so that a wrong prediction does not cause a spill.
         let fits = |homes: &usize| self.bytes() + Table::<M::Slot>::bytes_at(*homes) <= self.budget / 2;
         std::iter::successors(Some(ahead), |h| Some(h / 2)).take_while(|h| *h > least).find(fits).unwrap_or(least)
     }
@@ -237,7 +237,8 @@ fn run<A: App, M: Slots<Value = Stored<A>>, const ISA: u8>(
 /// The `impl Emit` that is passed to `App::map`.
 struct Emitter<'m, 'j, 'c, A: App, M: Slots<Value = Stored<A>>, const ISA: u8>(Batches<'m, 'j, 'c, A, M>);
 
-/// The waiting pairs of an emitter. Methods that are not inlined into a map are compiled once for all instruction sets.
+/// The emitter's buffered pairs and related state. This type is not generic over the instruction set, so methods that
+/// are not inlined are compiled only once.
 struct Batches<'m, 'j, 'c, A: App, M: Slots<Value = Stored<A>>> {
     waiting: usize,
     /// The seed that the waiting pairs were hashed with.
@@ -282,8 +283,9 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
 }
 
 impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
-    /// The hash that decides where a key is stored. If the app partitions keys itself, the hash is mapped into the
-    /// range of the key's part. In a table with a secret seed, parts are not ranges.
+    /// The hash that determines a key's position in the table. If the app partitions keys itself, the hash is rescaled
+    /// into the hash range of the key's part. A reseeded table skips this, because its parts are not contiguous ranges
+    /// anyway.
     #[inline(always)]
     fn placed(&self, key: &[u8], hash: u64) -> u64 {
         if const { A::PARTITIONS } && self.mapper.has_own_parts && self.seed == Seed::STABLE {
@@ -305,14 +307,14 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
         let Mapper { table, slots, waiting, .. } = mapper;
         let (start, shift, last) = (table.start(), table.shift(), table.last());
         for pending in &waiting.short[..n] {
-            // SAFETY: the first `n` were written.
+            // SAFETY: the first `n` pairs of the batch are initialised.
             let home = start.wrapping_add((unsafe { pending.assume_init_ref() }.key.tag >> shift) as usize);
             // Also prefetch the entry after the home, which may lie in the next cache line.
             [home.addr(), home.wrapping_add(2).addr() - 1].into_iter().for_each(prefetch);
         }
         if A::SHUFFLE == Shuffle::Group {
             for pending in &waiting.short[..n] {
-                // SAFETY: as above, and the top bits of a tag are a home of the table.
+                // SAFETY: as above, and the top bits of a tag are a valid index into the table.
                 slots.prefetch_end(unsafe { &(*table.home(pending.assume_init_ref().key.tag)).slot });
             }
         }
@@ -320,9 +322,9 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
         let mut left = waiting.short[..n].iter();
         let mut careful = self.seed != table.seed;
         while !careful && let Some(pending) = left.as_slice().first() {
-            // SAFETY: the first `n` were written.
+            // SAFETY: the first `n` pairs of the batch are initialised.
             let Pending { key, value } = unsafe { pending.assume_init_ref() };
-            // SAFETY: the top bits of a tag are a home of the table, and probes stop at `last`.
+            // SAFETY: the top bits of a tag are a valid index into the table, and probes stop at `last`.
             unsafe {
                 let home_of = |key: &Key| start.add((key.tag >> shift) as usize);
                 let is_ours = |at: *mut Entry<M::Slot>| (*at).key.tag == key.tag && (*at).key.words == key.words;
@@ -338,8 +340,9 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
                 }
                 if !(*at).is_empty() {
                     slots.add((*at).slot.assume_init_mut(), *value);
-                    // Swap the key into its home, so that frequent keys take the predictable first branch. Without the
-                    // limit, crafted keys could push another key ever further from its home.
+                    // Swap the key into its home entry, so that frequent keys take the predictable first branch. The
+                    // displaced key must stay within `NEAR` of its own home. Otherwise crafted keys could push it ever
+                    // further away.
                     if at.offset_from_unsigned(home_of(&(*home).key)) <= NEAR {
                         std::ptr::swap(at, home);
                     }
@@ -369,14 +372,15 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
         let mapper = &mut *self.mapper;
         if self.waiting == 0 && mapper.waiting.long.is_empty() {
             mapper.settled = mapper.earlier.len();
-            // Switch to a new seed only now: waiting pairs were hashed with the old one.
+            // Adopt a new seed only while no pair is buffered, because buffered pairs were hashed with the old seed.
             self.seed = mapper.table.seed;
         } else if mapper.earlier.len() > mapper.settled {
             self.settle();
         }
     }
 
-    /// Flushes the batch that still has waiting pairs, so that the next spill can free the values they refer to.
+    /// Flushes the other batch, which still has buffered pairs, so that the next spill can free the arenas that these
+    /// pairs point into.
     #[cold]
     #[inline(never)]
     fn settle(&mut self) {
@@ -402,7 +406,8 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
             room.extend_from_slice(key);
             start = room[at..].as_ptr();
         }
-        // Store and hash after the flush: it may change the seed, and it frees values that no waiting pair refers to.
+        // Store the value and hash the key only after the flush. A flush may change the seed, and may free any value
+        // that no buffered pair points to.
         let value = A::Value::store(value, self.stable, &mut self.mapper.values);
         let tag = self.placed(key, hash_long(key, self.seed)) | LONG;
         let words = [start.expose_provenance() as u64, first_word(key)];
@@ -412,8 +417,8 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
         }
     }
 
-    /// Probes all waiting pairs with long keys. Bursts of pairs go through three pipelined steps: prefetch their home
-    /// entries, prefetch the stored keys that they may equal, and add them.
+    /// Probes all buffered pairs with long keys. Groups of `BURST` pairs go through three pipelined stages: prefetch
+    /// their home entries, prefetch the stored keys that they will be compared with, and add them to the table.
     #[inline(never)]
     fn flush_long(&mut self) {
         let n = self.mapper.waiting.long.len();
@@ -477,7 +482,7 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emit<A::Value> for Emit
         let key = Key::short(words, key.len(), self.0.placed(key, hash_short(words, self.0.seed)));
         let n = self.0.waiting;
         self.0.waiting = n + 1;
-        // SAFETY: a flush sets `waiting` to zero as soon as it reaches the batch's size.
+        // SAFETY: `n < BATCH`, because a flush resets `waiting` to zero as soon as it reaches `BATCH`.
         unsafe { self.0.mapper.waiting.short.get_unchecked_mut(n).write(Pending { key, value }) };
         if n + 1 == BATCH {
             self.flush();

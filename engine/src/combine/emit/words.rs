@@ -11,7 +11,7 @@ use crate::mem::hash::{INLINE, hash_short};
 use crate::value::Value;
 
 impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, M, ISA> {
-    /// Emits each run of bytes of a class with the same value.
+    /// Emits each maximal run of bytes in `class` as a key, all with the same value.
     #[inline(always)]
     pub(super) fn emit_runs(&mut self, chunk: &Chunk<'_>, class: Class<'_>, value: <A::Value as Value>::Ref<'_>) {
         if A::Value::REFERS || (A::PARTITIONS && self.0.mapper.has_own_parts) {
@@ -27,7 +27,8 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
         }
     }
 
-    /// Only for apps that partition by the stable hash, and whose stored values refer to no other memory.
+    /// Emits a batch of words. Valid only for apps that partition by the stable hash, and whose stored values contain
+    /// no pointers.
     #[inline(always)]
     fn emit_batch(&mut self, mut batch: Batch<'_, '_>, value: <A::Value as Value>::Ref<'_>) {
         let stored = A::Value::store(value, self.0.stable, &mut self.0.mapper.values);

@@ -1,4 +1,4 @@
-//! Reads the encoding of [`super`].
+//! A serde deserializer for the record encoding that [`super`] describes.
 
 use std::borrow::Cow;
 
@@ -8,9 +8,9 @@ use super::{END, ESCAPED, Error, MISMATCH, NEEDS_NAMES};
 
 pub(super) struct Decoder<'b> {
     pub(super) rest: &'b [u8],
-    /// Whether the next value is the whole record.
+    /// Whether the next value is the whole record. A string that is a whole record has no escapes or terminator.
     is_whole: bool,
-    /// Whether all values so far were integers, or tuples and structs of such.
+    /// Whether all values so far were integers, or tuples and structs of integers.
     pub(super) has_only_integers: bool,
 }
 
@@ -35,7 +35,7 @@ impl<'b> Decoder<'b> {
         }
     }
 
-    /// Begins a value whose size varies.
+    /// Records that the next value is neither a top-level string nor made of integers only.
     #[inline(always)]
     fn open(&mut self) -> &mut Self {
         (self.is_whole, self.has_only_integers) = (false, false);

@@ -1,4 +1,4 @@
-//! Writes the encoding of [`super`].
+//! A serde serializer for the record encoding that [`super`] describes.
 
 use std::io::Write;
 
@@ -8,7 +8,7 @@ use super::{END, ESCAPED, Error, MISMATCH, NEEDS_NAMES, is_hashed};
 
 pub(super) struct Encoder<W> {
     pub(super) out: W,
-    /// Whether the next value is the whole record.
+    /// Whether the next value is the whole record. A string that is a whole record needs no escapes or terminator.
     pub(super) is_whole: bool,
 }
 
@@ -28,7 +28,7 @@ impl<W: Write> Encoder<W> {
         self.put(bytes).map(|()| self)
     }
 
-    /// Writes the items of a collection, or its entries.
+    /// Writes the items of a sequence, or the entries of a map.
     #[inline(always)]
     fn items(&mut self, mut items: impl Iterator<Item: Serialize>, is_hashed: bool) -> Done {
         if is_hashed {
@@ -164,7 +164,7 @@ impl<W: Write> ser::Serializer for &mut Encoder<W> {
     }
 }
 
-/// Implements a trait of serde for the parts of a value. Each of its methods writes `$before` and a part.
+/// Implements one of serde's traits for compound values. Each method writes the bytes `$before`, and then one element.
 macro_rules! parts {
     ($trait:ident, $($method:ident($($name:ty)?) $before:expr),*; $end:expr $(; $skip:ident)?) => {
         impl<W: Write> ser::$trait for &mut Encoder<W> {

@@ -4,10 +4,10 @@
 //! | value | bytes |
 //! |---|---|
 //! | integer, `char`, `bool` | big-endian in its own width; a signed one with the top bit flipped |
-//! | float | its bits, big-endian, with the top bit flipped, or all bits if it is negative |
-//! | string, bytes | each 0 as 0 255, and then 0 0; unchanged if it is the whole record |
+//! | float | big-endian bits, with the top bit flipped; all bits are flipped if the float is negative |
+//! | string, bytes | each 0 byte escaped as 0 255, then the terminator 0 0; raw bytes if it is the whole record |
 //! | `Option` | 0, or 1 and the value |
-//! | sequence, map | 1 before each item or entry, and then 0; those of a hash table are sorted |
+//! | sequence, map | 1 before each item or entry, and 0 at the end; the entries of a hash table are sorted |
 //! | tuple, struct | its fields |
 //! | enum | the number of the variant in two bytes, and its fields |
 
@@ -42,7 +42,7 @@ pub(super) const MISMATCH: Error = Error(Cow::Borrowed(
     "it does not deserialize what it has serialized, as with `deserialize_with` alone or a skipped variant; map it to a \
      plain struct or tuple first",
 ));
-/// The error for types that only work with the names of their fields.
+/// The error for types that need field names to be stored, which this encoding omits.
 const NEEDS_NAMES: Error = Error(Cow::Borrowed(
     "records between steps have no names of fields, but it is untagged or dynamic, or flattens or omits fields; map it to \
      a plain struct or tuple first",
@@ -60,10 +60,10 @@ impl serde::de::Error for Error {
     }
 }
 
-/// Whether a collection that serde passes on is a hash table, whose order differs from run to run.
+/// Whether the collection type `I` is a hash table, whose iteration order differs from run to run.
 #[inline(always)]
 pub(super) fn is_hashed<I: IntoIterator>() -> bool {
-    // The size check is a compile-time constant, so vectors skip the comparison of type names.
+    // The size check is a compile-time constant that is false for vectors, so they skip the comparison of type names.
     size_of::<I::IntoIter>() > 2 * size_of::<usize>() && {
         let name = std::any::type_name::<I>().split('<').next().unwrap_or_default();
         name.ends_with("HashSet") || name.ends_with("HashMap")
@@ -76,7 +76,7 @@ pub(crate) fn encode<T: Serialize + ?Sized>(value: &T, out: impl Write) -> Resul
     value.serialize(&mut Encoder { out, is_whole: true })
 }
 
-/// Calls `f` with the encoding of a value, which is on the stack if it is short.
+/// Calls `f` with the encoding of a value. Short encodings use a buffer on the stack.
 #[inline(always)]
 pub(super) fn with_encoded<T: Item + ?Sized, R>(value: &T, f: impl FnOnce(&[u8]) -> R) -> Result<R, Error> {
     const SHORT: usize = 64;

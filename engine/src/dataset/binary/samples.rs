@@ -5,22 +5,24 @@ use serde::de::{self, DeserializeOwned, DeserializeSeed, IntoDeserializer as _, 
 
 use super::{Error, NEEDS_NAMES};
 
-/// Number of base values. Further samples are derived from each by changing one choice at a time.
+/// Number of base samples. A sample is a sequence of choices, such as a number, a variant or a length. Further samples
+/// are derived from each base by changing one choice at a time.
 const BASES: usize = 5;
-/// Maximum number of choices within one value. It bounds recursive types.
+/// Maximum number of choices within one sample. This ends the recursion for recursive types.
 const MAX_CHOICES: usize = 300;
-/// Number of those choices that are varied.
+/// Only this many choices at the start of a base sample are varied.
 const VARIED: usize = 64;
 
-/// Strings that differ by their case, their spaces, their digits or their folders.
+/// Strings that common custom orders would sort differently from their bytes: by case, spaces, numeric value or path
+/// components.
 const TEXTS: [&str; 13] = ["", "a", "A", "b", "B", "a ", " a", "ab", "9", "10", "09", "a/b", "a-b"];
 const INTEGERS: [i128; 13] = [0, 1, 2, 3, 10, 12, 60, 100, 361, 100_000, 999_999_999, -1, -10];
-/// The last value, `-0.0`, is used only with `has_two_zeros`. The `PartialOrd` trial omits it, as it equals `0.0`
-/// there.
+/// The last value, `-0.0`, is used only if `has_two_zeros` is set. The `PartialOrd` test omits it, because `PartialOrd`
+/// treats it as equal to `0.0`.
 const FLOATS: [f32; 6] = [0.0, 1.0, 1.25, 19.5, -2.5, -0.0];
 
-/// Sample values that differ only slightly. `None` if the type rejects a sample, for example because it parses a
-/// string.
+/// Generates sample values that differ only slightly from each other. `None` if the type rejects a sample, for example
+/// because it parses a string.
 pub(crate) fn samples<T: DeserializeOwned>(has_two_zeros: bool) -> Option<Vec<T>> {
     let mut all = Vec::new();
     each_sample(has_two_zeros, &mut |sampler| T::deserialize(sampler).map(|value| all.push(value)))?;
@@ -43,10 +45,10 @@ fn each_sample(has_two_zeros: bool, make: &mut dyn FnMut(&mut Sampler) -> Result
 
 struct Sampler {
     base: usize,
-    /// The number of the choice that differs from the base, and its option.
+    /// The index of the one choice that differs from the base sample, and the option to take for it.
     changed: Option<(usize, usize)>,
     has_two_zeros: bool,
-    /// The number of options of each choice so far.
+    /// For each choice made so far, the number of options that it had.
     options: Vec<usize>,
 }
 
@@ -170,7 +172,7 @@ impl<'d> de::MapAccess<'d> for Items<'_> {
     }
 }
 
-/// The variant with this name.
+/// Deserializes the enum variant with this name.
 struct Variant<'s>(&'s str, &'s mut Sampler);
 
 impl<'d> de::EnumAccess<'d> for Variant<'_> {

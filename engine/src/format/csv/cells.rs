@@ -1,4 +1,4 @@
-//! The cells of rows, without their quotes. All apps and Python functions get their cells from here.
+//! Splits CSV rows into cells, and removes their quotes. All apps and Python functions use this parser.
 
 use std::borrow::Cow;
 
@@ -13,8 +13,8 @@ pub struct Cells<'r> {
 }
 
 impl<'r> Cells<'r> {
-    /// The next cell as it is in the file, without the spaces that follow a separator. Also returns the length of its
-    /// quoted prefix.
+    /// The next cell, still quoted and escaped, but without the spaces that follow a separator. Also returns the length
+    /// of the quoted section at the start of the cell, or 0 if it has none.
     fn next_raw(&mut self) -> Option<(&'r [u8], usize)> {
         let (csv, rest) = (self.csv, self.left?);
         let rest = &rest[rest.iter().take_while(|byte| csv.spaced && **byte == b' ').count()..];
@@ -35,7 +35,7 @@ impl<'r> Iterator for Cells<'r> {
 }
 
 impl Csv {
-    /// The cells of a row without its line end.
+    /// The cells of a row. `row` must not include its line end.
     pub(crate) fn cells(self, row: &[u8]) -> Cells<'_> {
         Cells { csv: self, left: Some(row) }
     }
@@ -54,7 +54,7 @@ impl Csv {
         Self { spaced: is_spaced && self.separator != Some(b' '), ..self }
     }
 
-    /// Length of the quoted text that `rest` begins with, with its quotes; 0 if there is none.
+    /// Length of the quoted section at the start of `rest`, including the quotes; 0 if there is none.
     fn quoted(self, rest: &[u8]) -> usize {
         let Some(quote) = self.quote.filter(|quote| rest.first() == Some(quote)) else { return 0 };
         let (escape, mut at) = (if self.backslash { b'\\' } else { quote }, 1);
@@ -67,7 +67,7 @@ impl Csv {
         rest.len()
     }
 
-    /// The text of a cell whose first `quoted` bytes are in quotes.
+    /// Removes the quotes and escapes from a cell whose first `quoted` bytes are a quoted section.
     fn unquoted(self, cell: &[u8], quoted: usize) -> Cow<'_, [u8]> {
         let ([quote, inner @ ..], after) = cell.split_at(quoted) else { return cell.into() };
         let inner = inner.strip_suffix(&[*quote]).unwrap_or(inner);
@@ -77,7 +77,7 @@ impl Csv {
         }
         let (mut text, mut bytes) = (Vec::with_capacity(cell.len()), inner.iter().copied().peekable());
         while let Some(byte) = bytes.next() {
-            // A backslash before any other character stays, as in a path of Windows.
+            // A backslash escapes only a quote or a backslash. Keep any other backslash, as in a Windows path.
             let is_escape = byte == *quote || byte == escape;
             text.push(bytes.next_if(|next| is_escape && (next == quote || *next == byte)).unwrap_or(byte));
         }
@@ -94,7 +94,8 @@ pub struct Table {
 }
 
 impl Table {
-    /// Parses the first record of a task, which has the separator as one byte, followed by the header row.
+    /// Creates the table from the first record that a task's mapper receives. That record consists of the separator
+    /// byte, followed by the header row.
     pub fn new(csv: Csv, record: &[u8]) -> Self {
         let header = without_end(record.get(1..).unwrap_or_default());
         let csv = Csv { separator: record.first().copied(), ..csv }.spaced_as(header);
@@ -124,8 +125,8 @@ impl Csv {
         self.has_names().then(|| self.cells(without_end(header)).map(trimmed).collect())
     }
 
-    /// Whether a row has only spaces, or only separators, as spreadsheets write empty rows. An empty cell in quotes is a
-    /// value.
+    /// Whether a row has only white space, or only separators, which is how spreadsheets write empty rows. A row with a
+    /// quoted empty cell (`""`) is not blank.
     pub(crate) fn is_blank(self, row: &[u8]) -> bool {
         row.trim_ascii().is_empty()
             || row.iter().all(|byte| Some(*byte) == self.separator || (self.spaced && *byte == b' '))

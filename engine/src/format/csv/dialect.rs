@@ -10,16 +10,17 @@ const LAST_HEADER: u16 = 1000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Csv {
     pub(super) separator: Option<u8>,
-    /// The character that encloses cells; `None` if no cell is enclosed.
+    /// The quote character, or `None` if cells are never quoted.
     pub(super) quote: Option<u8>,
     /// Whether a backslash escapes the next character of a quoted cell, as Spark and MySQL write it.
     pub(super) backslash: bool,
-    /// Whether spaces follow each separator, as they do in the header. They are not part of the cells.
+    /// Whether each separator is followed by spaces, as in `a, b`. Detected from the header. The spaces are not part of
+    /// the cells.
     pub(super) spaced: bool,
     pub(super) header: HeaderRow,
 }
 
-/// The row that names the columns.
+/// Which row holds the column names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HeaderRow {
     Guessed,
@@ -60,7 +61,7 @@ impl Csv {
         self.header != HeaderRow::None
     }
 
-    /// Whether the user has left the choice of the header to the engine.
+    /// Whether the header row is detected automatically, because the user did not specify it.
     pub(crate) fn guesses_header(self) -> bool {
         self.header == HeaderRow::Guessed
     }

@@ -8,7 +8,8 @@ use crate::format::warnings::InputWarning;
 
 /// A guessed header must begin within this many bytes of the file's start.
 const START: usize = 64 << 10;
-/// Maximum number of rows that are searched for the header. Bounds the time for tables of one column.
+/// Maximum number of rows that are searched for the header. In a table with one column no row qualifies, so the search
+/// needs a limit.
 const FIRST_ROWS: usize = 50;
 
 /// The header of a file.
@@ -20,8 +21,8 @@ pub(crate) struct Header {
 }
 
 impl Csv {
-    /// Finds the header at the start of a file. A first line such as `sep=;` names the separator, as it does for
-    /// spreadsheets.
+    /// Finds the header at the start of a file. A first line such as `sep=;` sets the separator, as it does in
+    /// spreadsheet programs.
     pub(crate) fn header(mut self, start: &[u8]) -> Header {
         let mut at = if start.starts_with(MARK) { MARK.len() } else { 0 };
         let mut above = 0;
@@ -46,9 +47,9 @@ impl Csv {
         at..self.end(text, at, None).unwrap_or(text.len())
     }
 
-    /// Guesses the header: the first row that has text outside of its first cell. Rows before it are skipped as titles,
-    /// but only if most of the file's first rows have as many cells as this row. If no row qualifies, the first row is
-    /// the header.
+    /// Guesses which row is the header. A candidate is a row with text in a cell other than the first. If rows precede
+    /// it, they are skipped as titles, but only if most of the file's first rows have as many cells as the candidate.
+    /// If no row qualifies, the first row is the header.
     fn guess(self, start: &[u8], mut at: usize) -> Header {
         let text = &start[..start.len().min(START)];
         let mut first: Option<Header> = None;
@@ -63,7 +64,8 @@ impl Csv {
             let csv = self.detect(row);
             let whole = || Header { csv, row: csv.row_at(start, at) };
             let has_names = csv.cells(row).skip(1).any(|cell| !cell.trim_ascii().is_empty());
-            // After an empty line, half of the rows are enough: the table may have only its header.
+            // Most rows must have as many cells as this row. After an empty line, exactly half suffices, so that a
+            // title followed by a header without data rows is recognised.
             let usual = || csv.balance(text, 2 * rows + FIRST_ROWS, csv.width(row)) + isize::from(after_empty) > 0;
             let follows_titles = || usual() && !csv.cells(row).all(|cell| is_number(&cell));
             let is_comment = csv.is_comment(row, &text[end..]);
@@ -76,15 +78,14 @@ impl Csv {
         first.unwrap_or(Header { csv: self.detect(b""), row: at..at })
     }
 
-    /// Whether a row is a comment. A row with a comment mark is a header instead if it has as many cells as the data
-    /// row after it; NumPy's `savetxt` writes such headers.
+    /// Whether a row is a comment. A row that starts with a comment mark (`#`) may still be the header, if it has as
+    /// many cells as the data row after it. NumPy's `savetxt` writes such headers.
     fn is_comment(self, row: &[u8], mut after: &[u8]) -> bool {
         is_marked(row)
             && self.next(&mut after).is_some_and(|next| is_marked(next) || self.width(next) != self.width(row))
     }
 
-    /// Number of the first `rows` rows that have `n` cells, minus the number of those that do not. Comments are
-    /// ignored.
+    /// Among the first `rows` rows, the number that have `n` cells minus the number that do not. Comments are ignored.
     fn balance(self, mut text: &[u8], rows: usize, n: usize) -> isize {
         let first = std::iter::from_fn(|| self.next(&mut text)).take(rows).filter(|row| !is_marked(row));
         first.map(|row| if self.width(row) == n { 1 } else { -1 }).sum()
@@ -95,7 +96,7 @@ impl Csv {
         &file[..self.header(file).row.end.max(START).min(file.len())]
     }
 
-    /// Whether the start of a stream has the whole header.
+    /// Whether the first bytes of a stream, `start`, are enough to find its whole header.
     pub(crate) fn has_header(self, start: &[u8]) -> bool {
         start.len() >= START && self.header(start).row.end < start.len()
     }
@@ -127,7 +128,7 @@ impl Csv {
         (self.has_names() && (names.len() < n || self.filled(row).len() > n)).then_some(InputWarning::OddHeader)
     }
 
-    /// The cells of a row without spaces around them, up to the last cell that has text.
+    /// The cells of a row, trimmed of white space, without any trailing empty cells.
     pub(crate) fn filled(self, row: &[u8]) -> Vec<Vec<u8>> {
         let mut cells: Vec<_> = self.cells(without_end(row)).map(|cell| cell.trim_ascii().to_vec()).collect();
         while cells.pop_if(|last| last.is_empty()).is_some() {}

@@ -1,13 +1,13 @@
 //! Rows of CSV files (RFC 4180): lines, except that quoted cells may contain line ends.
 //!
-//! As in Python's module csv, a quote opens a cell only where a cell begins, and is an ordinary character elsewhere.
-//! Rows end with LF, CR LF or CR. Empty lines are not rows. `dialect` has the variants of the format, `header` detects
-//! the variant of a file, and `cells` splits rows.
+//! As in Python's `csv` module, a quote starts a quoted cell only at the beginning of a cell, and is an ordinary
+//! character elsewhere. Rows end with LF, CR LF or CR. Empty lines are not rows. `dialect` has the variants of the
+//! format, `header` detects the variant of a file, and `cells` splits rows.
 //!
-//! Whether a line end in the middle of a file ends a row depends on the quotes before it. So the text before it is
-//! scanned twice from one offset: as if a quoted cell were open there, and as if none were. Both scans usually agree
-//! after a few cells. If they do not, a scan that finds an overlong cell is discarded. If neither finds one, both
-//! restart further back.
+//! A chunk that starts in the middle of a file must find out whether it starts inside a quoted cell. To do so, it scans
+//! some of the preceding text twice: once assuming that the scan starts inside a quoted cell, and once assuming that it
+//! does not. The two scans usually agree after a few cells. If they do not, a scan that finds an overlong cell is
+//! discarded. If neither finds such a cell, both scans restart further back.
 
 mod cells;
 mod dialect;
@@ -20,27 +20,28 @@ pub use cells::{Cells, Table};
 pub use dialect::Csv;
 pub(crate) use header::Header;
 
-/// Longest cell with quotes, in bytes. Bounds how much text before a chunk is scanned to find its first row.
+/// Maximum length of a quoted cell in bytes. Bounds how much text before a chunk is scanned to find its first row.
 pub(crate) const LONGEST_CELL: usize = 16 << 20;
-/// Bytes before a chunk that are scanned first. Each further scan covers four times as many.
+/// Number of bytes before a chunk that the first scan covers. Each further scan covers four times as many.
 const NEAR: usize = 64 << 10;
-/// The separators that can be detected. If several split a header into equally many cells, the last one wins, because
-/// column names may contain commas.
+/// The separators that can be detected. If several split a header into equally many cells, the last one in this list
+/// wins. The comma is first because it is the most likely to occur inside a column name.
 const SEPARATORS: &[u8] = b",;\t";
-/// ASCII's unit separator. It is used for a table with one column, whose cells may contain any of the usual separators.
+/// A dummy separator (ASCII's unit separator) for a table with one column, so that its cells may contain any of the
+/// usual separators.
 const ONE_COLUMN: u8 = 0x1f;
 
-/// Why a quote cannot begin a cell.
+/// Why a quoted cell is malformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BadQuote {
-    /// No other quote closes the cell.
+    /// The cell has no closing quote.
     Unclosed,
     /// Text follows the closing quote, which no CSV writer produces.
     TextAfter,
 }
 
 impl Csv {
-    /// Whether a quote at `at` opens a cell, if no cell is open there.
+    /// Whether the quote at `at` starts a quoted cell, assuming that `at` is not inside one.
     fn opens(self, text: &[u8], at: usize) -> bool {
         let before = &text[..at - text[..at].iter().rev().take_while(|byte| self.spaced && **byte == b' ').count()];
         let row = before.strip_suffix(MARK).unwrap_or(before);
@@ -50,11 +51,12 @@ impl Csv {
         }
     }
 
-    /// Scans a range for quoted cells. `open` is the offset of the quote that is open at its start, if any. Returns the
-    /// offset of the quote that is open at its end. The range must not end within an escape.
+    /// Scans a range for quoted cells. If the range starts inside a quoted cell, `open` is the offset of that cell's
+    /// opening quote. Returns the same information for the end of the range. The range must not end within an escape
+    /// sequence.
     ///
     /// # Errors
-    /// Returns the offset of a quote whose cell is longer than [`LONGEST_CELL`].
+    /// Fails with the offset of the opening quote if a cell is longer than [`LONGEST_CELL`].
     fn follow(self, text: &[u8], range: Range<usize>, open: Option<usize>) -> Result<Option<usize>, usize> {
         self.follow_cells(text, range, open, |_| {})
     }
@@ -84,7 +86,7 @@ impl Csv {
             };
             at = found + 1;
             match open {
-                // In a quoted cell, two quotes stand for one.
+                // Skip an escape sequence in a quoted cell: a doubled quote, or a backslash and the next byte.
                 Some(_) if text[found] != quote || text.get(at) == Some(&quote) => at += 1,
                 Some(first) => {
                     closed(first..at);
@@ -102,8 +104,8 @@ impl Csv {
         text[..at].iter().rposition(|byte| !escapes(byte)).map_or(0, |last| last + 1)
     }
 
-    /// The quote that is open at `at`, found from as little of the text before it as possible. Also returns whether the
-    /// answer would be the same with more text before `text`.
+    /// If `at` is inside a quoted cell, finds the offset of its opening quote. Scans as little of the preceding text as
+    /// possible. Also returns whether the answer is certain even if `text` is not the start of the file.
     fn open_at(self, text: &[u8], at: usize) -> (Option<usize>, bool) {
         let mut size = NEAR;
         loop {
@@ -121,7 +123,8 @@ impl Csv {
         }
     }
 
-    /// Whether the rows from `start` on can be found in `text` although bytes before it are missing.
+    /// Whether the rows from `start` on can be found reliably, given that `text` is a window that lacks the start of
+    /// the file.
     pub(crate) fn is_clear(self, text: &[u8], start: usize) -> bool {
         start > 0 && self.open_at(text, self.between_escapes(text, start - 1)).1
     }
@@ -153,8 +156,9 @@ impl Csv {
         self.end(text, from, open).unwrap_or(text.len())
     }
 
-    /// See [`Format::cut`](super::Format::cut). `row` is the first row that begins at `start` or later, if it
-    /// is known. The range ends where the next chunk begins, even if it is empty.
+    /// See [`Format::cut`](super::Format::cut). `row` is the offset of the first row that begins at `start` or later,
+    /// if known. Even an empty result ends where the next chunk begins, so the caller can pass its end as the next
+    /// `row`.
     pub(crate) fn cut(self, text: &[u8], start: usize, end: usize, row: Option<usize>) -> Range<usize> {
         let end = end.min(text.len());
         let from = row.unwrap_or_else(|| self.row_from(text, start, None));
@@ -196,10 +200,12 @@ impl Csv {
         None
     }
 
-    /// Finds the first quote that opens an invalid cell, and returns its offset and fault. `rows` must be whole rows.
+    /// Finds the first malformed quoted cell. Returns the offset of its opening quote, and what is wrong. `rows` must
+    /// be whole rows.
     pub(crate) fn bad_quote(self, rows: &[u8]) -> Option<(usize, BadQuote)> {
         let is_separator = |byte: u8| match self.separator {
-            // The file may be separated by `|`. That gets a warning about its header instead of an error.
+            // The real separator may be `|`, which is not detected. Accept it here: the header check warns about that
+            // case.
             Some(ONE_COLUMN) => byte == b'|',
             separator => separator == Some(byte),
         };
@@ -213,7 +219,7 @@ impl Csv {
         stray.or(open.unwrap_or_else(Some).map(|quote| (quote, BadQuote::Unclosed)))
     }
 
-    /// Whether rows have a cell that is too long, because no quote closes it.
+    /// Whether `rows` contains a quoted cell that exceeds the maximum length, which suggests a missing closing quote.
     pub(crate) fn is_broken(self, rows: &[u8]) -> bool {
         self.follow(rows, 0..rows.len(), None).is_err()
     }
@@ -258,7 +264,7 @@ mod tests {
         assert_eq!(&longest[comma.cut(&longest, border, longest.len(), None)], b"z\n");
     }
 
-    /// Text in which many line ends are in quotes, and quotes are at all kinds of places.
+    /// Generates text with quotes in many positions, and many line ends inside quotes.
     fn text() -> impl Strategy<Value = Vec<u8>> {
         let piece =
             prop::sample::select(&["\"", "\"", ",", "\n", "\r\n", "\r", "a", "\"b\n\"", "\"\",", "c,", "\\", " "][..]);
@@ -289,7 +295,8 @@ mod tests {
             prop_assert_eq!(all, rows(comma, &text));
         }
 
-        /// With more text before a chunk than the first search reads.
+        /// Uses a text in which more than `NEAR` bytes precede the chunk, so that the first scan does not reach the
+        /// start.
         #[test]
         fn rows_are_found_from_the_text_near_a_chunk(
             comma in dialects(), text in text(), quotes in any::<bool>(), at in 0usize..200,

@@ -2,10 +2,10 @@
 //! repeated step ends, and when a dataset is no longer needed, for one machine and for clusters alike.
 //!
 //! A step with one source is one pass, even if it looks up keys in a second source. A join maps each source into a
-//! dataset, and joins the datasets in another pass. That pass needs no shuffle if one dataset can be broadcast. A
-//! repeated join maps all sources but the last only once.
+//! dataset, and joins the datasets in another pass. That pass needs no shuffle if one dataset can be broadcast. In a
+//! repeated join only the last source changes between rounds, so the other sources are mapped only once.
 //!
-//! Clusters store a [`Progress`] between passes, and later releases continue from it.
+//! Clusters store a [`Progress`] between passes, so later releases must be able to read its serialized form.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,15 +24,15 @@ pub struct Call {
     pub pass: Pass,
     /// A human-readable name with its step and round.
     pub label: String,
-    /// The number of the job's input that it reads, if it reads no datasets.
+    /// The index of the job input that the pass reads. `None` if it reads datasets.
     pub input: Option<usize>,
-    /// Name of the folder to write, unless it [is the last](Call::is_last).
+    /// Name of the folder that the pass writes. Unused if the pass [is the last](Call::is_last).
     pub folder: String,
 }
 
 impl Call {
-    /// Whether it writes the job's output. The pass before a conversion has `Writes::Output` too, but writes a dataset
-    /// for the conversion to read.
+    /// Whether the pass writes the job's final output. `Writes::Output` alone does not show this: the pass before a
+    /// conversion has it too, but writes a dataset for the conversion to read.
     pub fn is_last(&self) -> bool {
         self.pass.writes == Writes::Output && self.folder != ROWS
     }
@@ -47,7 +47,7 @@ pub struct Outcome {
     pub records: u64,
     /// Number of bytes written.
     pub bytes: u64,
-    /// The counters of its code.
+    /// The counters that the pass's user code reported.
     pub counters: Counters,
 }
 
@@ -67,14 +67,15 @@ pub struct StepReport {
     pub broadcast: Option<String>,
 }
 
-/// The state of a job with steps between two passes. All methods need the same checked graph.
+/// The state of a job with steps, as it is between two passes. All methods must be called with the same graph, which
+/// must have passed `Graph::check`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Progress {
     /// The results of the steps whose last round has ended.
     pub steps: Vec<StepReport>,
     /// Sums of the counters of all passes.
     pub counters: Counters,
-    /// Bytes of the inputs that were read, by name.
+    /// Number of bytes read from each input, by input name.
     pub input_bytes: BTreeMap<String, u64>,
     /// Messages for the user, by the number of their step.
     pub notes: BTreeMap<usize, String>,
@@ -87,13 +88,15 @@ pub struct Progress {
     pub step_ms: BTreeMap<usize, u64>,
     /// Whether the result of each step but the last is also written as text.
     keeps: bool,
-    /// Whether the user has set the output's number of parts. Only a shuffle can produce that number.
+    /// Whether the user has set the output's number of parts. If so, the last step cannot be a broadcast join, because
+    /// only a shuffle can produce a given number of parts.
     #[serde(default)]
     has_reducers: bool,
-    /// The current step. If it is among `steps`, its result is being written as text.
+    /// Index of the current step. If `steps` already has an entry for it, its rounds are done and its result is being
+    /// written as text.
     step: usize,
     round: Round,
-    /// The datasets that were written and not yet found to be obsolete.
+    /// The datasets that have been written, and that `take_obsolete` has not returned yet.
     stored: BTreeSet<String>,
     /// Bytes that each stored dataset would take as a lookup table. Empty unless the job has a [`Step::join`].
     #[serde(default)]
@@ -129,7 +132,8 @@ enum Data {
 }
 
 impl Progress {
-    /// The start of a job. With `keeps`, the result of each step but the last is also written as text.
+    /// The state at the start of a job. If `keeps` is set, the result of each step but the last is also written as
+    /// text.
     pub fn new(keeps: bool) -> Self {
         Self { keeps, ..Self::default() }
     }
@@ -212,7 +216,8 @@ impl Progress {
         round.passes += 1;
         if round.passes == calls.len() {
             self.end_round(step, pass.writes, pass.step + 1 == graph.own_steps().len());
-            // One stored record of the previous step may hold many rows, so report the conversion's count instead.
+            // A single stored record may hold a batch of many rows. So report the conversion's row count as the number
+            // of records of the step before it.
             if let ([.., own, converted], true) = (&mut self.steps[..], pass.converts()) {
                 own.records = converted.records;
             }
@@ -252,9 +257,10 @@ impl Progress {
         round < *most && !has_converged
     }
 
-    /// Removes the datasets that no further pass reads from the state, and returns their names.
+    /// Returns the names of the datasets that no remaining pass reads, and removes them from the state.
     pub fn take_obsolete(&mut self, graph: &Graph) -> Vec<String> {
-        // Keep the datasets of the current round until it ends. They include the datasets that every round reads.
+        // Keep every dataset that the current round reads or writes. This also keeps the constant sources that later
+        // rounds read.
         let of_round = self.calls(graph).into_iter().flat_map(|call| call.pass.reads.into_iter().chain([call.folder]));
         let later = graph.steps.iter().skip(self.step.saturating_add(1)).flat_map(|step| &step.sources);
         let mut ended =
@@ -267,8 +273,8 @@ impl Progress {
         self.stored.extract_if(.., |name| !needed.contains(name)).collect()
     }
 
-    /// The passes of the current round, or the one that writes a step's result as text. Their checksum is left unset,
-    /// because its cost grows with the size of the graph.
+    /// All passes of the current round, or else the single pass that writes a finished step's result as text. The graph
+    /// checksum of each pass is left unset, because it is expensive to compute for a large graph.
     fn calls(&self, graph: &Graph) -> Vec<Call> {
         let Some(step) = graph.steps.get(self.step) else { return Vec::new() };
         let is_last = self.step + 1 == graph.own_steps().len();
@@ -287,7 +293,8 @@ impl Progress {
         if let Some(last) = sources.last_mut().filter(|_| self.round.before > 0) {
             *last = Data::Dataset(result(self.step, self.round.before));
         }
-        // Which round is the last is known only after it, so a repeated step never writes the output itself.
+        // A repeated step never writes the output directly, because only after a round is it known whether that round
+        // was the last.
         let writes = if is_last && step.repeat.is_none() { Writes::Output } else { Writes::Dataset };
         calls.add_round(self.round.before.saturating_add(1), sources, writes);
         calls.all

@@ -1,4 +1,4 @@
-//! The passes of small graphs, in order.
+//! Tests the sequence of passes that small graphs produce.
 
 use super::*;
 use crate::graph::tests::graph;
@@ -62,7 +62,7 @@ fn each_round_of_a_join_broadcasts_the_source_that_is_smaller_then() {
     let mut graph = graph("x y | a=y* | b=x*,a!3");
     graph.steps[1].join = Some(crate::graph::Join::Inner);
     let (mut progress, mut labels) = (Progress::new(false), Vec::new());
-    // The bytes of a, of the mapped x, and of the result of each round.
+    // The output size of each pass: step a, the map of x, and then the three rounds.
     for bytes in [5, 70 << 20, 80 << 20, 7, 9] {
         progress = serde_json::from_str(&serde_json::json!(progress).to_string()).unwrap();
         progress.take_obsolete(&graph);
@@ -96,7 +96,8 @@ fn rounds_end_when_nothing_changes_or_at_their_limit() {
     assert!(passes.ends_with(end), "{passes}");
 }
 
-/// Masters of later releases continue such a job, and its workers compare the checksum.
+/// The stored format and the graph checksum must not change: after an upgrade, masters resume running jobs from stored
+/// progress, and workers compare the checksum.
 #[test]
 fn a_stored_progress_continues_with_the_same_pass() {
     let graph = r#"{"inputs":[{"name":"in","format":null}],"steps":[
