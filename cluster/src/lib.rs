@@ -1,6 +1,6 @@
-//! A cluster without its network: the replicated state and the leader's decisions ([`control`]), the masters and
-//! workers around them ([`node`]), passwords and tokens ([`auth`]), the shared [`store`], and how outputs become
-//! visible there ([`publish`]).
+//! The cluster's logic, without any networking: the replicated state and the leader's decisions ([`control`]), master
+//! and worker nodes ([`node`]), passwords and tokens ([`auth`]), the shared [`store`], and publishing outputs in the
+//! store ([`publish`]).
 //!
 //! The program supplies the network, a clock and threads; the simulator supplies virtual ones. Data is processed in
 //! `gristmill-engine`.

@@ -21,9 +21,10 @@ const MAX_WAIT: Duration = Duration::from_secs(30);
 const FORGET_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum number of counters.
 const MAX_COUNTERS: usize = 10_000;
-/// Factor by which the limit per address exceeds [`FREE_FAILURES`], because many people may share an address.
+/// The limit for one address, across all names, is [`FREE_FAILURES`] times this factor. It is higher because many
+/// people may share an address.
 const ADDRESS_FACTOR: u32 = 4;
-/// Factor by which the limit per name exceeds [`FREE_FAILURES`].
+/// The limit for one name, across all addresses, is [`FREE_FAILURES`] times this factor.
 const NAME_FACTOR: u32 = 10;
 
 fn free_failures() -> u32 {
@@ -76,7 +77,8 @@ fn success_key(name: &str, from: &str) -> String {
 }
 
 impl Attempts {
-    /// Counts an attempt as failed until it succeeds, so that concurrent attempts cannot exceed the limit.
+    /// Checks the limit, and records the attempt as a failure in advance, so that concurrent attempts cannot exceed the
+    /// limit. A success undoes this.
     ///
     /// # Errors
     /// Returns how long to wait before the next attempt.
@@ -111,8 +113,8 @@ impl Attempts {
     }
 
     fn bound(&mut self) {
-        // The simulator's small limit still fits the counters of all its users. Otherwise their logins could evict the
-        // counter of a password guesser.
+        // The simulator uses a much smaller limit, which must still fit the counters of all simulated users. Otherwise
+        // their logins could evict the counter of a simulated attacker.
         while self.counters.len() > knob!(MAX_COUNTERS, 24, 32) {
             let oldest = self.counters.iter().min_by_key(|(_, failures)| failures.last).map(|(key, _)| key.clone());
             let Some(oldest) = oldest else { break };
@@ -120,14 +122,16 @@ impl Attempts {
         }
     }
 
-    /// Records a successful attempt. Forgets the failures of this name from this address. The counters of the address
-    /// and of the name lose only this attempt, because their other failures may belong to other names and addresses.
+    /// Records a successful attempt. Clears the failures of this name from this address. In the per-address and
+    /// per-name counters, only this attempt is undone, because their other failures may come from other names and
+    /// addresses.
     pub fn succeeded(&mut self, name: &str, from: &str, now: Duration) {
         let [(both, _), address, anywhere] = keys(name, from);
         self.counters.remove(&both);
         for (key, _) in [address, anywhere] {
             if let Some(failures) = self.counters.get_mut(&key) {
-                // Restore the time too. Otherwise each success would renew the wait, and no failure would expire.
+                // Restore the time of the last failure too. Otherwise each successful login would restart the wait, and
+                // earlier failures would never expire.
                 let fewer = (failures.count.saturating_sub(1), failures.last);
                 (failures.count, failures.last) = failures.before.take().unwrap_or(fewer);
             }

@@ -1,5 +1,5 @@
 //! Passwords and tokens: pure functions over bytes and times. The replicated state holds users and sessions
-//! (`control::access`). [`crate::control::rights`] maps each call to the right that it needs.
+//! (`control::accounts`). [`crate::control::rights`] maps each call to the right that it needs.
 //!
 //! Access tokens are JWTs, signed with Ed25519 only ([`token`]). Passwords are stored as argon2id verifiers
 //! ([`password`]). Refresh tokens and machine tokens are random, and only their SHA-256 is stored ([`random_token`]).
@@ -13,7 +13,7 @@ use std::fmt;
 
 use zeroize::Zeroizing;
 
-/// A secret text. `Debug` does not print it, and its memory is overwritten on drop.
+/// A secret string. `Debug` does not print it, and its memory is overwritten on drop.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Secret(Zeroizing<String>);
 

@@ -12,7 +12,7 @@ pub const BYTES: std::ops::RangeInclusive<usize> = 12..=1024;
 /// Length of a generated password. Each character encodes 5 random bits, 120 in total.
 pub const MADE_UP: usize = 24;
 
-/// Cost of hashing a password. An attacker pays it for each guess.
+/// Cost of hashing a password. A higher cost slows down brute-force guessing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cost {
     /// Memory in KiB, at least 8.
@@ -48,15 +48,15 @@ impl Cost {
     }
 }
 
-/// Hashes a password with argon2id. Blocks the thread for as long as `cost` demands. Returns `None` if the cost is not
-/// supported.
+/// Hashes a password with argon2id. Blocks the thread, for a time that depends on `cost`. Returns `None` if the cost is
+/// not supported.
 pub fn verifier(password: &Secret, salt: &[u8; 16], cost: Cost) -> Option<String> {
     let hashed = cost.argon2()?.hash_password_with_salt(password.expose().as_bytes(), salt);
     hashed.ok().map(|hashed| hashed.to_string())
 }
 
-/// Whether a password matches its verifier. An invalid verifier takes the same time, so that the response time does
-/// not reveal whether a user exists.
+/// Whether a password matches its verifier (stored hash). If the verifier is invalid, as for an unknown user, the
+/// password is hashed anyway, so that the response time does not reveal whether the user exists.
 pub fn is_right(password: &Secret, verifier: &str, cost: Cost) -> bool {
     let parsed = PasswordHash::new(verifier).ok().filter(|parsed| parsed.hash.is_some());
     match (parsed, cost.argon2()) {

@@ -1,7 +1,7 @@
 //! Random tokens of a session: refresh tokens ("gmr_…") and machine tokens ("gmt_…").
 //!
-//! A token is the session's number and 32 random bytes. The state stores only the SHA-256 of the random bytes, which
-//! need no slow hash. The prefix lets secret scanners find leaked tokens.
+//! A token is the session's number and 32 random bytes. The state stores only the SHA-256 of the random bytes. Unlike a
+//! password, they cannot be guessed, so a slow hash is not needed. The prefix lets secret scanners find leaked tokens.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -17,7 +17,7 @@ const MAX_LENGTH: usize = 128;
 /// Purpose of a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// A refresh token, which continues a session.
+    /// A refresh token, which a login session exchanges for new access tokens.
     Refresh,
     Machine,
 }

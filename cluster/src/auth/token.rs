@@ -22,7 +22,7 @@ use super::Secret;
 pub const AUDIENCE: &str = "gristmill";
 /// Lifetime of an access token, in seconds.
 pub const HOLDS_S: u64 = 30 * 60;
-/// Maximum time by which the clock of the master that signed a token may be ahead of this machine's clock, in seconds.
+/// Tolerated clock skew, in seconds: how far the signing master's clock may be ahead of this machine's clock.
 const AHEAD_S: u64 = 60;
 /// Maximum length of a token, in bytes.
 const MAX_LENGTH: usize = 4 << 10;
@@ -44,7 +44,8 @@ pub struct Claims {
     pub nbf: u64,
     /// Valid until, in seconds since 1970.
     pub exp: u64,
-    /// The user's role when the token was signed, for other services. Masters read the role from the state.
+    /// The user's role when the token was signed. Only other services use it: masters read the current role from the
+    /// state.
     pub role: String,
 }
 
@@ -142,14 +143,15 @@ pub fn verified(token: &str, cluster: u64, key: impl FnOnce(&str) -> Option<Byte
     validation.set_audience(&[AUDIENCE]);
     validation.set_issuer(&[issuer(cluster)]);
     validation.set_required_spec_claims(&["exp", "nbf", "aud", "iss", "sub"]);
-    // `Claims::holds` checks these times against the caller's clock. `jsonwebtoken` would use this machine's clock.
+    // `Claims::holds` checks these times against a time that the caller passes in. `jsonwebtoken` would read the system
+    // clock.
     (validation.validate_exp, validation.validate_nbf) = (false, false);
     let read = decode::<Claims>(token, &DecodingKey::from_ed_der(&public), &validation);
     read.map(|read| Verified { kid, claims: read.claims }).map_err(|_| Refusal::Foreign)
 }
 
-/// The issuer that a JWT claims to have. Nothing is verified: the issuer only selects the service that can verify the
-/// token. `None` if the text is not a JWT.
+/// Reads a JWT's issuer claim without verifying anything. Use it only to choose which service should verify the token.
+/// `None` if the text is not a JWT.
 pub fn issuer_claimed(token: &str) -> Option<String> {
     #[derive(Deserialize)]
     struct Claimed {
@@ -168,7 +170,8 @@ fn use_ring() {
         CryptoProvider { signer_factory: signer, verifier_factory: verifier, key_utils: KeyUtils::new_unimplemented() };
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        // A program with its own apps may have installed another provider, which also supports Ed25519.
+        // Ignore the error: a program with its own apps may already have installed another provider, which supports
+        // Ed25519 too.
         let _ = RING.install_default();
     });
 }

@@ -1,8 +1,8 @@
 //! Users, their sessions and tokens, roles, signing keys and the audit log: the access part of the replicated state.
 //! Only the commands in `apply` write it.
 //!
-//! Nothing is cached. Removing a user ends their sessions, a token is valid only as long as its session, and the rights
-//! of a principal are looked up on every call.
+//! Authorization results are never cached. Removing a user ends their sessions, a token is valid only as long as its
+//! session, and the rights of a principal are looked up on every call.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::limits;
 use super::rights::{self, Principal, Rights};
 use crate::auth::random_token;
 
-/// Number of event ids reserved for each command. The ids of a command begin at this number times its log index.
+/// Number of audit event ids reserved for each command. A command's first event id is its log index times this number.
 pub(super) const EVENTS_OF_A_COMMAND: u64 = 4_096;
 
 /// Users, sessions, roles, keys and audit events. [`Access::default`] is empty.
@@ -104,7 +104,7 @@ impl Access {
         Some(&key.public)
     }
 
-    /// Events that have not been written to the store yet, oldest first, from this id on.
+    /// Audit events with an id of at least `id` that have not been written to the store yet, oldest first.
     pub fn events_from(&self, id: u64) -> impl Iterator<Item = &Arc<api::AuditEvent>> {
         self.audit.range(id..).map(|(_, event)| event)
     }
@@ -154,8 +154,8 @@ impl Access {
         self.principal(session, now_ms)
     }
 
-    /// The principal of a service account, which the caller must have authenticated. Works even if the user must change
-    /// the password.
+    /// The principal of a service account. The caller must already have authenticated the account. Succeeds even if the
+    /// account's user is required to change their password.
     ///
     /// # Errors
     /// [`InvalidSession`]: no user is bound to the account, or the user is disabled.
@@ -235,8 +235,8 @@ impl Access {
         over.iter().for_each(|kid| drop(self.keys.remove(kid)));
     }
 
-    /// Adds an audit event. Drops the oldest one beyond [`limits::AUDIT`], which happens only if the leader cannot move
-    /// events to the store fast enough.
+    /// Adds an audit event. If there are more than [`limits::AUDIT`] events, drops the oldest. That happens only if the
+    /// leader cannot move events to the store fast enough.
     pub(super) fn note(&mut self, event: api::AuditEvent) {
         self.audit.insert(event.id, Arc::new(event));
         while self.audit.len() > limits::AUDIT {

@@ -1,8 +1,8 @@
-//! Names of a job's objects in the store, and the list of objects to publish for a decided job.
+//! Names of a job's objects in the store, and the list of objects to publish once a job is committing.
 //!
-//! Each attempt writes objects of its own, which no other attempt writes or changes. Their names contain the cluster,
-//! the job and the attempt, so the state determines which objects make up a decided output. They are deleted at the
-//! job's end, so a zombie that publishes later finds nothing to copy.
+//! Each attempt writes its own objects, which no other attempt writes or changes. Object names contain the cluster, the
+//! job and the attempt, so the replicated state alone determines which objects make up a job's output. The objects are
+//! deleted when the job ends, so a deposed leader that tries to publish them later finds nothing to copy.
 
 use std::collections::BTreeMap;
 
@@ -31,9 +31,9 @@ pub fn scratch_root(cluster: u64) -> String {
     format!("{ROOT}/{cluster:016x}/")
 }
 
-/// The two prefixes of scratch objects: one to which jobs write them, and one to which a store that can rename moves
-/// them before deletion. No other objects have these prefixes. A delayed rename can still add objects to the second
-/// prefix.
+/// The two name prefixes of scratch objects. Jobs write under the first. A store that supports renaming moves objects
+/// under the second before deleting them. No other objects have these prefixes. A delayed rename can add objects under
+/// the second prefix even after it has been emptied.
 pub fn all_scratch(cluster: u64) -> [String; 2] {
     let root = scratch_root(cluster);
     [format!("{root}{cluster:016x}-"), format!("{root}{ENDED}/")]
@@ -67,7 +67,7 @@ pub(crate) fn inputs(cluster: u64, job: u64, input: usize) -> String {
     format!("{}inputs-{input}", scratch(cluster, job))
 }
 
-/// Name of the object in which an appending job records what it read from its table when it began.
+/// Name of the object in which an appending job saves the state of its target table at the start of the job.
 pub(crate) fn begun(cluster: u64, job: u64) -> String {
     format!("{}begun", scratch(cluster, job))
 }
@@ -88,27 +88,28 @@ pub(crate) fn bad_records_of_passes(cluster: u64, parent: &Job) -> String {
     format!("{}/_bad/", datasets(cluster, parent.id, parent.passes.as_ref().map_or(0, |passes| passes.restarts)))
 }
 
-/// Name under which a pass of the job `parent` publishes a part, if its `output` is a dataset.
+/// The name under which a pass publishes a part; `None` unless the pass's `output` is a dataset in the scratch folder
+/// of the job `parent`.
 pub fn dataset_part(cluster: u64, parent: u64, output: &str, part: u32) -> Option<String> {
     output.starts_with(&scratch(cluster, parent)).then(|| format!("{output}/{}", part_name(part as usize, None)))
 }
 
-/// Name of the key boundaries that a survey found.
+/// Name of the object with the key boundaries that a survey found.
 pub fn survey(cluster: u64, job: u64, attempt: AttemptId) -> String {
     format!("{}survey.{}-{}", scratch(cluster, job), attempt.term, attempt.counter)
 }
 
-/// Name of a map task's segments, if they are in the store.
+/// Name of the object with a map task's segments, if they are uploaded to the store.
 pub fn segments(cluster: u64, job: u64, map: u32, attempt: AttemptId) -> String {
     format!("{}map-{map:05}.{}-{}", scratch(cluster, job), attempt.term, attempt.counter)
 }
 
-/// Name of the bad records that a map task skipped.
+/// Name of the object with the bad records that a map task skipped.
 pub fn bad_records(cluster: u64, job: u64, map: u32, attempt: AttemptId) -> String {
     format!("{}.bad", segments(cluster, job, map, attempt))
 }
 
-/// Names of the bad records of all finished maps of a job, in order.
+/// Names of the bad-record objects of all finished maps of a job, in map order.
 pub fn all_bad_records(cluster: u64, job: &Job) -> Vec<String> {
     let results = (0..).zip(&job.maps).filter_map(|(map, task)| Some((map, task.result.as_deref()?)));
     let met = results.filter(|(_, result)| result.done.bad_records > 0);
@@ -140,7 +141,7 @@ pub fn logs(cluster: u64, job: u64) -> String {
     format!("{ROOT}/{cluster:016x}/logs/{job}/")
 }
 
-/// Prefix of a task's log below `logs`. `task` is a display name such as "map 12".
+/// Name prefix of a task's log objects, relative to the `logs` folder. `task` is a display name such as "map 12".
 pub fn log_of(task: &str) -> String {
     let (stage, partition) = task.split_once(' ').unwrap_or((task, "0"));
     format!("{stage}-{partition:0>5}.")
@@ -177,11 +178,11 @@ fn file_digest(result: &super::task::Result) -> Digest {
     Digest::try_from(&result.done.file_digest[..]).unwrap_or(result.digest)
 }
 
-/// The output of a decided job, ready to publish. Publishing it is idempotent.
+/// The output of a committing job, ready to publish. Publishing it is idempotent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Publication {
     pub job: u64,
-    /// The job that the manifest names: `job`, or its parent.
+    /// The job id to record in the manifest: the parent's id if `job` is a pass, otherwise `job`.
     pub owner: u64,
     pub output: String,
     /// Whether to replace an existing output of that name.
@@ -191,9 +192,9 @@ pub struct Publication {
     pub counters: BTreeMap<String, u64>,
     /// Compression of the parts.
     pub compress: Compression,
-    /// Whether the objects are segments of maps, with a manifest, instead of parts.
+    /// Whether the objects are map segments (`--phase map`) instead of parts. Segments are published with a manifest.
     pub segments: bool,
-    /// Parts, or segments by map, in order.
+    /// The parts in order, or one object of segments for each map.
     pub objects: Vec<Object>,
     /// Objects with the skipped bad records, in order, and the number of these records.
     pub bad: (Vec<String>, u64),
@@ -222,8 +223,8 @@ impl Publication {
     /// The publication of a committing job; `None` in other states.
     pub fn of(cluster: u64, job: &Job) -> Option<Self> {
         let segments = job.phase() == gristmill_proto::v1::Phase::Map;
-        // Skip the parts of a stream that were read, except the last one. A publication needs at least one source
-        // object, because only a missing source stops a late publisher.
+        // Skip the parts of a stream that the reader has already read, but keep the last of them. A publication needs
+        // at least one source object, because a delayed publisher stops only when it finds a source missing.
         let tasks = (0..).zip(job.last_stage().1).skip(job.parts_read.saturating_sub(1) as usize);
         let name = if segments { self::segments } else { part };
         let object = |(partition, result): (u32, &super::task::Result)| Object {

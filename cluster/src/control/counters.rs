@@ -1,5 +1,6 @@
-//! The counters of a job in the replicated state: their bounds, their names and their sums. A job stores each name
-//! once, and task results refer to names by index. Values are in two's complement.
+//! The counters of a job in the replicated state: checks their limits, and stores their names and sums. A job stores
+//! each name once, and task results refer to names by index. Values are signed, and stored as `u64` in two's
+//! complement.
 //!
 //! Below [`COUNTERS_LEVEL`], `apply` must truncate counters as earlier releases do. To avoid a silent loss, workers and
 //! the leader check the counters first, and fail the job if they would be truncated.
@@ -67,7 +68,7 @@ impl Job {
         self.counted().counters
     }
 
-    /// A status that has only the sums of the counters.
+    /// Returns a `JobStatus` in which only the counters are set, to their sums over the finished tasks.
     pub(super) fn counted(&self) -> JobStatus {
         let mut sums = vec![0i128; self.counter_names.len()];
         for result in self.maps.iter().chain(&self.reduces).filter_map(|task| task.result.as_ref()) {

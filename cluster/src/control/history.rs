@@ -1,8 +1,8 @@
-//! The history of a job, derived from the state: the job's own times, its finished tasks, and its incidents. There is
-//! no separate event log that could miss an event, and a new leader derives the same history. It is stored before the
-//! state drops the job.
+//! The history of a job, derived from the state: the job's timestamps, its finished tasks, and its incidents. There is
+//! no separate event log that could miss an event, and a new leader derives the same history. The history is written to
+//! the store before the job is removed from the state.
 //!
-//! Only the leader knows the running attempts, and adds them.
+//! Running attempts are not in the state. The leader adds their events itself.
 
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::failure::Cause;
@@ -28,8 +28,9 @@ pub fn attempt_name(attempt: AttemptId) -> String {
     format!("{}.{}", attempt.term, attempt.counter)
 }
 
-/// Events at `from_ms` or later, in milliseconds since 1970, oldest first; 0 returns all events. Clients that watch a
-/// job of 100,000 tasks poll this often, so older results are skipped before events are built from them.
+/// Returns the job's events from `from_ms` (milliseconds since 1970) on, oldest first; 0 returns all events. Watching
+/// clients call this frequently and a job may have 100,000 tasks, so older results are filtered out before any events
+/// are built.
 pub fn events(cluster: u64, job: &Job, from_ms: u64) -> Vec<JobEvent> {
     let is_new = |given_ms: u64, ended_ms: u64| given_ms.max(ended_ms) >= from_ms;
     let mut events = vec![submitted(cluster, job)];
@@ -53,7 +54,7 @@ pub fn events(cluster: u64, job: &Job, from_ms: u64) -> Vec<JobEvent> {
         events.push(event(job.decided_ms, Kind::Committed, "committed"));
     }
     events.extend(ended(cluster, job));
-    // An attempt that ended after `from_ms` may have been assigned before it.
+    // An attempt that ended after `from_ms` may still have produced an assignment event before `from_ms`. Drop those.
     events.retain(|event| event.time_ms >= from_ms);
     // The sort is stable: events with the same time stay in causal order.
     events.sort_by_key(|event| event.time_ms);
@@ -124,7 +125,8 @@ fn incident_events(cluster: u64, incident: &wire::Incident) -> impl Iterator<Ite
         Incident::Restarted => (Kind::Restarted, "began again".into()),
         Incident::Unspecified => (Kind::Unspecified, "an event of a later release".into()),
     };
-    // For incidents about segments and epochs, the start of the attempt is reported with its `Done` event.
+    // Add an assignment event only for attempts that did not finish. Incidents about segments and epochs refer to
+    // finished attempts, whose assignment is listed together with their `Done` event.
     let begins = matches!(kind, Kind::Failed | Kind::Stopped | Kind::Gone);
     let assigned_event =
         attempt.filter(|_| begins).and_then(|attempt| assigned(incident.stage(), partition, attempt, &info));
@@ -133,7 +135,7 @@ fn incident_events(cluster: u64, incident: &wire::Incident) -> impl Iterator<Ite
     assigned_event.into_iter().chain([event])
 }
 
-/// Why a failure does not count towards the task's limit; empty if it does.
+/// Text that explains why a failure does not count towards the task's maximum attempts; empty if it does count.
 fn uncounted_reason(cause: Cause) -> &'static str {
     match cause {
         Cause::Worker => ", not counted as an attempt: the worker is at fault",

@@ -6,10 +6,12 @@ use sha2::{Digest as _, Sha256};
 
 pub use wire::Stage;
 
-/// A 16-byte digest. The control plane computes it as the start of a SHA-256; digests from tasks are opaque.
+/// A 16-byte digest. The control plane uses the first 16 bytes of a SHA-256. Digests that tasks report are opaque to
+/// it.
 pub type Digest = [u8; 16];
 
-/// Digest of several pieces. Includes their lengths, so that `ab`, `c` and `a`, `bc` have different digests.
+/// Digest of several byte strings. Their lengths are hashed too, so `["ab", "c"]` and `["a", "bc"]` have different
+/// digests.
 pub(crate) fn digest(pieces: &[&[u8]]) -> Digest {
     let mut hash = Sha256::new();
     for piece in pieces {
@@ -33,7 +35,8 @@ pub(crate) fn tag(pieces: &[&[u8]]) -> u64 {
     u64::from_be_bytes(eight).max(1)
 }
 
-/// Id of an attempt at a task. It is never reused, because each term has one leader, which counts its attempts.
+/// Id of an attempt at a task. It is never reused, because each term has one leader, which numbers the attempts that it
+/// assigns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AttemptId {
     /// The leader's term.

@@ -32,7 +32,8 @@ pub struct Job {
     pub ended_ms: u64,
     /// How the job is split into tasks; `None` until it is planned.
     pub plan: Option<wire::PlanJob>,
-    /// Number of times that a map ran again and produced different output, or that the job restarted.
+    /// Incremented when earlier results become invalid: when a map runs again and produces different output, or when
+    /// the job restarts.
     pub epoch: u32,
     /// The survey task, if the job has one.
     pub survey: Option<TaskRecord>,
@@ -41,8 +42,8 @@ pub struct Job {
     pub reduces: Vector<TaskRecord>,
     /// Names of counters, in order of first use.
     pub counter_names: Vector<Arc<str>>,
-    /// The keys with the most values among the finished parts, largest first. Kept for the job instead of for each
-    /// part, as there may be 10,000 parts.
+    /// The keys with the most values among the finished parts, largest first. One list is kept for the whole job to
+    /// save space, because a job may have 10,000 parts.
     pub heaviest: Arc<Vec<HeavyKey>>,
     /// Why the job failed or was cancelled; `None` otherwise.
     pub error: Option<Arc<JobError>>,
@@ -50,13 +51,14 @@ pub struct Job {
     pub retry_of: u64,
     /// The next job of the sequence; 0 if it has not started.
     pub next: u64,
-    /// When the job's output was decided; 0 if it has not been decided.
+    /// When the job started committing; 0 if it has not.
     pub decided_ms: u64,
-    /// The newest incidents, oldest first. Incidents are all events except successful ends of tasks.
+    /// The most recent incidents, oldest first. An incident is an event for the job's history that cannot be derived
+    /// from the other fields, such as a failed attempt or a lost worker.
     pub incidents: Vector<Arc<wire::Incident>>,
     /// Number of older incidents that were dropped.
     pub incidents_left_out: u64,
-    /// The passes of a job with steps, which has no tasks of its own.
+    /// State of the passes, if this is a job with steps. Such a job has no tasks of its own.
     pub passes: Option<Arc<wire::Passes>>,
     /// Set if this job is a pass of a job with steps.
     pub pass: Option<Arc<wire::Pass>>,
@@ -137,12 +139,12 @@ impl Job {
         self.plan.as_ref().is_some_and(|plan| plan.reduces == 0)
     }
 
-    /// Whether the job's output is decided once all maps are done.
+    /// Whether the job can commit as soon as all maps are done, because it runs no reduce tasks.
     pub fn ends_with_maps(&self) -> bool {
         self.phase() == Phase::Map || self.only_maps()
     }
 
-    /// Whether results of tasks can still change the job.
+    /// Whether the job still accepts task results.
     pub fn is_open(&self) -> bool {
         self.passes.is_none() && matches!(self.state, JobState::Mapping | JobState::Shuffling | JobState::Reducing)
     }
@@ -187,8 +189,8 @@ impl Job {
         }
     }
 
-    /// Whether the job must fail because it has too many bad records. Waits for all earlier maps, because the error
-    /// names the first record that exceeds the limit.
+    /// Whether the job must fail because it has too many bad records. The error must name the first record over the
+    /// limit in input order, so this is true only once all maps up to that record have finished.
     pub fn is_spoilt(&self) -> bool {
         let allowed = self.spec.skip_bad_records;
         let known = || self.maps.iter().map_while(|task| task.result.as_ref());
@@ -199,14 +201,15 @@ impl Job {
                 sum > allowed
             })
         };
-        // The total rules out most jobs quickly.
+        // Compare the total first. That is cheap, and avoids scanning the maps of most jobs.
         self.bad_records > allowed && exceeded()
     }
 
-    /// Moves to the next state if the tasks allow it. States without any work are skipped.
+    /// Moves the job to its next state if the required tasks are done. Skips states in which there is nothing to do.
     pub(super) fn advance(&mut self, now_ms: u64) {
         if self.bad_records > self.spec.skip_bad_records {
-            // The job will fail. Wait until the first record beyond the limit is known.
+            // The job has too many bad records and will fail once the first record over the limit is known, so it must
+            // not advance.
             return;
         }
         let is_computed = if self.ends_with_maps() { self.maps_missing == 0 } else { self.reduces_open == 0 };
@@ -234,7 +237,7 @@ impl Job {
         all.truncate(limits::HEAVY_KEYS);
     }
 
-    /// Adds an incident to the history, and drops the oldest one beyond the limit.
+    /// Adds an incident to the history. Drops the oldest incident if the history is full.
     pub(super) fn add_incident(&mut self, mut incident: wire::Incident) {
         incident.detail = super::task::cut(incident.detail, limits::INCIDENT_BYTES);
         self.incidents.push_back(Arc::new(incident));
@@ -244,8 +247,8 @@ impl Job {
         }
     }
 
-    /// Starts a new epoch, because the output of a map has changed. Running attempts and all results of reduce tasks are
-    /// void, as they may contain the old output.
+    /// Starts a new epoch after the output of a map has changed. This invalidates all running attempts and all reduce
+    /// results, because they may be based on the old output.
     pub(super) fn raise_epoch(&mut self) {
         self.epoch += 1;
         self.reduces.iter_mut().for_each(|task| task.result = None);
@@ -276,7 +279,8 @@ impl Job {
         self.on_workers = (0..).zip(&self.maps).filter_map(held).collect();
     }
 
-    /// Maps whose segments are on this worker, as long as the job may need them.
+    /// Maps whose segments are on this worker. Empty once the job has stopped running tasks, because it does not need
+    /// the segments then.
     pub fn maps_on(&self, worker: u64) -> impl Iterator<Item = u32> + '_ {
         self.on_workers.range((worker, 0)..=(worker, u32::MAX)).take_while(|_| self.is_open()).map(|(_, map)| *map)
     }

@@ -1,5 +1,5 @@
-//! The part of the replicated state about jobs: unarchived jobs, rows of archived jobs, submission keys, and the output
-//! names that jobs claim. Only the commands in `apply` change it.
+//! The jobs in the replicated state: unarchived jobs, summary rows of archived jobs, submission keys, and the output
+//! names that jobs have claimed. Only the commands in `apply` change them.
 
 use std::sync::Arc;
 
@@ -47,7 +47,7 @@ impl Jobs {
         above.next().or_else(below).map(|(name, job)| (name.as_ref(), *job))
     }
 
-    /// Adds an unfinished job to its user's count, unless it is a pass, and registers its [`claims`].
+    /// Registers an unfinished job: records its [`claims`] and, unless it is a pass, increments its user's job count.
     pub(super) fn enter(&mut self, job: &Job) {
         for output in claims(job) {
             self.outputs.insert(output.into(), job.id);
@@ -76,7 +76,7 @@ impl Jobs {
         self.outputs.extend(claims(job).take(1).map(|output| (Arc::<str>::from(output), job.id)));
     }
 
-    /// Removes a job, and releases its claimed outputs and its entry in the user's count.
+    /// Removes a job and releases its claimed outputs. If the job is unfinished, also decrements its user's job count.
     pub(super) fn remove(&mut self, id: u64) -> Option<Arc<Job>> {
         let job = self.unarchived.remove(&id)?;
         if !job.has_ended() {
@@ -94,10 +94,10 @@ fn claims(job: &Job) -> impl Iterator<Item = &str> {
     spec::sequence(&job.spec).filter(|_| !job.is_last_pass()).map(spec::output)
 }
 
-/// The keys of submissions. A repeated submission returns the job of the first one.
+/// Idempotency keys of submissions. Submitting again with the same key returns the existing job.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Keys {
-    /// Submission keys, by the digest of user name and key.
+    /// Submission keys, indexed by a digest of the user name and the key.
     pub(super) by_digest: OrdMap<Digest, Key>,
     /// Keys by age. Computed from `by_digest`.
     ages: OrdSet<(u64, Digest)>,

@@ -2,68 +2,71 @@
 
 use gristmill_engine::stats::heavy;
 
-/// The highest feature level whose commands this build understands. Raise it with every new
-/// command, and with every change in the effect of a command.
+/// The highest feature level whose commands this build understands. Raise it whenever a command is added or its effect
+/// changes.
 pub const LEVEL: u32 = 8;
-/// The feature level from which masters run jobs with steps.
+/// The lowest feature level at which masters run jobs with steps.
 pub const STEPS_LEVEL: u32 = 2;
-/// The feature level from which a job can restart on another build.
+/// The lowest feature level at which a job can restart on another build.
 pub const RESTART_LEVEL: u32 = 3;
-/// The feature level from which counters may be negative, and have the bounds of [`gristmill_engine::stats::counters`].
+/// The lowest feature level at which counters may be negative, and have the limits in
+/// [`gristmill_engine::stats::counters`].
 pub const COUNTERS_LEVEL: u32 = 4;
-/// The feature level from which jobs have checkpoints, a limit of running tasks and attached buckets, and workers can be reserved.
+/// The lowest feature level that supports checkpoints, `max_running_tasks`, attached buckets and reserved workers.
 pub const TEAMS_LEVEL: u32 = 5;
-/// The feature level from which jobs can add to a table.
+/// The lowest feature level at which jobs can append to a table.
 pub const APPEND_LEVEL: u32 = 6;
-/// The feature level from which jobs can be streams, and can name secrets.
+/// The lowest feature level at which jobs can be streams and can use secrets.
 pub const STREAMS_LEVEL: u32 = 7;
-/// The feature level from which a job's `concurrency` is divided among its tasks, and each step can require its own
-/// capabilities.
+/// The lowest feature level at which a job's `concurrency` is divided among its tasks, and each step can require its
+/// own capabilities.
 pub const NEEDS_LEVEL: u32 = 8;
-/// How long a submission key is remembered, in milliseconds. Meanwhile, a repeated submission returns the first job.
+/// How long a submission key is remembered, in milliseconds. During this time, a submission with the same key returns
+/// the existing job.
 pub const KEY_MS: u64 = 24 * 60 * 60 * 1000;
-/// Maximum submission keys that are remembered.
+/// Maximum number of submission keys that are remembered.
 pub const KEYS: usize = 2 << 20;
-/// Maximum jobs that have not been archived. Passes count towards this limit, but it never blocks them.
+/// Maximum number of unarchived jobs. Passes count towards this limit, but may start even when it is reached.
 pub const JOBS: usize = 20_000;
-/// Maximum unfinished jobs of one user.
+/// Maximum number of unfinished jobs of one user.
 pub const JOBS_OF_A_USER: u32 = 5_000;
-/// Maximum archived jobs in the state. Beyond it, the oldest are dropped.
+/// Maximum number of archived jobs in the state. When it is exceeded, the oldest are dropped.
 pub const ARCHIVE: usize = 10_000;
-/// Maximum live workers.
+/// Maximum number of live workers.
 pub const WORKERS: usize = 10_000;
-/// Maximum drained workers that are remembered, so that their pods can be deleted.
+/// Maximum number of drained workers that are remembered, so that their pods can be deleted.
 pub const DRAINED: usize = 1_000;
-/// Maximum pools.
+/// Maximum number of pools.
 pub const POOLS: usize = 64;
 /// Maximum length of a pool's name, in bytes.
 pub const POOL_NAME_BYTES: usize = 32;
-/// Maximum workers of a pool.
+/// Maximum number of workers in a pool.
 pub const POOL_WORKERS: u32 = 10_000;
 /// Maximum idle timeout that a pool can set for its workers, in milliseconds.
 pub const POOL_IDLE_MS: u64 = 30 * 24 * 60 * 60 * 1000;
-/// Maximum capabilities that a worker has or a job requires.
+/// Maximum number of capabilities that a worker has or a job requires.
 pub const CAPABILITIES: usize = 16;
-/// Maximum jobs that a drain command lists, so that their histories record that the worker leaves. Jobs with segments
-/// on the worker record it even if they are not listed.
+/// Maximum number of jobs that a drain command lists. The history of each listed job records that the worker is
+/// leaving. Jobs with segments on the worker record this even if they are not listed.
 pub const DRAINED_JOBS: usize = 64;
-/// Maximum slots of a worker.
+/// Maximum number of slots of a worker.
 pub const SLOTS: u32 = 1_024;
-/// Maximum apps that a worker offers.
+/// Maximum number of apps that a worker offers.
 pub const APPS: usize = 256;
-/// Allowed range of a job's setting for the input of each map task, in bytes.
+/// Allowed range of `map_task_bytes`, the input size of each map task, in bytes.
 pub const MAP_TASK_BYTES: std::ops::RangeInclusive<u64> = 64 << 10..=16 << 30;
-/// Maximum map tasks of a job.
+/// Maximum number of map tasks of a job.
 pub const MAPS: u32 = 100_000;
-/// Maximum parts of a job's output.
+/// Maximum number of parts of a job's output.
 pub const PARTS: u32 = gristmill_engine::job::MAX_PARTS;
-/// Maximum counters that a running attempt reports. Below [`COUNTERS_LEVEL`], also maximum counters of a job.
+/// Maximum number of counters that a running attempt reports. Below [`COUNTERS_LEVEL`], it also limits the counters of
+/// a whole job.
 pub const COUNTERS: usize = 120;
 /// Maximum length of a counter's name wherever [`COUNTERS`] applies, in bytes.
 pub const COUNTER_BYTES: usize = 128;
-/// Maximum heaviest keys (keys with the most values) that are kept for a job.
+/// Maximum number of heaviest keys (keys with the most values) that are kept for a job.
 pub const HEAVY_KEYS: usize = heavy::OF_A_JOB;
-/// Maximum heaviest keys that a part reports.
+/// Maximum number of heaviest keys that a part reports.
 pub const HEAVY_KEYS_OF_A_PART: usize = heavy::OF_A_PART;
 /// Maximum length of a heaviest key, in bytes. Longer keys are truncated.
 pub const HEAVY_KEY_BYTES: usize = heavy::KEY_BYTES;
@@ -73,42 +76,42 @@ pub const ERROR_BYTES: usize = 4 << 10;
 pub const NEXT_STEP_BYTES: usize = 1 << 10;
 /// Maximum length of an input's or output's name, in bytes.
 pub const NAME_BYTES: usize = 1 << 10;
-/// Maximum length of a user's or app's name, in bytes.
+/// Maximum length of a user name or an app name, in bytes.
 pub const SHORT_NAME_BYTES: usize = 64;
 /// Maximum length of a worker's name or a submission key, in bytes.
 pub const LONG_NAME_BYTES: usize = 128;
 /// Maximum size of an encoded job spec, including the follow-up jobs, in bytes.
 pub const SPEC_BYTES: usize = 64 << 10;
-/// Maximum jobs in a sequence: a job and its follow-up jobs (`then`).
+/// Maximum number of jobs in a sequence: a job and its follow-up jobs (`then`).
 pub const SEQUENCE: usize = 16;
 #[doc(hidden)]
 pub use SEQUENCE as CHAIN;
-/// Maximum input names and patterns of a job.
+/// Maximum number of input names and patterns of a job.
 pub const INPUTS: usize = 1_000;
-/// Maximum flags of an app.
+/// Maximum number of flags of an app.
 pub const ARGUMENTS: usize = 256;
-/// Maximum files of an app.
+/// Maximum number of files of an app.
 pub const FILES: usize = 512;
 /// Maximum size of an app's file, in bytes.
 pub const FILE_BYTES: u64 = 256 << 20;
 /// Maximum length of a pushed app's name and version together, in bytes.
 pub const PUSHED_BYTES: usize = SHORT_NAME_BYTES + 11;
-/// Maximum labels of a job.
+/// Maximum number of labels of a job.
 pub const LABELS: usize = 32;
 /// Default number of failed attempts of one task after which its job fails.
 pub const ATTEMPTS: u32 = 4;
 pub use gristmill_engine::job::MAX_ATTEMPTS;
 /// Number of failures of one task, whatever their cause, after which its job fails.
 pub const FAILURES: usize = 64;
-/// Maximum bad records that a job can ask to skip.
+/// Maximum number of bad records that a job can ask to skip.
 pub const BAD_RECORDS: u64 = 100_000;
-/// Maximum incidents kept for a job. Beyond it, the oldest are dropped.
+/// Maximum number of incidents kept for a job. When it is exceeded, the oldest are dropped.
 pub const INCIDENTS: usize = 500;
 /// Maximum length of an incident's text, in bytes.
 pub const INCIDENT_BYTES: usize = 256;
 /// Number of different workers on which a record must fail before it is treated as bad.
 pub const WORKERS_OF_A_BAD_RECORD: usize = 2;
-/// Maximum task changes in one command.
+/// Maximum number of task changes in one command.
 pub const CHANGES: usize = 4_096;
 /// Maximum size of a snapshot chunk, in bytes.
 pub const SNAPSHOT_CHUNK: usize = 1 << 20;
@@ -118,14 +121,14 @@ pub const WHOLE_PPM: u32 = 1_000_000;
 /// Progress of a reducer that has fetched all segments, in parts per million.
 pub const FETCHED_PPM: u32 = 400_000;
 
-/// Maximum users.
+/// Maximum number of users.
 pub const USERS: usize = 10_000;
 /// Maximum length of a service account's name, including its namespace, in bytes.
 pub const ACCOUNT_BYTES: usize = 512;
-/// Maximum login sessions and machine tokens of all users together.
+/// Maximum number of login sessions and machine tokens of all users together.
 pub const SESSIONS: usize = 200_000;
-/// Maximum login sessions of a user, and maximum machine tokens of a user. At the limit, a new login ends the oldest
-/// session, but a new token is refused.
+/// Maximum number of login sessions of a user. Applies separately to the user's machine tokens. At the limit, a new
+/// login ends the oldest session, whereas a new token is refused.
 pub const SESSIONS_OF_A_USER: usize = 100;
 /// How long a login session lasts, in milliseconds.
 pub const SESSION_MS: u64 = 14 * 24 * 60 * 60 * 1000;
@@ -134,20 +137,20 @@ pub const TOKEN_MS: std::ops::RangeInclusive<u64> = 60_000..=366 * 24 * 60 * 60 
 /// How long the previous refresh token still works, in milliseconds, because the response with the new token may have
 /// been lost.
 pub const REFRESH_AGAIN_MS: u64 = 60_000;
-/// Maximum custom roles.
+/// Maximum number of custom roles.
 pub const ROLES: usize = 100;
-/// Maximum signing keys, including replaced keys that are still valid.
+/// Maximum number of signing keys, including replaced keys that are still valid.
 pub const SIGNING_KEYS: usize = 16;
 /// How long signatures of a replaced key stay valid, in milliseconds. Longer than the lifetime of an access token, so
 /// that a normal key rotation invalidates no token.
 pub const KEY_OVERLAP_MS: u64 = 60 * 60 * 1000;
-/// Maximum audit events kept in the state. Beyond it, the oldest are dropped.
+/// Maximum number of audit events kept in the state. When it is exceeded, the oldest are dropped.
 pub const AUDIT: usize = 10_000;
-/// Maximum audit events in one file in the store.
+/// Maximum number of audit events in one file in the store.
 pub const AUDIT_FILE: usize = 1_000;
-/// Maximum length of an audit event's target, and of its error, in bytes.
+/// Maximum length in bytes. Applies separately to an audit event's target and to its error message.
 pub const AUDIT_BYTES: usize = 512;
-/// Maximum audit events in one command.
+/// Maximum number of audit events in one command.
 pub const AUDIT_EVENTS: usize = 1_000;
 
 /// Whether a list of capabilities is within the limits.

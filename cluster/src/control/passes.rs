@@ -1,11 +1,11 @@
-//! Jobs with steps. Such a job has no tasks. The leader starts its passes one after the other (`StartPass`). Each pass
-//! is a hidden child job. This file derives the next pass and the job's status from its record; `apply/passes.rs` has
-//! the effects on the state.
+//! Jobs with steps. Such a job has no tasks of its own. It runs as a series of hidden child jobs, called passes, which
+//! the leader starts one after the other (`StartPass`). This file derives the next pass and the job's status from the
+//! job's record. The commands that change the state are in `apply/passes.rs`.
 //!
-//! A pass starts only when the one before is archived, and the parent is archived last. So no late publisher outlives
-//! the parent's claim on the output, and the datasets of a pass stay until its history is stored. The datasets are in
-//! the parent's scratch folder, so they are deleted when the parent ends. Only a failed job keeps them for a retry
-//! (`node/master/resume.rs`).
+//! A pass starts only after the previous pass is archived, and the parent is archived last. This order has two effects:
+//! a delayed publisher cannot write the output after the parent has released its claim on it, and the datasets of a
+//! pass are kept until the pass's history is stored. The datasets are in the parent's scratch folder, so they are
+//! deleted when the parent ends. Only a failed job keeps them, for a retry (`node/master/resume.rs`).
 
 use std::collections::BTreeMap;
 
@@ -22,13 +22,13 @@ use super::{commit, spec};
 /// The state that a retry needs to resume a failed job.
 #[derive(serde::Serialize, serde::Deserialize)]
 pub(crate) struct Resumable {
-    /// The build that has written the datasets.
+    /// The app build that wrote the datasets.
     pub(crate) build: String,
     /// The progress before the failed pass, with the folder of each dataset that is still needed.
     pub(crate) progress: Progress,
 }
 
-/// The steps of a job, and what they read and keep.
+/// The step graph of a job, together with the job's spec and input patterns.
 pub struct Steps<'s> {
     spec: &'s JobSpec,
     graph: Graph,
@@ -82,7 +82,7 @@ impl<'s> Steps<'s> {
         self.graph.conversion().is_some()
     }
 
-    /// The name of the step's source that a pass maps, given the spec of the pass.
+    /// Given the spec of a pass, returns the name of the step source (an input or an earlier step) that the pass reads.
     pub(crate) fn source_of(&self, pass: &JobSpec) -> Option<&str> {
         let pass: Pass = pass.app.as_ref()?.arguments.first()?.strip_prefix("--pass=")?.parse().ok()?;
         Some(&self.graph.steps.get(pass.step)?.sources.get(pass.source)?.name)
@@ -220,7 +220,7 @@ impl Job {
         let obsolete = progress.take_obsolete(&steps.graph).iter().map(|name| below(&datasets, name)).collect();
         let (mut spec, is_last) = (steps.spec(&call, &datasets, &progress), call.is_last());
         spec.skip_bad_records = spec.skip_bad_records.saturating_sub(progress.bad_records);
-        // A restarted job may have written this kept step before its restart.
+        // If the job was restarted, an earlier run may already have written this step's `keep_steps` output.
         spec.overwrite |= passes.restarts > 0 && call.pass.writes == Writes::Kept;
         Ok(wire::StartPass {
             number: passes.started + 1,
@@ -246,8 +246,8 @@ impl Job {
         progress.inherited().filter_map(|folder| commit::job_of(cluster, folder)).collect()
     }
 
-    /// Adds the steps and the latest pass to a status, if the job has steps. `running` is the status of that pass,
-    /// until it is archived.
+    /// Adds the steps and the latest pass to a status, if the job has steps. `running` is the status of that pass, or
+    /// `None` if the pass is archived.
     pub(super) fn with_steps(&self, cluster: u64, mut own: JobStatus, running: Option<JobStatus>) -> JobStatus {
         let Some((steps, passes, progress)) = self.passes.as_ref().and_then(|_| self.steps().ok()) else { return own };
         let latest = running.or_else(|| passes.ended.clone()).unwrap_or_default();

@@ -1,5 +1,5 @@
-//! Converts the state to the records of a snapshot, and back. `snapshot` decides on their order and splits them into
-//! chunks. Fields that can be computed from others are not stored, but computed when a record is read.
+//! Converts the state to the records of a snapshot, and back. `snapshot` orders the records and packs them into chunks.
+//! Fields that can be computed from others are not stored, but computed when a record is read.
 
 use std::sync::Arc;
 
@@ -18,12 +18,12 @@ use super::snapshot::Damage;
 use super::state::State;
 use super::task::{AttemptInfo, Failed, Place, Result as TaskResult, TaskRecord};
 
-/// Maximum tasks in one record. A record then fits into a chunk, even with 6 KiB of failures for each task and
-/// [`COUNTER_VALUES`] counter values.
+/// Maximum number of tasks in one snapshot record. With this limit, a record fits into a chunk even if each task has 6
+/// KiB of failures and the record has [`COUNTER_VALUES`] counter values.
 const TASKS: usize = 64;
-/// Maximum values of counters in one record. Each takes up to 12 bytes.
+/// Maximum number of counter values in one record. Each takes up to 12 bytes.
 const COUNTER_VALUES: usize = 32 << 10;
-/// Maximum incidents in one record.
+/// Maximum number of incidents in one record.
 pub(super) const INCIDENTS: usize = 256;
 
 pub(super) fn job(job: &Job) -> Kind {

@@ -1,5 +1,6 @@
-//! Snapshots of the state, as length-prefixed records in chunks, and the digest that replicas compare. A snapshot is
-//! taken from a clone, while commands continue to be applied.
+//! Encodes the state as a snapshot, which consists of chunks of length-prefixed records, and decodes it again. Also
+//! computes the digest with which replicas compare their states. A snapshot is taken from a clone of the state, so
+//! commands can be applied meanwhile.
 
 use std::io;
 use std::ops::Bound;
@@ -44,7 +45,7 @@ pub struct View {
     left: Vec<u8>,
 }
 
-/// The position of the last record.
+/// The position of the last record that was returned.
 #[derive(Clone)]
 enum Cursor {
     Start,
@@ -79,8 +80,8 @@ impl View {
         }
     }
 
-    /// The next record and its position. At the end of a kind, there is no record, and the position moves on to the
-    /// next kind.
+    /// Returns the record after `cursor`, and the new cursor. When one kind of record is exhausted, returns no record,
+    /// and a cursor at the start of the next kind.
     fn step(&self, cursor: Cursor) -> Option<(Option<Kind>, Cursor)> {
         let State { jobs, workers, access, .. } = &self.state;
         Some(match cursor {
@@ -198,7 +199,7 @@ impl State {
         Self::default().restored(snapshot)
     }
 
-    /// Like [`State::restore`], but keeps the feature level that this state understands.
+    /// Like [`State::restore`], but the new state inherits from `self` the highest feature level that it understands.
     ///
     /// # Errors
     /// As [`State::restore`].

@@ -1,10 +1,11 @@
 //! The replicated state of the cluster, identical on every master at the same log index.
 //!
-//! It consists of persistent maps. A clone is cheap and never changes, so snapshots, the leader and reads can use one
-//! while commands are applied. [`State::apply`] is the only writer. Nothing here depends on a clock, on randomness, or
-//! on an unspecified order.
+//! The state consists of persistent (structurally shared) maps. A clone is cheap and is not affected by later commands,
+//! so snapshots, the leader and read requests each work on a clone while commands are applied. [`State::apply`] is the
+//! only writer. Nothing here depends on a clock, on randomness, or on an unspecified order.
 //!
-//! Each part owns its fields and has the commands that change them: `Jobs`, `Workers` and [`Access`].
+//! The state has three parts: `Jobs`, `Workers` and [`Access`]. Each part implements the commands that change its own
+//! fields.
 
 use std::sync::Arc;
 
@@ -71,7 +72,7 @@ impl State {
         self.level
     }
 
-    /// The latest time in any command, in milliseconds since 1970.
+    /// The highest timestamp of any command so far, in milliseconds since 1970.
     pub fn now_ms(&self) -> u64 {
         self.now_ms
     }
@@ -96,7 +97,7 @@ impl State {
         self.jobs.unarchived.values()
     }
 
-    /// The latest pass of a job with steps, until it is archived.
+    /// The latest pass of a job with steps; `None` once that pass is archived.
     pub fn pass_of(&self, job: &Job) -> Option<&Arc<Job>> {
         self.jobs.pass_of(job)
     }
@@ -126,7 +127,7 @@ impl State {
         self.jobs.archive.values().map(Arc::as_ref)
     }
 
-    /// The row of an archived job.
+    /// The summary row of an archived job.
     pub fn archived(&self, job: u64) -> Option<&wire::ArchiveRecord> {
         self.jobs.archive.get(&job).map(Arc::as_ref)
     }

@@ -2,8 +2,8 @@
 //!
 //! The state records how many parts were read. A task that writes a part starts only if the part is among the next
 //! `read_ahead` unread parts. So a slow reader holds no slot, and the store holds few parts. The job commits once all
-//! parts are read. A part that the reader may have seen must not change, so a stream fails where another job would
-//! begin a new epoch.
+//! parts are read. A part that the reader may have seen must not change, so if a map runs again and produces different
+//! output, a stream that may have delivered parts fails instead of starting a new epoch.
 
 use std::ops::Range;
 
@@ -14,7 +14,7 @@ use super::job::Job;
 use super::task::{self, TaskRecord};
 
 impl Job {
-    /// The stage whose tasks write the output, and these tasks.
+    /// The stage that writes the output, and the records of its tasks.
     pub(crate) fn last_stage(&self) -> (Stage, &Vector<TaskRecord>) {
         if self.ends_with_maps() { (Stage::Map, &self.maps) } else { (Stage::Reduce, &self.reduces) }
     }

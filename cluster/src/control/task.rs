@@ -65,7 +65,7 @@ pub enum Place {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Failed {
     pub attempt: AttemptId,
-    /// Whether the failure counts towards the task's limit.
+    /// Whether the failure counts towards the task's maximum number of attempts.
     pub charged: bool,
     /// 8-byte digest of the worker's name (`ids::tag`).
     pub worker: u64,
@@ -79,8 +79,8 @@ impl TaskRecord {
         self.failure.as_deref().filter(|failure| failure.cause() == wire::failure::Cause::Worker && !self.is_done())
     }
 
-    /// Pause before the next attempt, if workers keep failing through no fault of the task. It is long enough that a
-    /// task survives an hour's outage of the store without reaching [`limits::FAILURES`].
+    /// Delay before the next attempt, if the task keeps failing through the fault of its workers. The delay grows long
+    /// enough that a task survives a one-hour outage of the store without reaching [`limits::FAILURES`].
     pub(super) fn backoff(&self) -> Duration {
         const RETRIED_AT_ONCE: usize = 8;
         const LONGEST_SECONDS: u64 = 75;
@@ -109,7 +109,7 @@ impl TaskRecord {
         self.failed.iter().any(|failed| failed.attempt == attempt)
     }
 
-    /// Number of failures that count towards the task's limit.
+    /// Number of failures that count towards the task's maximum number of attempts.
     pub fn charged(&self) -> usize {
         self.failed.iter().filter(|failed| failed.charged).count()
     }
@@ -137,7 +137,7 @@ pub(super) fn bounded_done(mut done: wire::Done) -> wire::Done {
     done
 }
 
-/// Truncates the heaviest keys to their limits, in number and length.
+/// Limits the number of heaviest keys, and truncates each key to the maximum length.
 pub(super) fn bounded_heaviest(mut heaviest: Vec<HeavyKey>) -> Vec<HeavyKey> {
     heaviest.truncate(limits::HEAVY_KEYS_OF_A_PART);
     for heavy in heaviest.iter_mut().filter(|heavy| heavy.key.len() > limits::HEAVY_KEY_BYTES) {
@@ -156,7 +156,7 @@ pub(super) fn bounded_counters(mut counters: Vec<wire::Counter>) -> Vec<wire::Co
     counters
 }
 
-/// Truncates the texts of a failure to their limits.
+/// Truncates a failure's message and input name to their maximum lengths.
 pub(super) fn bounded(mut failure: wire::Failure) -> wire::Failure {
     failure.message = cut(failure.message, limits::ERROR_BYTES);
     failure.input = cut(failure.input, limits::NAME_BYTES);

@@ -1,5 +1,5 @@
-//! The part of the replicated state about workers: live workers, drained workers whose pods can be deleted, and records
-//! of pools. Only the commands in `apply` change it. The leader's own view of the workers is in `master/fleet`.
+//! The workers in the replicated state: live workers, drained workers whose pods can be deleted, and records of pools.
+//! Only the commands in `apply` change them. The leader's own view of the workers is in `master/fleet`.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,12 +48,12 @@ impl Workers {
         self.pools.get(name).map(Arc::as_ref)
     }
 
-    /// Chooses the build of an app for a new job, among live workers with all required capabilities. Builds that the
-    /// newest workers of a pool offer come first, then the build that most workers offer, then the first by name.
-    /// Without any such worker, a build that pools can provide is chosen.
+    /// Chooses the build of an app for a new job, among the live workers that have all required capabilities. Prefers a
+    /// build that a pool's newest workers offer, then the build that the most workers offer, then the first by name. If
+    /// no live worker qualifies, chooses a build for which a pool can start workers.
     pub(super) fn build_of(&self, level: u32, (app, wanted): (&str, &str), requires: &[String]) -> Option<String> {
-        // Below this feature level, ignore `RESERVED`, because older masters do not know it and all replicas must
-        // agree.
+        // Below `TEAMS_LEVEL`, ignore the `RESERVED` capability. Older masters do not know it, and all replicas must
+        // choose the same build.
         let is_able = |own: &[String]| if level >= TEAMS_LEVEL { suits(own, requires) } else { has_all(own, requires) };
         let fits = |offer: &&wire::AppOffer| offer.name == app && (wanted.is_empty() || wanted == offer.build);
         let pools = self.pools.values().filter(|pool| is_able(&pool.capabilities));

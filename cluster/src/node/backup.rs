@@ -24,11 +24,11 @@ use crate::control::state::State;
 use crate::store::{self, Kind, Name, READ, Store as _};
 use gristmill_engine::scratch::{self, Mapping};
 
-/// First bytes of a backup: a magic word, and the version of the format.
+/// First bytes of a backup: a magic word and the format version.
 ///
 /// A backup is `magic [8] | head length u32 | CRC32C of the head u32 | head | body | body length u64 | SHA-256 [32]`,
-/// big-endian. The digest covers everything before it. The head is a [`BackupInfo`] without name and bytes, the body
-/// the records of a snapshot of the state.
+/// big-endian. The digest covers everything before it. The head is a [`BackupInfo`] with `name` and `bytes` unset. The
+/// body is a snapshot of the state.
 const MAGIC: &[u8; 8] = b"GRBACK1\n";
 /// Length of the `MAGIC` prefix that all versions of the format share, in bytes.
 const MAGIC_WORD_BYTES: usize = 6;
@@ -37,19 +37,19 @@ const BEFORE_HEAD: usize = 16;
 /// Maximum length of a head, in bytes.
 const HEAD_BYTES: usize = 4096;
 
-/// Log indices per generation, as a power of two: enough for a million commands a second for twelve days, or a
-/// thousand for 34 years.
+/// Each generation (one restore of a cluster) gets 2^`INDEX_BITS` log indices: enough for a million commands a second
+/// for twelve days, or a thousand a second for 34 years.
 ///
-/// A restored cluster must not reuse ids. Jobs, workers, sessions and audit events are numbered by log index, attempts
-/// by term, and the store may hold ids that the old cluster assigned after the backup. So each restore claims the next
-/// generation by creating an object in the store. Its log begins at index generation * 2^40 and term generation *
-/// 2^32, which no earlier generation reaches.
+/// A restored cluster must not reuse ids, because the store may hold ids that the old cluster assigned after the
+/// backup. Jobs, workers, sessions and audit events are numbered by log index, and attempts by term. So each restore
+/// claims the next generation number by creating an object in the store. The new log begins at index
+/// `generation * 2^40` and term `generation * 2^32`, which no earlier generation reaches.
 const INDEX_BITS: u32 = 40;
-/// Terms per generation, as a power of two: enough for an election every 0.1 seconds for 13 years.
+/// Each generation gets 2^`TERM_BITS` terms: enough for an election every 0.1 seconds for 13 years.
 const TERM_BITS: u32 = 32;
 /// Maximum number of generations of a cluster.
 const MAX_GENERATIONS: u64 = 1 << 20;
-/// Maximum attempts to claim a generation number while concurrent restores claim the same numbers.
+/// Maximum number of generation numbers to try, in case concurrent restores claim them first.
 const MAX_TRIES: u32 = 100;
 
 /// Maximum number of backups in a listing. Older backups are left out.
@@ -112,7 +112,7 @@ fn generations(cluster: u64) -> String {
     format!("{}restored/", commit::scratch_root(cluster))
 }
 
-/// Encodes a backup up to its body.
+/// Encodes everything that precedes the body of a backup.
 pub(crate) fn head(info: &BackupInfo) -> Vec<u8> {
     let head = info.encode_to_vec();
     let length = u32::try_from(head.len()).unwrap_or(u32::MAX).to_be_bytes();
@@ -145,7 +145,7 @@ fn understood(info: &BackupInfo, name: &str, level: u32) -> Result<(), Error> {
     Err(later(name, format!("{version} with feature level {level_of_backup}, while this one has {level}")))
 }
 
-/// The entry of a backup in a listing. If its head cannot be decoded, only `name` and `bytes` are set.
+/// Builds a backup's entry for the list of backups. If its head cannot be decoded, only `name` and `bytes` are set.
 async fn listing_entry<E: Env>(env: &E, name: &Name, bytes: u64) -> Result<BackupInfo, store::Error> {
     let max_head = (BEFORE_HEAD + HEAD_BYTES) as u64;
     let start = patiently::<E::Rt, _, _>(|| env.store().get(name, 0..max_head)).await?;
@@ -183,12 +183,13 @@ async fn clusters<E: Env>(env: &E) -> Result<Vec<u64>, store::Error> {
         let below = first.as_str().strip_prefix(&root).unwrap_or_default();
         let folder = below.split('/').next().unwrap_or_default();
         found.extend(u64::from_str_radix(folder, 16).ok().filter(|_| folder.len() == 16));
-        // '0' is the character after '/', so this name sorts after all names in the folder.
+        // Skip the rest of this folder: '0' is the character after '/', so this name sorts after all names in the
+        // folder.
         after = Some(Name::new(format!("{root}{folder}0"))?);
     }
 }
 
-/// Finds a backup by its full name, by its name among a cluster's backups, or by [`LATEST`].
+/// Finds a backup. `wanted` is a full object name, a name within a cluster's backup folder, or [`LATEST`].
 ///
 /// # Errors
 /// Fails if no backup or more than one matches, or if the store fails.
@@ -300,13 +301,14 @@ pub async fn begin_anew<E: Env>(env: &E, Loaded { info, mut state }: Loaded) -> 
     Ok(Beginning { state, term: generation << TERM_BITS, index, ended: ended.len() })
 }
 
-/// Outcomes of jobs that ended after the backup: its unfinished jobs, and the later jobs of their sequences.
+/// Reads the outcomes of jobs that ended after the backup was taken. Checks the jobs that are unfinished in the backup,
+/// and their follow-up jobs.
 async fn ended_since<E: Env>(env: &E, state: &State) -> Result<BTreeMap<u64, Ended>, Error> {
     let mut ended = BTreeMap::new();
     let open: Vec<u64> = state.jobs().filter(|job| !job.has_ended()).map(|job| job.id).collect();
     for open in open {
         let mut next = Some(open);
-        // The maximum length of a sequence.
+        // Follow the chain of follow-up jobs, up to the maximum length of a sequence.
         for _ in 0..limits::SEQUENCE {
             let Some(job) = next else { break };
             let name = commit::history(state.cluster(), job);

@@ -53,7 +53,7 @@ pub trait Env: Clone + Send + Sync + 'static {
         work: impl FnOnce(&dyn Exec) -> T + Send + 'static,
     ) -> impl Future<Output = Option<T>> + Send;
 
-    /// Like `offload`, but the work may also use the core of an idle slot.
+    /// Like `offload`, but the work may also use the CPU core of an idle task slot.
     fn offload_borrowing<T: Send + 'static>(
         &self,
         bytes: u64,
@@ -78,8 +78,8 @@ pub trait Env: Clone + Send + Sync + 'static {
         self.blocking(work)
     }
 
-    /// Milliseconds since 1970 by this machine's clock, which may be wrong: for display, and for timestamps that
-    /// outlive the machine.
+    /// Milliseconds since 1970 by this machine's clock, which may be wrong. Use it only for display, and for timestamps
+    /// that must stay meaningful beyond this machine.
     fn wall_ms(&self) -> u64;
 
     /// Reports an event that an operator may want to see.
@@ -95,10 +95,12 @@ pub trait Env: Clone + Send + Sync + 'static {
         1 << 20
     }
 
-    /// Called at each [`Point`]. Tests and the simulator kill the node at a point by not returning.
+    /// Called at each [`Point`]. To simulate a crash at that point, tests and the simulator do not return from this
+    /// call.
     fn reached(&self, _: Point) {}
 
-    /// Called for each command of this master that the log has committed. The simulator counts their kinds.
+    /// Called for each command that this master proposed and the log committed. The simulator uses it to count commands
+    /// by kind.
     fn committed(&self, _command: &impl prost::Message) {}
 }
 
@@ -108,10 +110,11 @@ pub trait Env: Clone + Send + Sync + 'static {
 pub enum Note {
     /// The leader accepted this worker's registration.
     Registered {
-        /// Number of the registration.
+        /// Id of this registration.
         incarnation: u64,
     },
-    /// The leader fenced this worker, which drops its state and registers again.
+    /// The leader has fenced this worker, that is, declared its registration invalid. The worker drops its state and
+    /// registers again.
     Fenced {
         /// The leader's reason.
         why: String,
@@ -126,8 +129,8 @@ pub enum Note {
         /// The term in which it led.
         term: u64,
     },
-    /// A job was submitted. Only the leader emits the notes from this one to [`Note::WorkerLeft`]. Changes applied
-    /// while no master led are not reported.
+    /// A job was submitted. Only the leader emits this variant and the following ones up to [`Note::WorkerLeft`].
+    /// Changes that were applied while there was no leader are not reported.
     JobSubmitted {
         job: String,
         /// The user who submitted it.
@@ -152,7 +155,7 @@ pub enum Note {
         /// Time since it was submitted.
         took: Duration,
     },
-    /// An attempt at a task failed, or its worker returned it.
+    /// An attempt failed, or its worker handed it back unfinished.
     AttemptFailed {
         job: String,
         /// Stage of the task.
@@ -190,7 +193,7 @@ pub enum Note {
         /// The generated password, if none was configured. This note is the only place that contains it.
         password: Option<Secret>,
     },
-    /// An operation of the leader on a job failed, and will be retried.
+    /// One of the leader's operations on a job failed, and will be retried.
     StepError {
         job: String,
         /// The operation, as a phrase that goes before "job", such as "publishing".
@@ -286,13 +289,14 @@ impl Apps {
         self.entries.contains_key(name)
     }
 
-    /// The flag that passes the job's user to the app; `None` unless the app keeps state for that user's next job. A
-    /// second occurrence of the flag is an error, so a job cannot pose as another user.
+    /// The flag that passes the name of the job's user to the app. `None` unless the app needs the name, to keep state
+    /// between jobs of the same user. Passing the flag twice is an error, so a job cannot impersonate another user by
+    /// adding the flag itself.
     pub(crate) fn user_flag(&self, name: &str, user: &str) -> Option<String> {
         self.has_flag(name, "worker.user").then(|| format!("--worker-user={user}"))
     }
 
-    /// Creates the job of an app with these flags and the files that they name.
+    /// Creates a job from an app's flags and the files that these flags refer to.
     ///
     /// # Errors
     /// Returns a one-line description of the error in the flags.

@@ -1,7 +1,7 @@
 //! The index of a map task's segments in the store: the position of each part's segment.
 //!
-//! The index contains a digest of itself. Without it, a slot lost to damage would go unnoticed: every later part would
-//! get its neighbour's segment, with a valid digest.
+//! The index contains a digest of itself. Without it, a damaged index that has lost an entry would go unnoticed: each
+//! later part would read the next part's segment, and that segment's digest would match.
 
 use gristmill_proto::internal::v1 as wire;
 use prost::Message as _;
@@ -20,7 +20,8 @@ pub(crate) fn encode(index: &wire::SegmentIndex) -> Vec<u8> {
     bytes
 }
 
-/// Reads a stored index; `None` if it is damaged. Indexes of earlier versions have no digest.
+/// Decodes a stored index; `None` if it is damaged. Indexes written by earlier releases have no digest, and are
+/// accepted.
 pub(crate) fn decode(bytes: &[u8]) -> Option<wire::SegmentIndex> {
     let index = wire::SegmentIndex::decode(bytes).ok()?;
     let rest = &bytes[..bytes.len().saturating_sub(DIGEST_FIELD)];

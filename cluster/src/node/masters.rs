@@ -1,5 +1,5 @@
-//! Finds the leader for workers, and retries until a master answers. A follower may return the leader's address;
-//! otherwise the addresses are tried in turn.
+//! Sends a worker's calls to the leader, and retries until a master answers. Follows the redirect if a follower returns
+//! the leader's address, and otherwise tries the masters in turn.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};

@@ -18,11 +18,11 @@ use crate::control::ids::{self, Digest};
 use crate::store::{self, Error, Kind, Name, Store, Version};
 use gristmill_engine::scratch::Mapping;
 
-/// Maximum attempts of a call that fails temporarily.
+/// Maximum number of attempts for a store call that fails with a temporary error.
 const MAX_TRIES: u32 = 5;
 /// Pause after the first failed attempt. Doubles after each further one.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Maximum concurrent reads of one range.
+/// Maximum number of concurrent reads for one range.
 const MAX_READS: usize = 4;
 /// Maximum size of an object that is read whole into memory, in bytes. A plan of 100,000 tasks has about 20 MiB.
 const MAX_WHOLE_BYTES: u64 = 256 << 20;
@@ -73,8 +73,8 @@ pub(crate) async fn put<E: Env>(env: &E, name: &str, bytes: Arc<dyn Mapping>) ->
     done.or_else(|e| if e.kind == Kind::AlreadyExists { Ok(()) } else { Err(e) })
 }
 
-/// Like [`put`], for a scratch file that had the digest `written` when its task wrote it. Verifies the digest after the
-/// upload, so that damage during the upload fails the task too.
+/// Like [`put`], for a scratch file whose digest was `written` when its task wrote it. Hashes the local file again
+/// after the upload, so that the task fails if the file was damaged at any time before the upload finished.
 pub(crate) async fn put_intact<E: Env>(
     env: &E,
     name: &str,
@@ -97,7 +97,7 @@ pub(crate) async fn message<E: Env, M: Message + Default>(env: &E, name: &str, d
     M::decode(&bytes[..]).map_err(|e| Error::new(Kind::Corrupt, format!("cannot decode {name}: {e}")))
 }
 
-/// Reads a range of a planned object, in pieces.
+/// Reads a byte range of an input object, in pieces. Fails if the object has changed since the job was planned.
 pub(crate) fn planned_range<'r, E: Env>(
     env: &'r E,
     object: &'r wire::PlannedObject,

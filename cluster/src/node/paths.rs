@@ -3,7 +3,7 @@
 
 use gristmill_proto::internal::v1 as wire;
 
-/// Prefix of all files that belong to a job.
+/// Prefix under which the files of all jobs are stored.
 pub(crate) const JOBS: &str = "jobs/";
 
 /// Prefix of fetched inputs, which all jobs share.

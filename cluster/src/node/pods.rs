@@ -1,6 +1,6 @@
-//! The interface to the system that starts workers: on Kubernetes, as pods of pools. The leader decides which pods
-//! should exist (`node/master/pools/`, with `control/pools.rs`). An implementation lists the existing pods, and
-//! creates or deletes one pod per call. It decides nothing, keeps no state and does not retry.
+//! The interface to the system that starts workers. On Kubernetes, each worker is a pod in a pool. The leader decides
+//! which pods should exist (`node/master/pools/`, with `control/pools/`). An implementation only lists the existing
+//! pods, and creates or deletes one pod per call. It makes no decisions, keeps no state and does not retry.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ pub enum Refusal {
     /// A temporary failure: a quota, a rate limit, a server that is down. Includes the time to wait, if the server
     /// sent it.
     Later(Reason, Option<Duration>),
-    /// A permanent failure: the pool's file is wrong, or a right is missing.
+    /// A permanent failure: the pool's file is invalid, or the master lacks a permission.
     Never(Reason),
 }
 

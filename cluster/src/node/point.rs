@@ -23,11 +23,11 @@ pub enum Point {
     ReduceReported,
     /// An output is committed, and its publishing has not begun.
     Publishing,
-    /// The next operation of publishing writes `_SUCCESS` or another small file.
+    /// Publishing is about to write `_SUCCESS` or another small file.
     PublishPut,
-    /// The next operation of publishing copies a part.
+    /// Publishing is about to copy a part.
     PublishCopy,
-    /// The next operation of publishing makes the output visible, or deletes the output that it replaced.
+    /// Publishing is about to make the output visible, or to delete the output that it replaced.
     PublishLast,
     /// An output is published, and the log has no record of it yet.
     Published,
@@ -87,7 +87,7 @@ impl Point {
         }
     }
 
-    /// The point before an operation of publishing.
+    /// The point that is reached just before this publishing operation runs.
     pub(crate) fn before(operation: &Operation) -> Self {
         match operation {
             Operation::Put(..) => Self::PublishPut,

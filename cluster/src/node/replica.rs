@@ -26,7 +26,7 @@ pub(crate) struct ChangeQueue<Rt: AsyncRuntime> {
 #[derive(Default)]
 struct PendingChanges {
     changes: Vec<Change>,
-    /// Whether the list of changes is incomplete, so that all of the state may have changed.
+    /// Set if the list of changes is incomplete, so that any part of the state may have changed.
     all: bool,
 }
 
@@ -37,7 +37,7 @@ impl<Rt: AsyncRuntime> Default for ChangeQueue<Rt> {
 }
 
 impl<Rt: AsyncRuntime> ChangeQueue<Rt> {
-    /// Changes since the last call; `None` if all of the state may have changed.
+    /// Changes since the last call; `None` if any part of the state may have changed.
     pub(crate) fn take(&self) -> Option<Vec<Change>> {
         let PendingChanges { changes, all } =
             std::mem::take(&mut *self.changes.lock().unwrap_or_else(PoisonError::into_inner));

@@ -1,7 +1,8 @@
 //! Calls between nodes: a method with a request and a response, or a stream of responses. Messages are encoded with
 //! prost, in the simulator too.
 //!
-//! Implementations only map statuses to [`CallError`]. Callers pass the deadline, retry, and find the leader.
+//! Implementations only transport the messages and map status codes to [`CallError`]. Setting deadlines, retrying and
+//! finding the leader are up to the callers.
 
 use std::future::Future;
 use std::time::Duration;
@@ -27,7 +28,8 @@ pub enum Method {
     ReadIndex,
     /// Sends a master's audit events to the leader.
     Audit,
-    /// Exchanges pieces of a slow attempt with a worker.
+    /// Sent by a helper to the worker that runs a slow attempt, to fetch a piece of work and return the previous
+    /// result.
     Help,
 }
 

@@ -1,5 +1,6 @@
-//! Secrets that jobs request by name, such as the key of a service. Masters know only their names and roles. A worker
-//! reads the values when a job's first task arrives, and masks them in everything that it reports about the job.
+//! Secrets that jobs request by name, such as an API key. Masters know only the names of the secrets and which roles
+//! may use them. A worker reads the values when a job's first task arrives, and masks them in everything that it
+//! reports about the job.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -11,7 +12,7 @@ use crate::auth::Secret;
 pub const NAMES: &str = "GRISTMILL_SECRETS";
 /// Replacement for a masked value.
 const STARS: &str = "***";
-/// Minimum length at which a fragment of a value is masked, in bytes. Shorter fragments also occur in unrelated text.
+/// Minimum length in bytes for masking a fragment of a secret value. Shorter fragments would also match unrelated text.
 const MIN_PIECE: usize = 6;
 
 type Read = dyn Fn() -> Result<Secret, String> + Send + Sync;
@@ -42,7 +43,7 @@ impl JobSecret {
 pub(super) struct Mask(Arc<[String]>);
 
 impl Mask {
-    /// Masks each value and each of its lines, both verbatim and JSON-escaped.
+    /// Creates a mask that hides each value and each line of a value, both verbatim and JSON-escaped.
     pub(super) fn new<'v>(values: impl IntoIterator<Item = &'v str>) -> Self {
         let lines = |value: &'v str| value.lines().map(str::trim).filter(|line| line.len() >= MIN_PIECE);
         let plain = values.into_iter().flat_map(|value| lines(value).chain([value])).filter(|text| !text.is_empty());

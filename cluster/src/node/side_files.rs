@@ -1,6 +1,6 @@
-//! Moves side files into a job's output on a cluster. Side files are the files that tasks leave, and the parts of an
-//! output that is split by key. Each attempt uploads its files and then an index of them. The publisher copies the
-//! files of the winning attempts, so the replicated state need not list them.
+//! Moves side files into a job's output on a cluster. Side files are the additional files that tasks write, and the
+//! parts of an output that is split by key. Each attempt uploads its files and then an index of them. The publisher
+//! reads the indexes of the accepted attempts and copies their files, so the replicated state need not list the files.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::control::ids::AttemptId;
 use crate::publish::Source;
 use crate::store::{Error, Kind, Name};
 
-/// Name of an attempt's index. Each side file is stored under its position in this index.
+/// Name of an attempt's index object. In the store, each side file is named after its position in this index.
 const INDEX: &str = "index";
 
 /// A file in the index.
@@ -38,7 +38,8 @@ pub(crate) async fn upload<E: Env>(env: &E, folder: &str, files: &[SideFile]) ->
     }
     let mut index = Vec::new();
     for (number, side) in files.iter().enumerate() {
-        // Validate the name here, so that an invalid one fails the task now instead of the job when it is published.
+        // Validate the name here, so that an invalid name fails the task right away instead of failing the job during
+        // publishing.
         Name::new(side.name.as_str())?;
         let bytes = spool::map(env, side.file.clone()).await.map_err(|e| Error::new(Kind::Scratch, e.to_string()))?;
         objects::put_intact(env, &format!("{folder}{number}"), bytes, side.digest).await?;

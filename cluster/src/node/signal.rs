@@ -39,7 +39,7 @@ impl<Rt: AsyncRuntime> Signal<Rt> {
 }
 
 impl<Rt: AsyncRuntime> Listener<Rt> {
-    /// Waits until the signal has been raised since the last call. Waits for ever if the signal was dropped.
+    /// Waits until the signal has been raised since the last call. Waits forever if the signal was dropped.
     pub(crate) async fn wait(&mut self) {
         if self.0.changed().await.is_err() {
             std::future::pending::<()>().await;

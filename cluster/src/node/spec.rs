@@ -1,5 +1,5 @@
-//! Converts a job's spec and plan from messages to the types of the engine: for masters, which plan jobs, and for
-//! workers, which run their tasks.
+//! Converts a job's spec and plan from protobuf messages to the engine's types. Masters use this to plan jobs, and
+//! workers to run tasks.
 
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::{Compression as Codec, JobSpec};

@@ -12,13 +12,13 @@ use gristmill_engine::scratch::{self, Mapping};
 /// A file that is being written.
 pub(crate) struct Spool {
     name: String,
-    /// Taken while a write runs. It stays `None` if the caller gave up waiting for the write.
+    /// Moved out while a write is in progress. Stays `None` if the caller was cancelled during a write.
     writer: Option<Box<dyn Write + Send>>,
     len: u64,
 }
 
-/// Guard that removes a new file if the caller stopped waiting for its creation. The caller's own cleanup may have run
-/// before the file existed.
+/// Guard that removes a newly created file if the caller was cancelled while the file was being created. The caller's
+/// own cleanup cannot be relied on, because it may have run before the file existed.
 struct Unclaimed(Arc<dyn scratch::Scratch>, Option<String>);
 
 impl Drop for Unclaimed {

@@ -1,6 +1,6 @@
-//! Chooses larger map tasks for apps that fold their input into few keys, unless the job sets a task size. Each map
-//! task sorts and writes every key that it has seen, and reducers merge them all, so fewer tasks repeat less of that
-//! work. A job still gets a task for each slot of the cluster.
+//! Chooses larger map tasks for apps that fold their input into few keys, such as a word count, unless the job sets a
+//! task size. In such a job, every map task sorts and writes mostly the same keys, and the reducers merge all the
+//! copies. Fewer tasks duplicate less of that work. A job still gets at least one task for each slot of the cluster.
 //!
 //! Such a plan depends only on the inputs and on its number of tasks, so `debug-task` can recompute it.
 
@@ -26,21 +26,21 @@ pub struct Division<'d> {
 
 /// The number of slots that the tasks of a job should fill; `None` if its tasks must not be enlarged.
 pub(crate) fn slots(spec: &JobSpec, state: &State) -> Option<u64> {
-    // Keep the task size for `--phase map`, whose output has a file for each task, and if there are pools, because they
-    // scale with the number of waiting tasks.
+    // Do not enlarge the tasks of `--phase map`, whose output has one file per task. Nor if the cluster has pools,
+    // because pools scale with the number of waiting tasks.
     let is_open = spec.map_task_bytes == 0 && spec.phase() == Phase::Unspecified && state.pools().next().is_none();
     let slots = state.workers().filter_map(|worker| worker.info.as_ref()).map(|info| u64::from(info.slots)).sum();
     (is_open && slots > 0).then_some(slots)
 }
 
 impl Division<'_> {
-    /// Returns a plan that has fewer tasks than `plan` and gives each slot the same number of tasks, or `plan` if there
-    /// is none.
+    /// Returns a plan with fewer tasks than `plan`, such that each slot gets the same number of tasks. Returns `plan`
+    /// itself if there is no such plan.
     pub(crate) fn for_slots(&self, plan: TaskPlan, slots: u64, is_fetched: bool) -> Result<TaskPlan, Error> {
         let most = if is_fetched { knob!(MAX_FETCHED_BYTES, input / 2) } else { knob!(MAX_TASK_BYTES, input / 2) };
         let wanted = plan.bytes.div_ceil(most).next_multiple_of(slots);
-        // Tasks end only at the boundaries of chunks and compressed files, so there may be fewer than `wanted`. Accept
-        // up to an eighth fewer, although this leaves slots idle.
+        // Input can be split only at chunk boundaries and between compressed files, so the plan may have fewer tasks
+        // than `wanted`. Accept up to an eighth fewer, although that leaves some slots idle.
         match self.larger(&plan, wanted)?.map(|larger| larger.tasks.len() as u64) {
             Some(tasks) if tasks >= wanted - wanted / 8 => self.with_tasks(plan, tasks),
             _ => Ok(plan),

@@ -2,8 +2,8 @@
 //! `_SUCCESS` only if it still has the version that the writer read. A writer that loses this race retries with the new
 //! version.
 //!
-//! As with [`publish`](super::publish), any number of callers may add the same output, and each may stop at any
-//! operation. The table records which jobs have added to it, so the output is added only once.
+//! As with [`publish`](super::publish), any number of callers may add the same output, and each may crash at any point.
+//! The table records which jobs have added to it, so the output is added only once.
 
 use std::sync::Arc;
 
@@ -16,7 +16,8 @@ use super::obstacle::exists;
 use super::{Decision, MAX_CALLS, Obstacle, Operation, batches, check, obstacle, run_all};
 use crate::store::{Error, Kind, Name, Store, Version, content, list_all};
 
-/// Maximum retries after lost races. The call then returns a retryable error, so that its caller backs off.
+/// Maximum number of retries after losing a race against another writer. After that, the call returns a retryable
+/// error, so that the caller backs off.
 const MAX_RACES: usize = 5;
 
 /// The error for an output that cannot be added to a table. Callers recognise it by [`Kind::Changed`].
@@ -32,7 +33,7 @@ pub async fn table<S: Store>(store: &S, output: &Name) -> Result<Option<Table>, 
     Ok(current(store, output).await?.map(|(table, _)| table))
 }
 
-/// Like [`table`], with the version of its `_SUCCESS`.
+/// Like [`table`], but also returns the version of the table's `_SUCCESS`.
 async fn current<S: Store>(store: &S, output: &Name) -> Result<Option<(Table, Version)>, Error> {
     let name = output.join(SUCCESS)?;
     let meta = match store.head(&name).await {
@@ -57,7 +58,8 @@ async fn current<S: Store>(store: &S, output: &Name) -> Result<Option<(Table, Ve
     let mut table = Table::from_bytes(&bytes).map_err(refused)?;
     if let Some(part) = table.sample() {
         match schema_of(store, &output.join(&part.name)?, &part.name).await {
-            // Another job may have replaced that part.
+            // If `_SUCCESS` has changed meanwhile, another job may have replaced the sampled part, so the error is
+            // retryable.
             Err(e) if e.kind != Kind::Retryable && store.head(&name).await.map_err(raced)? != meta => {
                 return Err(raced(e));
             }
@@ -86,8 +88,8 @@ async fn schema_of<S: Store>(store: &S, object: &Name, name: &str) -> Result<Sch
 /// Adds the output of a job to its table, and calls `before` with each operation that it is about to run.
 ///
 /// # Errors
-/// [`Kind::Retryable`]: call again. [`Kind::Changed`]: the table refuses the output, and says why. [`Kind::NotFound`]: the job has
-/// ended.
+/// [`Kind::Retryable`]: call again. [`Kind::Changed`]: the output cannot be added to the table, and the message says
+/// why. [`Kind::NotFound`]: the job has ended.
 pub async fn append<S: Store>(
     store: &S,
     decision: &Decision,
@@ -101,7 +103,8 @@ pub async fn append<S: Store>(
     }
     let mut failed: Option<(Table, Error)> = None;
     for _ in 0..=knob!(MAX_RACES, 2, 3) {
-        // List the intents before reading the table, as `Table::garbage` requires.
+        // List the intents (the files in which writers announce their new parts) before reading the table, as
+        // `Table::garbage` requires.
         let listed = list_all(store, &output.join(INTENTS)?.below()).await?;
         let mut intents = Vec::from_iter(listed.into_iter().map(|(name, _)| name));
         let Some((table, version)) = current(store, output).await? else {
@@ -175,8 +178,8 @@ async fn run_in_order<S: Store>(store: &S, operations: &[Operation], before: imp
     Ok(())
 }
 
-/// Deletes the unlisted parts that these intents left behind. Only retryable errors are returned: the job may already
-/// have committed, so a permanent error must not fail it.
+/// Deletes parts that these intents announced but that the table's manifest does not list. Only retryable errors are
+/// returned: the job may already have committed, so a permanent error must not fail it.
 async fn sweep<S: Store>(store: &S, output: &Name, table: &Table, intents: &[Name]) -> Result<(), Error> {
     for intent in intents {
         match sweep_one(store, output, table, intent).await {

@@ -1,7 +1,7 @@
 //! Publishes a job's output after its commit, and deletes the job's other objects when it has ended.
 //!
-//! Any number of callers may [`publish`] the same output, also at the same time, and each may stop at any
-//! [`Operation`]: readers see the whole output or none of it, and the next caller finishes the work. [`append()`] adds an
+//! Any number of callers may [`publish`] the same output, even concurrently, and each may crash at any [`Operation`].
+//! Readers still see either the whole output or none of it, and the next caller finishes the work. [`append()`] adds an
 //! output to a table instead.
 
 mod append;
@@ -29,18 +29,19 @@ const HOME: &str = ".gristmill";
 /// Folder below a cluster's folder. In stores that publish by renaming, the objects of an ended job are moved there
 /// before they are deleted.
 pub(crate) const ENDED: &str = ".ended";
-/// Maximum size of an object that replaces another, in bytes. No store can make a copy conditional on the target's
-/// version, so the object passes through memory.
+/// Maximum size in bytes of a side file that replaces an existing object. No store offers a copy that is conditional on
+/// the target's version, so the file must be read into memory and uploaded again.
 const MAX_REPLACING: u64 = 256 << 20;
-/// Maximum concurrent calls to the store. Each may hold up to 8 MiB, as small copies within S3 pass through memory.
+/// Maximum number of concurrent calls to the store. Each may hold up to 8 MiB, as small copies within S3 pass through
+/// memory.
 const MAX_CALLS: usize = 16;
 
-/// The result of a job's commit. It selects the parts of the output from the objects that reduce attempts have written
-/// under unique names ([`attempt_key`]).
+/// Describes the output of a committed job. Reduce attempts write their parts under unique names ([`attempt_key`]), and
+/// the decision says which of these objects make up the output.
 #[derive(Clone, Debug)]
 pub struct Decision {
     pub cluster: String,
-    /// The job's id, unique in the cluster for ever.
+    /// The job's id, which is never reused in the cluster.
     pub job: String,
     /// Folder of the output.
     pub output: Name,
@@ -111,39 +112,40 @@ pub fn attempt_key(cluster: &str, job: &str, part: u32, attempt: &str) -> Result
     home(cluster, job)?.join(&format!("parts/{part:05}-{attempt}"))
 }
 
-/// Objects of the old output when its replacement began.
+/// The objects of the existing output, as listed when overwriting began.
 type Replaced = Vec<(Name, Meta)>;
 
 #[doc(hidden)]
 pub use {Operation as Step, operations as steps};
 
-/// An operation of publishing. Any caller may repeat it at any later time.
+/// One step of publishing. It is safe for any caller to repeat it at any later time.
 #[derive(Clone, Debug)]
 pub enum Operation {
     /// Put these bytes. An existing object must have the same bytes.
     Put(Name, Content),
     /// Copy an object. An existing target must have the same bytes.
     Copy(Source, Name),
-    /// Replace this version by these bytes. If the object has another version, it must already have the same bytes.
+    /// Replace the given version of an object with these bytes. If the object has another version, it must already
+    /// contain the same bytes.
     Replace(Name, Version, Content),
-    /// Like `Replace`, with the bytes of an object.
+    /// Like `Replace`, but takes the bytes from a source object.
     ReplaceByCopy(Name, Version, Source),
     /// Rename a folder. If the flag is set, exchange it with the existing target folder.
     Rename(Name, Name, bool),
-    /// Delete this version.
+    /// Delete an object, if it still has this version.
     Delete(Name, Version),
 }
 
-/// The operations that publish an output. `call` names the folder in which a call that publishes by renaming prepares
-/// the output, so it must be unique.
+/// Lists the operations that publish an output. When publishing by rename, `call` names the staging folder, so it must
+/// be unique for each call.
 ///
-/// - [`Publish::Rename`]: the output is put together in that folder, by links, and renamed into place. An output to be
-///   replaced is exchanged with it in the same operation.
+/// - [`Publish::Rename`]: the output is assembled in the staging folder with hard links, and then renamed into place.
+///   If it replaces an old output, the same rename swaps the two folders.
 /// - [`Publish::Copy`]: parts are copied into place in create-only mode, `_SUCCESS` last. Readers must look for
-///   `_SUCCESS` and read only the parts that it lists. An output to be replaced stays whole until then: the new parts
-///   have names that it does not use, `_SUCCESS` replaces exactly the old version, and then the old parts are deleted
-///   by version. If the old output were deleted first, a late delete could hit the new one.
-///   The mark `_PUBLISHING` is copied before the first part, and [`publish`] deletes it after `_SUCCESS`. It lets
+///   `_SUCCESS` and read only the parts that it lists. An old output stays intact until `_SUCCESS` is written: the new
+///   parts get different names, `_SUCCESS` is replaced only if it still has the old version, and then the old parts are
+///   deleted by version. If the old output were deleted first, a delayed delete could remove new parts. The marker file
+///   `_PUBLISHING` is copied before the first part, and [`publish`] deletes it after writing `_SUCCESS`. It lets
 ///   readers distinguish an unfinished output from a folder of unrelated files.
 ///
 /// # Errors
@@ -162,7 +164,8 @@ fn rename_operations(decision: &Decision, call: &str) -> Result<Vec<Operation>, 
         operations.push(Operation::Put(folder.join(name)?, bytes.clone()));
     }
     operations.push(Operation::Put(folder.join(SUCCESS)?, encoded(&decision.manifest)?.into()));
-    // Copies come last: if the sources are already deleted, the files above never become an output.
+    // Copy after the puts. If the job's folder was cleared in the meantime, the copies fail for lack of sources, so an
+    // incomplete staging folder is never renamed into place.
     for (name, source) in &decision.copies {
         operations.push(Operation::Copy(source.clone(), folder.join(name)?));
     }
@@ -227,8 +230,8 @@ fn copy_operations(decision: &Decision, replaced: &Replaced) -> Result<Vec<Opera
     Ok(operations)
 }
 
-/// Name of a part beside the part that it replaces: the job's id is inserted before the extension, which names the
-/// codec.
+/// The name for a new part that must coexist with the old part of the same name. Inserts the job's id before the
+/// extension, because the extension identifies the codec.
 fn renamed(part: &str, job: &str) -> String {
     let (folder, name) = part.split_at(part.rfind('/').map_or(0, |slash| slash + 1));
     match name.split_once('.') {
@@ -245,7 +248,7 @@ fn encoded(manifest: &Manifest) -> Result<Vec<u8>, Error> {
 ///
 /// # Errors
 /// [`Kind::Retryable`]: call again, with another `call`. [`Kind::AlreadyExists`] and [`Kind::Denied`]: something else
-/// is at the output's place. [`Kind::NotFound`]: the job has ended.
+/// already exists under the output's name. [`Kind::NotFound`]: the job has ended.
 pub async fn publish<S: Store>(store: &S, decision: &Decision, call: &str) -> Result<(), Error> {
     publish_stepwise(store, decision, call, |_| {}).await
 }
@@ -268,8 +271,9 @@ pub async fn publish_stepwise<S: Store>(
         true => replaced(store, decision).await?,
         false => Replaced::new(),
     };
-    // Refuse to publish among files that somebody put there while the job ran. Once the folder has a `_PUBLISHING`
-    // mark, a later `--overwrite` would delete these files.
+    // Refuse to publish into a folder in which somebody put files while the job ran. Publishing would add a
+    // `_PUBLISHING` marker, which makes the folder look like a job's output, so a later `--overwrite` would delete
+    // those files.
     if !decision.overwrite
         && decision.way(store) == Publish::Copy
         && let Some(obstacle) = obstacle(store, &decision.output, false).await?
@@ -318,7 +322,8 @@ async fn is_published<S: Store>(store: &S, decision: &Decision) -> Result<bool, 
         {
             Ok(true)
         }
-        // An empty `_SUCCESS` may be this job's, still being copied by Azure: publish again.
+        // Azure shows an empty object while a copy is in progress, so an empty `_SUCCESS` may be this job's. Report the
+        // output as unpublished, so that the caller publishes again.
         _ if bytes.is_empty() && has_begun(store, decision).await? => Ok(false),
         _ if decision.overwrite => Ok(false),
         _ => Err(Obstacle::Exists.error(&decision.output)),
@@ -334,8 +339,8 @@ async fn has_begun<S: Store>(store: &S, decision: &Decision) -> Result<bool, Err
     exists(store, &home(&decision.cluster, &decision.job)?.join("ready")?.join(SUCCESS)?).await
 }
 
-/// Objects of the old output. In stores that copy, the list is saved before the first copy, so that no caller mistakes
-/// new parts for old ones.
+/// Lists the objects of the old output. In stores that publish by copying, the first caller saves this list before
+/// copying anything, so that later callers do not mistake new parts for old ones.
 async fn replaced<S: Store>(store: &S, decision: &Decision) -> Result<Replaced, Error> {
     let note = home(&decision.cluster, &decision.job)?.join("replaced")?;
     if decision.way(store) == Publish::Copy
@@ -372,7 +377,7 @@ async fn noted<S: Store>(store: &S, note: &Name) -> Result<Option<Replaced>, Err
     }
 }
 
-/// Deletes this job's mark from its complete output.
+/// Deletes this job's `_PUBLISHING` marker, once the output is complete.
 async fn unmark<S: Store>(store: &S, decision: &Decision) -> Result<(), Error> {
     if decision.way(store) == Publish::Rename {
         return Ok(());
@@ -386,8 +391,8 @@ async fn unmark<S: Store>(store: &S, decision: &Decision) -> Result<(), Error> {
     unmarked.await.or_else(|e| if e.kind == Kind::NotFound { Ok(()) } else { Err(e) })
 }
 
-/// Deletes the mark and the remaining parts of the old output, in case the caller that published the new output stopped
-/// before deleting them.
+/// Deletes the `_PUBLISHING` marker and any remaining parts of the old output, in case the caller that published the
+/// new output stopped before deleting them.
 async fn finish<S: Store>(store: &S, decision: &Decision) -> Result<(), Error> {
     unmark(store, decision).await?;
     if !decision.overwrite || decision.way(store) == Publish::Rename {
@@ -403,8 +408,9 @@ async fn finish<S: Store>(store: &S, decision: &Decision) -> Result<(), Error> {
     Ok(())
 }
 
-/// Divides operations into batches whose operations may run in any order: they are of one kind, and none writes
-/// `_SUCCESS` or `_PUBLISHING`, whose position in the order matters.
+/// Groups consecutive operations into batches that can run concurrently. The operations of a batch are all of the same
+/// kind. An operation on `_SUCCESS` or `_PUBLISHING` always gets its own batch, because its position in the order
+/// matters.
 fn batches(operations: &[Operation]) -> impl Iterator<Item = &[Operation]> {
     let is_mark = |name: &Name| [SUCCESS, PUBLISHING].contains(&name.as_str().rsplit('/').next().unwrap_or_default());
     let commute = move |a: &Operation, b: &Operation| match (a, b) {
@@ -444,7 +450,7 @@ async fn run<S: Store>(store: &S, operation: &Operation) -> Result<(), Error> {
     }
 }
 
-/// Accepts an existing object if it has the wanted length and digest.
+/// Turns a conflict error into success if the existing object already has the expected length and digest.
 async fn unless_same<S: Store>(
     store: &S,
     done: Result<(), Error>,
@@ -471,9 +477,9 @@ async fn unless_same<S: Store>(
 /// Deletes everything that an ended job left in the store, except its output. Only after that may another job use the
 /// output's name.
 ///
-/// A publisher that wakes up later finds nothing to copy or rename, because every operation that makes an output
-/// visible takes its bytes from the job's own folder. It may still leave other objects there, so this can be called any
-/// number of times.
+/// A delayed publisher then finds nothing to copy or rename, because every operation that makes an output visible takes
+/// its bytes from the job's own folder. Such a publisher may still write new objects into that folder, so this function
+/// can be called any number of times.
 ///
 /// # Errors
 /// Fails if the store fails; call again.
@@ -481,7 +487,8 @@ pub async fn clear<S: Store>(store: &S, cluster: &str, job: &str) -> Result<(), 
     let home = home(cluster, job)?;
     match store.publish() {
         Publish::Rename => {
-            // Move the folder in one operation, so that no publisher can rename half of it into place.
+            // Move the folder away atomically before deleting its contents, so that no publisher can rename a
+            // half-deleted staging folder into place.
             let ended = Name::new(format!("{HOME}/{cluster}/{ENDED}/{job}"))?;
             delete_below(store, &ended).await?;
             match store.rename(&home, &ended, false).await {
@@ -493,7 +500,8 @@ pub async fn clear<S: Store>(store: &S, cluster: &str, job: &str) -> Result<(), 
             }
         }
         Publish::Copy => {
-            // Delete `_SUCCESS` first, so that no publisher copies it beside parts that are already deleted.
+            // Delete the staged `_SUCCESS` first, so that no publisher can publish it after some of the source parts
+            // are gone.
             store.delete(&home.join("ready")?.join(SUCCESS)?, None).await?;
             delete_below(store, &home).await
         }

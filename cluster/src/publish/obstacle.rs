@@ -23,7 +23,8 @@ pub enum Obstacle {
 }
 
 impl Obstacle {
-    /// Returns the problem and the advice. The problem continues a sentence that begins with the output's name.
+    /// Returns a description of the problem, and advice for the user. The description is meant to follow the output's
+    /// name, as in "output NAME exists".
     pub fn explained(self) -> (&'static str, &'static str) {
         match self {
             Self::Exists => ("exists", OUTPUT_CHOICES),
@@ -50,7 +51,8 @@ pub async fn obstacle<S: Store>(store: &S, output: &Name, overwrite: bool) -> Re
     let is_empty = store.list(&output.below(), None).await?.objects.is_empty();
     if is_empty {
         return match exists(store, output).await {
-            // Credentials may be limited to the objects below the name.
+            // The credentials may cover only the objects below the name, not the name itself, so `Denied` is not an
+            // obstacle.
             Err(e) if e.kind == Kind::Denied => Ok(None),
             is_object => Ok(is_object?.then_some(Obstacle::Object)),
         };

@@ -18,11 +18,11 @@ use gristmill_engine::output::commit::PartEntry;
 
 const PARTS: u32 = 3;
 const OUT: &str = "results/out";
-/// A file that a task left for the output.
+/// Name of a side file that a task wrote for the output.
 const LEFT: &str = "index/0";
 
-/// A store that yields once before each call. All calls from number `stop` on fail. Call `stop` itself is carried out
-/// first if `after` is set.
+/// A store that yields once before each call, and fails call number `stop` and all later calls. If `after` is set, call
+/// number `stop` takes effect before it fails.
 #[derive(Clone)]
 struct Gate<S> {
     inner: S,
@@ -120,7 +120,7 @@ fn part_bytes(job: &str, part: u32) -> Vec<u8> {
     if part == 1 { b"same".to_vec() } else { format!("{job}, part {part}").into_bytes() }
 }
 
-/// A committed job whose parts each have one additional, unused attempt.
+/// A committed job. For each part, the store also holds the object of one attempt that was not accepted.
 fn decided(store: &impl Store, job: &str, overwrite: bool) -> Decision {
     let (mut parts, mut entries) = (Vec::new(), Vec::new());
     for part in 0..PARTS {
@@ -427,7 +427,8 @@ fn an_incomplete_decision_publishes_nothing() {
     assert_eq!(renamed("part-00001.gz", "c-9"), "part-00001-c-9.gz");
 }
 
-/// Azure copies asynchronously and shows an empty object meanwhile. Hadoop's `_SUCCESS` is always empty.
+/// Azure copies asynchronously and shows an empty object meanwhile. This must be distinguished from Hadoop's
+/// `_SUCCESS`, which is always empty.
 #[test]
 fn an_empty_success_file_may_be_a_copy_in_progress() {
     let (store, decision) = begun(Memory::new(Publish::Copy), false);

@@ -5,14 +5,14 @@
 pub struct Attached {
     /// URL of the bucket or prefix, without a trailing slash, such as `s3://lake/logs`.
     pub url: String,
-    /// Roles that may read it, besides the writers.
+    /// Roles that may read it. The roles in `writers` may read it too.
     pub readers: Vec<String>,
     /// Roles that may write it. Without any, it is read-only for everybody.
     pub writers: Vec<String>,
 }
 
-/// The part of a name, pattern or prefix below `folder`. Empty for the folder itself; `None` if `name` is not inside
-/// it.
+/// Strips `folder` from the start of a name, pattern or prefix. Returns an empty string for the folder itself, and
+/// `None` if `name` is not inside the folder.
 pub fn within<'n>(folder: &str, name: &'n str) -> Option<&'n str> {
     let rest = name.strip_prefix(folder)?;
     let rest = if rest.is_empty() { rest } else { rest.strip_prefix('/')? };

@@ -1,8 +1,8 @@
 //! Opens paths below a folder without following symbolic links, so that a link in a store cannot lead out of it. The
 //! folder itself may be reached by links, and may be a mount point.
 //!
-//! Paths are valid as [`Name`](super::Name)s: never absolute, and without `.` and `..`. A link in a path fails with
-//! `ELOOP`.
+//! Paths must be valid [`Name`](super::Name)s: never absolute, and without `.` and `..`. Opening a path that contains a
+//! link fails with `ELOOP`.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -37,7 +37,7 @@ fn stepwise(root: &impl AsFd, name: &str, how: OFlags) -> io::Result<OwnedFd> {
     for part in above.split('/').filter(|part| !part.is_empty()) {
         folder = step(&folder, part)?;
     }
-    // With O_PATH, the link itself would be opened.
+    // Check for a link explicitly: with `O_PATH`, `O_NOFOLLOW` would open the link itself instead of failing.
     unlinked(&folder, last)?;
     Ok(openat(&folder, last, how | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?)
 }

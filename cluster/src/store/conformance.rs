@@ -1,5 +1,5 @@
-//! Tests that every store must pass. [`check`] takes an empty store, and panics at the first difference. The stores of
-//! this crate are checked here, network adapters by their own tests.
+//! Tests that every store must pass. [`check`] takes an empty store, and panics at the first deviation from the
+//! expected behaviour. This module runs it on the stores of this crate. Network adapters run it in their own tests.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -94,7 +94,8 @@ async fn objects<S: Store>(store: &S) {
     }
 }
 
-/// Some stores return [`Kind::Denied`] instead of [`Kind::NotFound`] for a name below an object.
+/// Some stores return [`Kind::Denied`] instead of [`Kind::NotFound`] for a name such as `a/b/c` when `a/b` is an
+/// object.
 fn not_found(kind: Kind) -> Kind {
     if kind == Kind::Denied { Kind::NotFound } else { kind }
 }

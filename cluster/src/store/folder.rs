@@ -2,8 +2,8 @@
 //!
 //! An object is a file. It is written under a hidden name, then hard-linked to its final name, which fails if the final
 //! name exists. A file on a worker's scratch disk is linked without a copy if it is on the same file system. Writers
-//! lock their hidden files; [`Folder::clean`] removes hidden files without a lock. The file system must support hard
-//! links, exclusive renames and locks, as local file systems and NFS 4 do.
+//! lock their hidden files; [`Folder::clean`] removes the hidden files that nobody has locked. The file system must
+//! support hard links, exclusive renames and locks, as local file systems and NFS 4 do.
 //!
 //! Symbolic links below the folder are not objects: they are neither listed nor followed ([`beneath`]).
 
@@ -28,7 +28,8 @@ use gristmill_engine::scratch::Mapping;
 
 /// Folder of hidden files, which are not linked to their final names yet.
 const HIDDEN: &str = ".gristmill-tmp";
-/// Maximum attempts to create a hidden file or a link while other nodes remove it or its folder.
+/// Maximum number of attempts to create a hidden file or a link. An attempt can fail because another node concurrently
+/// removes the file or its folder.
 const MAX_TRIES: usize = 10;
 
 /// A store below a folder.
@@ -91,7 +92,7 @@ impl Folder {
             let mut file = builder.permissions(readable()).tempfile_in(&folder)?;
             file.as_file().try_lock().map_err(io::Error::from)?;
             if file.as_file().metadata()?.nlink() == 0 {
-                // Another node removed the file between its creation and its lock.
+                // Another node's `clean` removed the file before it was locked. Try again.
                 continue;
             }
             file.write_all(bytes)?;
@@ -103,8 +104,8 @@ impl Folder {
         Err(io::Error::other("another process keeps removing the store's temporary files"))
     }
 
-    /// Makes a complete file of `len` bytes the object `name`, without copying it. Fails if the file is on another file
-    /// system, or would not get the group that new objects get.
+    /// Hard-links an existing, complete file of `len` bytes as the object `name`, which avoids a copy. Fails if the
+    /// file is on another file system, or if its group differs from the group that new objects inherit.
     fn adopt(&self, path: &Path, len: usize, name: &Name) -> io::Result<()> {
         let (file, root) = (File::open(path)?, fs::metadata(&self.root)?);
         let own = file.metadata()?;
@@ -119,7 +120,8 @@ impl Folder {
         self.link((CWD, path), name)
     }
 
-    /// Links a file to `name`. Retries if other nodes remove the parent folder, because they remove empty folders.
+    /// Hard-links a file to `name`. Retries if the parent folder disappears, which can happen because other nodes
+    /// remove empty folders.
     fn link(&self, (folder, from): (BorrowedFd<'_>, &Path), name: &Name) -> io::Result<()> {
         let (root, last) = (self.root()?, beneath::split(name.as_str()).1);
         for _ in 0..MAX_TRIES {
@@ -135,7 +137,8 @@ impl Folder {
         Err(io::Error::other("another process keeps removing its folder"))
     }
 
-    /// Adds all objects of a folder whose names begin with `prefix`. `below` is the name of the folder.
+    /// Recursively adds the objects in `folder` whose names begin with `prefix` to `found`. `below` is the folder's
+    /// name in the store.
     fn walk(&self, folder: &OwnedFd, below: &str, prefix: &str, found: &mut Vec<(Name, Meta)>) -> io::Result<()> {
         for entry in Dir::read_from(folder)? {
             let entry = entry?;
@@ -182,7 +185,7 @@ fn sync_folder(folder: &OwnedFd) -> io::Result<()> {
 /// Locks a file before it is replaced. Every writer takes this lock, including `engine/src/output/table/folder.rs`.
 /// Fails if another writer holds it.
 fn lock(folder: &OwnedFd, name: &str) -> io::Result<File> {
-    // NFS locks only files that are open for writing (flock(2)).
+    // Try to open for writing first, because NFS can lock only files that are open for writing (flock(2)).
     let open = |access| openat(folder, name, OPEN_ENTRY | access, Mode::empty());
     let file = File::from(open(OFlags::RDWR).or_else(|_| open(OFlags::RDONLY))?);
     file.try_lock().map_err(|_| io::Error::other("another process is replacing it"))?;
@@ -323,7 +326,8 @@ impl Store for Folder {
             folder => folder.and_then(|folder| self.walk(&folder, below, prefix, &mut found)).map_err(fail)?,
         }
         found.retain(|(name, _)| after.is_none_or(|after| name > after));
-        // Names and folders sort differently: `a-b` comes before `a/b`.
+        // Sort by full name. Walking folder by folder gives a different order: for example, `a-b` must come before
+        // `a/b`.
         found.sort_by(|a, b| a.0.cmp(&b.0));
         let more = found.len() > PAGE;
         found.truncate(PAGE);

@@ -1,8 +1,8 @@
 //! Lists the objects that a job reads.
 //!
 //! In a bucket, the parts of an output appear one by one during publishing, and stay if publishing fails. So only the
-//! parts listed in the output's `_SUCCESS` are read, and an unfinished output is rejected. In a folder store, the list
-//! is used only if a job has appended to the output.
+//! parts listed in the output's `_SUCCESS` are read, and an unfinished output is rejected. In a folder store, outputs
+//! appear atomically, so `_SUCCESS` is consulted only if a job has appended to the output.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,9 +14,10 @@ use gristmill_engine::output::table::{Listed, is_versioned};
 
 use super::{Error, Kind, Meta, Name, Page, Pattern, Publish, Store, content, list_whole};
 
-/// Marks a folder of a bucket into which an output is being copied. It contains the id of the job.
+/// Name of the marker file that exists in a bucket folder while an output is being copied into it. The file contains
+/// the job's id.
 pub(crate) const PUBLISHING: &str = "_PUBLISHING";
-/// Maximum outputs that are examined at the same time.
+/// Maximum number of outputs that are examined at the same time.
 const ABREAST: usize = 32;
 
 /// Lists the objects that a job reads for a pattern: one object, all objects below a folder, or else all matches of a
@@ -24,12 +25,12 @@ const ABREAST: usize = 32;
 ///
 /// # Errors
 /// [`Kind::Denied`] if the pattern is invalid, if a folder contains a key that is not a valid name, or if it is an
-/// incomplete output or a table with a log, such as one of Delta Lake. Also fails if the store fails.
+/// incomplete output or a table with a log, such as a Delta Lake table. Also fails if the store fails.
 pub async fn list_inputs<S: Store>(store: &S, pattern: &str) -> Result<Vec<(Name, Meta)>, Error> {
     list_inputs_without(store, pattern, Hidden::Hadoop).await
 }
 
-/// Like [`list_inputs`], with this rule for hidden names.
+/// Like [`list_inputs`], but `hidden` selects which file names are skipped.
 ///
 /// # Errors
 /// Same as [`list_inputs`].
@@ -41,7 +42,8 @@ pub async fn list_inputs_without<S: Store>(
     let is_bucket = store.publish_at(pattern) == Publish::Copy;
     if let Ok(name) = Name::new(pattern) {
         let object = literally(pattern, store.head(&name).await);
-        // An empty object may mark a folder, and credentials may cover only the objects below the name.
+        // In a bucket, the name may still be a folder in two cases: an empty object can be a folder marker, and
+        // `Denied` can mean that the credentials cover only the objects below the name.
         let may_be_folder = match &object {
             Ok(meta) => meta.as_ref().is_some_and(|meta| meta.len == 0),
             Err(e) => e.kind == Kind::Denied,
@@ -53,7 +55,8 @@ pub async fn list_inputs_without<S: Store>(
         }
     }
     let (named, listed) = list_folder_or_glob(store, pattern).await?;
-    // A glob skips keys that are not valid names. A folder must be read completely.
+    // Keys that are not valid names cannot be read. A glob skips them, but for a folder they are an error, because the
+    // job would silently miss part of the folder.
     if let Some(key) = listed.left_out.first().filter(|_| !named.is_glob()) {
         let key = key.escape_debug();
         let text = format!(
@@ -79,7 +82,8 @@ async fn has_objects_below<S: Store>(store: &S, name: &Name) -> Result<bool, Err
     }
 }
 
-/// The empty objects that only mark folders. A marker has the name of a listed folder, or EMR's suffix `_$folder$`.
+/// Finds the empty objects that only serve as folder markers. A marker either has the same name as a folder in the
+/// listing, or ends in Amazon EMR's suffix `_$folder$`.
 fn folder_markers(listing: &[(Name, Meta)]) -> BTreeSet<Name> {
     let is_folder = |name: &Name| {
         let below = name.below();
@@ -90,7 +94,8 @@ fn folder_markers(listing: &[(Name, Meta)]) -> BTreeSet<Name> {
     empty.filter(|name| name.as_str().ends_with("_$folder$") || is_folder(name)).cloned().collect()
 }
 
-/// Refuses Parquet files that lie in a table whose log is among the listed objects.
+/// Fails if any Parquet input belongs to a table with a transaction log, such as a Delta Lake table. Such a table is
+/// recognised by its log files in the listing.
 fn refuse_tables(inputs: &[(Name, Meta)], others: &[(Name, Meta)]) -> Result<(), Error> {
     let tables = BTreeSet::from_iter(inputs.iter().chain(others).filter_map(|(name, _)| table_of_log(name.as_str())));
     let data = || inputs.iter().map(|(name, _)| name.as_str()).filter(|name| name.ends_with(".parquet"));
@@ -140,19 +145,21 @@ struct Listing<'l, S> {
     others: &'l [(Name, Meta)],
 }
 
-/// The parts in an output's manifest, and the parts that the listing missed because they were committed while it ran.
+/// The parts that an output's manifest lists, and those of them that the listing missed because they were committed
+/// while it ran.
 type Examined = (Listed, Vec<(Name, Meta)>);
 
 impl<S: Store> Listing<'_, S> {
-    /// The inputs, corrected so that each output contributes only the parts in its manifest, including late ones.
+    /// Reconciles the listed inputs with the manifests of the outputs that they belong to. Drops parts that a manifest
+    /// does not list, and adds committed parts that the listing missed.
     async fn committed(&self) -> Result<Vec<(Name, Meta)>, Error> {
-        // Skip empty marks, because Hadoop's `_SUCCESS` is empty and has no manifest.
+        // Skip empty marker files: Hadoop's `_SUCCESS` is empty and holds no manifest.
         let marks =
             self.others.iter().filter(|(_, meta)| meta.len > 0).filter_map(|(name, _)| name.as_str().rsplit_once('/'));
         let mut folders: BTreeSet<&str> =
             marks.filter(|(_, file)| [SUCCESS, PUBLISHING].contains(file)).map(|(folder, _)| folder).collect();
         if self.inputs.iter().any(|(name, _)| is_part(name)) {
-            // The pattern may name a folder inside an output.
+            // The pattern may name a folder inside an output, so look for manifests in the parent folders too.
             let above = self.named.prefix().trim_end_matches('/');
             let ends = above.match_indices('/').map(|(end, _)| end).filter(|end| *end >= Name::scheme(above).len());
             folders.extend(ends.map(|end| &above[..end]));
@@ -205,8 +212,8 @@ impl<S: Store> Listing<'_, S> {
         if inputs.is_empty() {
             return Ok(None);
         }
-        // Trust a `_PUBLISHING` mark in the listing even if it has been deleted since: the listing may lack later
-        // parts.
+        // If the listing contains `_PUBLISHING`, treat the output as being published even if the marker has since been
+        // deleted, because the listing may lack parts that were copied later.
         let is_publishing = is_listed(self.others, &output.join(PUBLISHING)?)
             || (self.is_above(&output) && self.read(&output, PUBLISHING).await?.is_some());
         let stored = self.read(&output, SUCCESS).await?;

@@ -1,10 +1,10 @@
 //! The shared store of inputs, outputs, job histories and intermediate results. Objects have names like
 //! `logs/2024/a.log`.
 //!
-//! [`Store`] is small enough for folders and for object stores. Objects are written once: put and copy fail if the
-//! name is taken, so that a late writer cannot overwrite an object. [`Folder`] keeps a store in a folder that all
-//! nodes share, [`Memory`] in memory. Network adapters, with their protocols, credentials and retries, are elsewhere.
-//! Every store must pass [`conformance`].
+//! The [`Store`] trait is small enough to be implemented by both folders and object stores. Objects are written once:
+//! put and copy fail if the name is taken, so that a late writer cannot overwrite an object. [`Folder`] keeps a store
+//! in a folder that all nodes share, and [`Memory`] keeps one in memory. Network adapters, with their protocols,
+//! credentials and retries, are in the server crate. Every store must pass [`conformance`].
 
 mod attached;
 mod beneath;
@@ -30,7 +30,7 @@ pub use pattern::Pattern;
 
 use gristmill_engine::scratch::Mapping;
 
-/// Maximum objects on one page of a listing.
+/// Maximum number of objects on one page of a listing.
 pub const PAGE: usize = 1000;
 /// Size of each ranged read by [`read`], in bytes.
 pub const READ: u64 = 8 << 20;
@@ -52,7 +52,7 @@ pub struct Meta {
 /// A page of a listing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
-    /// Sorted by the bytes of their names.
+    /// The objects, sorted bytewise by name.
     pub objects: Vec<(Name, Meta)>,
     /// Whether there may be more pages.
     pub more: bool,
@@ -61,7 +61,7 @@ pub struct Page {
     pub left_out: Vec<String>,
 }
 
-/// How an output is made visible in one step.
+/// How an output is made visible atomically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Publish {
     /// A folder is renamed into place.
@@ -72,12 +72,12 @@ pub enum Publish {
 
 /// A shared store.
 ///
-/// Every call may fail with [`Kind::Retryable`] although it was carried out, or will be carried out later.
+/// A call that fails with [`Kind::Retryable`] may nevertheless have taken effect, or may still take effect later.
 pub trait Store: Send + Sync + 'static {
     /// Metadata of an object.
     fn head(&self, name: &Name) -> impl Future<Output = Result<Meta, Error>> + Send;
 
-    /// Reads a range of an object, up to its end if the range is longer.
+    /// Reads a byte range of an object. A range that extends past the end of the object is truncated.
     fn get(&self, name: &Name, range: Range<u64>) -> impl Future<Output = Result<Vec<u8>, Error>> + Send;
 
     /// Reads a range that lies within this version of an object. Fails with [`Kind::Changed`] if it has another version.
@@ -89,7 +89,7 @@ pub trait Store: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Vec<u8>, Error>> + Send {
         async move {
             let bytes = self.get(name, range.clone()).await?;
-            // If the version is still the same, all bytes are of that version.
+            // Check the version after the read: if it still matches, the object was not replaced during the read.
             match self.head(name).await?.version == *version && bytes.len() as u64 == range.end - range.start {
                 true => Ok(bytes),
                 false => Err(Error::new(Kind::Changed, format!("{name} has changed since it was listed"))),
@@ -97,7 +97,7 @@ pub trait Store: Send + Sync + 'static {
         }
     }
 
-    /// Creates an object, whole or not at all. Fails with [`Kind::AlreadyExists`] if the name is taken.
+    /// Creates an object atomically. Fails with [`Kind::AlreadyExists`] if the name is taken.
     fn put(&self, name: &Name, bytes: Arc<dyn Mapping>) -> impl Future<Output = Result<(), Error>> + Send;
 
     /// Replaces this version of an object. Fails with [`Kind::Changed`] if the object has another version or does not
@@ -113,8 +113,8 @@ pub trait Store: Send + Sync + 'static {
     /// [`Kind::AlreadyExists`] if the target exists.
     fn copy(&self, from: &Name, to: &Name) -> impl Future<Output = Result<(), Error>> + Send;
 
-    /// Lists the objects whose names start with `prefix` and sort after `after`: at most [`PAGE`], in the order of
-    /// their bytes.
+    /// Lists up to [`PAGE`] objects whose names start with `prefix` and sort after `after`, in bytewise order of their
+    /// names.
     fn list(&self, prefix: &str, after: Option<&Name>) -> impl Future<Output = Result<Page, Error>> + Send;
 
     /// Deletes an object. Succeeds without a change if the object does not exist, or if its version differs from
@@ -130,12 +130,12 @@ pub trait Store: Send + Sync + 'static {
         if Name::scheme(name).is_empty() { self.publish() } else { Publish::Copy }
     }
 
-    /// The URL of the store if it is a bucket. Users may also name its objects by URLs below it.
+    /// The URL of the store, if it is a bucket. Users may refer to its objects either by name or by full URL.
     fn url(&self) -> Option<&str> {
         None
     }
 
-    /// The other buckets whose objects this store reads and writes, by their URLs.
+    /// The attached buckets: other buckets whose objects this store can access by URL.
     fn attached(&self) -> &[Attached] {
         &[]
     }

@@ -7,11 +7,12 @@ use super::{Error, Kind};
 
 /// Maximum length of a name, in bytes.
 const MAX_NAME: usize = 1024;
-/// Maximum length of a part between two slashes, in bytes.
+/// Maximum length of one slash-separated component of a name, in bytes.
 const MAX_PART: usize = 255;
 
-/// The name of an object: UTF-8, parts divided by single slashes, none of them `.` or `..`, no control characters. The
-/// name of an object in an attached bucket begins with a [scheme](Name::scheme).
+/// The name of an object. It consists of UTF-8 components separated by single slashes. No component may be `.` or `..`,
+/// or contain control characters or backslashes. The name of an object in an attached bucket begins with a
+/// [scheme](Name::scheme).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Name(String);

@@ -9,9 +9,9 @@ use super::{Error, Kind, Name};
 /// Characters that make a pattern a glob.
 const SPECIAL: [char; 4] = ['*', '?', '[', '{'];
 
-/// A pattern of object names. With one of the characters `*?[{` it is a glob, in which `*` and `?` do not match slashes
-/// and `**` does. Otherwise it is the name of an object or a folder, with or without a slash at its end. An empty
-/// pattern and `/` match everything.
+/// A pattern of object names. If it contains one of the characters `*?[{`, it is a glob, in which `**` matches slashes
+/// but `*` and `?` do not. Otherwise it is the name of an object or a folder, with or without a slash at its end. An
+/// empty pattern and `/` match everything.
 #[derive(Clone, Debug)]
 pub struct Pattern {
     prefix: String,
@@ -36,7 +36,7 @@ impl Pattern {
         Ok(if text.ends_with('/') { folder } else { Self { prefix: folder.name.clone(), ..folder } })
     }
 
-    /// The pattern of all objects below a folder, whatever characters its name has.
+    /// A pattern that matches all objects below a folder. Glob characters in the folder's name are taken literally.
     pub(crate) fn folder(text: &str) -> Result<Self, Error> {
         let name = text.trim_end_matches('/').to_string();
         let prefix = if name.is_empty() { String::new() } else { Name::new(name.as_str())?.below() };
@@ -63,7 +63,7 @@ impl Pattern {
         self.selects(name, Hidden::Hadoop)
     }
 
-    /// Like [`Pattern::names_input`], with this rule for hidden names.
+    /// Like [`Pattern::names_input`], but `hidden` selects which file names are skipped.
     pub(crate) fn selects(&self, name: &Name, hidden: Hidden) -> bool {
         let hidden = |below: &str| below.split('/').any(|part| hidden.hides(part.as_bytes()));
         let text = name.as_str();

@@ -1,7 +1,8 @@
-//! Commands about users, roles, keys and the policy.
+//! Commands that change users, roles, signing keys and the registration policy.
 //!
-//! The proposer has already checked that the principal may issue the command. Two rules need the order of the log and
-//! are checked here: nobody grants rights that they lack, and at least one administrator remains.
+//! The proposer has already checked that the principal may issue the command. Two rules are checked here instead,
+//! because concurrent commands could otherwise break them: nobody grants rights that they lack, and at least one
+//! administrator remains.
 
 use std::sync::Arc;
 
@@ -118,7 +119,8 @@ impl Access {
             self.check_prefix(cx, &user)?;
         }
         if let Some(account) = change.service_account {
-            // The service account gets all rights of the user, while the caller's token may have fewer.
+            // A service account gets all rights of its user, so the caller must hold them all. Otherwise a restricted
+            // token could gain rights by binding an account.
             self.check_takes(cx, &user.role)?;
             self.check_binds(&user.name, &account)?;
             user.service_account = account;
@@ -139,8 +141,8 @@ impl Access {
     }
 
     /// Checks that the caller may set the user's password. The caller needs either the current password and a login
-    /// session of the user, or all rights of the user's role. The rights are checked even for the caller's own user,
-    /// because a machine token may have fewer.
+    /// session of the user, or all rights of the user's role. The rights are checked even when callers change their own
+    /// password, because a machine token may have fewer rights than its user.
     fn check_verifier(&self, cx: &ApplyContext, user: &wire::UserRecord, change: &wire::ChangeUser) -> Decision<()> {
         if change.verifier.is_none() && change.must_change.is_none() {
             return Ok(());
@@ -155,8 +157,8 @@ impl Access {
         self.check_takes(cx, &user.role)
     }
 
-    /// Checks that a prefix is valid and does not overlap another user's. Only callers who may read and write all files
-    /// can set a prefix other than the user's name.
+    /// Checks that the user's file prefix is valid and does not overlap another user's. Only callers who may read and
+    /// write all files can set a prefix other than the default, `NAME/`.
     fn check_prefix(&self, cx: &ApplyContext, user: &wire::UserRecord) -> Decision<()> {
         check_prefix(&user.prefix)?;
         if user.prefix != format!("{}/", user.name) {
@@ -208,8 +210,8 @@ impl Access {
         self.check_has(cx, self.rights_of(role))
     }
 
-    /// Checks that the caller has all rights of a role. Required to take the role from a user, and to set the password
-    /// of a user who has it.
+    /// Checks that the caller has all rights of a role. This is required to revoke the role from a user, and to set the
+    /// password of a user who has the role.
     pub(super) fn check_takes(&self, cx: &ApplyContext, role: &str) -> Decision<()> {
         self.check_has(cx, self.rights_of(role))
     }
@@ -217,9 +219,9 @@ impl Access {
     fn check_has(&self, cx: &ApplyContext, needed: Rights) -> Decision<()> {
         let held = match &*cx.principal {
             rights::SYSTEM | rights::ANONYMOUS => Rights::ALL,
-            // A service account has no session. Its user may have been disabled.
+            // A service account has no session, so look up its user. A disabled user has no rights.
             name if cx.account && cx.session == 0 => self.by_account(name).map(|who| who.rights).unwrap_or_default(),
-            // A machine token may have fewer rights than its user.
+            // Use the session's rights, because a machine token may have fewer rights than its user.
             _ => self.principal(cx.session, cx.now_ms).map(|who| who.rights).unwrap_or_default(),
         };
         match needed.names().find(|name| !Right::of(name).is_some_and(|right| held.has(right))) {
@@ -231,7 +233,8 @@ impl Access {
         }
     }
 
-    /// Rejects a change that would leave no administrator. `after` is the changed user; `None` if removed.
+    /// Rejects a change that would leave no administrator. `after` is the user's record after the change, or `None` if
+    /// the user is being removed.
     fn check_admin_remains(&self, name: &str, after: Option<&wire::UserRecord>) -> Decision<()> {
         let manages = |user: &wire::UserRecord| !user.disabled && self.rights_of(&user.role) == Rights::ALL;
         let was = self.users.get(name).is_some_and(|user| manages(user));

@@ -1,8 +1,8 @@
 //! The audit log: what users changed, and which requests were refused.
 //!
-//! Each command of a user creates an event, whether it succeeds or not. [`wire::NoteAudit`] adds events for actions
-//! that bypass the replicated log, such as changes of files, and for requests that were refused before reaching it.
-//! Events contain names, never secrets.
+//! Every command that a user issues creates an event, whether it succeeds or not. [`wire::NoteAudit`] adds events for
+//! actions that bypass the replicated log, such as file changes, and for requests that were refused before they reached
+//! the log. Events contain names, never secrets.
 
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::command::Action;
@@ -16,7 +16,7 @@ use crate::control::limits;
 use crate::control::rights::SYSTEM;
 use crate::control::task::cut;
 
-/// Action and target of a command for the audit log; `None` if the command is not audited.
+/// The action name and the target that the audit log records for a command; `None` if the command is not audited.
 pub(super) fn audited(cluster: u64, action: &Action) -> Option<(&'static str, String)> {
     let job = |job: u64| job_name(cluster, job);
     Some(match action {
@@ -83,8 +83,8 @@ impl Access {
             Outcome::Refused(no) => no.message.clone(),
             _ => String::new(),
         };
-        // Logins have no session yet, so the system principal proposes them. Leave the user empty; `target` names who
-        // logged in.
+        // The system principal proposes logins, because the user has no session yet. Leave `user` empty in that case:
+        // `target` names who logged in.
         let user = if *cx.principal == *SYSTEM { String::new() } else { cx.principal.to_string() };
         self.note(bounded(api::AuditEvent {
             id: cx.index.saturating_mul(EVENTS_OF_A_COMMAND),
@@ -115,7 +115,7 @@ impl Access {
     }
 }
 
-/// Truncates the texts of an event to their limits.
+/// Truncates the string fields of an event to their maximum lengths.
 pub(crate) fn bounded(event: api::AuditEvent) -> api::AuditEvent {
     let short = |text| cut(text, limits::LONG_NAME_BYTES);
     api::AuditEvent {

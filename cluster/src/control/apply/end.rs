@@ -1,7 +1,7 @@
-//! How jobs end: published, failed, cancelled, and finally archived.
+//! Commands that complete, fail, cancel and archive jobs.
 //!
-//! Once a job is committing, its output is decided. It can no longer be cancelled, and fails only if the output cannot
-//! be published: commit and abort never overlap.
+//! Once a job is committing, its output is decided: the list of objects to publish is final. The job can no longer be
+//! cancelled, and fails only if the output cannot be published. So a commit never races with an abort.
 
 use std::sync::Arc;
 
@@ -65,16 +65,16 @@ impl Jobs {
         Ok(ACCEPTED)
     }
 
-    /// Ends a job, and propagates the end to its pass or its parent.
+    /// Ends a job, and also updates or ends its running pass or its parent job.
     pub(super) fn end(&mut self, cx: &mut ApplyContext, id: u64, state: JobState, error: Option<JobError>) {
         if let Some(job) = self.end_alone(cx, id, state, error) {
             self.pass_on_end(cx, &job);
         }
     }
 
-    /// Ends a job: frees the outputs that it claimed, and starts the next job of the sequence if this job completed. A
-    /// completed job keeps the claim on its own output until it is archived. Until then, a delayed publisher may still
-    /// find the source objects and write that output again.
+    /// Ends a job without affecting its pass or parent. Releases the output names that it claimed, and starts the next
+    /// job of the sequence if this job completed. A completed job keeps the claim on its own output until it is
+    /// archived, because until then a delayed publisher may still find the source objects and write that output again.
     pub(super) fn end_alone(
         &mut self,
         cx: &mut ApplyContext,
@@ -126,7 +126,7 @@ impl Jobs {
         Ok(ACCEPTED)
     }
 
-    /// Adds the row of an archived job, and drops the oldest rows beyond the limit.
+    /// Adds a job's summary row to the archive. Drops the oldest rows if the archive is full.
     pub(super) fn keep_row(&mut self, row: wire::ArchiveRecord) {
         self.archive.insert(row.id, Arc::new(row));
         while self.archive.len() > knob!(limits::ARCHIVE, 1, 4) {

@@ -1,14 +1,14 @@
-//! Applies commands to the replicated state, one after the other and identically on every master. Nothing else writes
-//! it.
+//! Applies commands to the replicated state, in log order and identically on every master. No other code writes the
+//! state.
 //!
-//! `apply` is total: an invalid command changes nothing, and its reply says why. The one exception is a command that
-//! this build does not understand. Skipping it would silently make this node differ from the other masters, so it
-//! returns [`Halt`], after which the node must exit.
+//! `apply` accepts any input: an invalid command changes nothing, and its reply says why. The one exception is a
+//! command that this build does not understand. Skipping such a command would silently make this node diverge from the
+//! other masters, so `apply` returns [`Halt`], and the node must exit.
 //!
-//! Submission is in `submit`, the passes of jobs with steps in `passes`, a change of build in `restart`, the reader of a
-//! stream in `stream`, the ends of jobs in `end`, workers in `workers`, tasks in `tasks`, users in `access`, their sessions in
-//! `sessions`, pools of workers in `pools`, and the audit log in `audit`. `restored` is not a command: it turns a backup's
-//! state into the initial state of a new cluster, before there is a log.
+//! Each submodule handles one group of commands: `submit` (new jobs), `passes` (passes of jobs with steps), `restart`
+//! (moving a job to another build), `stream` (a stream's read position), `end` (ending jobs), `workers`, `tasks`,
+//! `access` (users), `sessions`, `pools` (worker pools) and `audit` (the audit log). `restored` handles no command: it
+//! turns a backup's state into the initial state of a new cluster, before there is a log.
 
 mod access;
 mod audit;
@@ -70,7 +70,7 @@ pub enum Halt {
 pub struct Applied {
     /// Reply to the proposer.
     pub reply: wire::Reply,
-    /// Changed parts of the state, for the leader.
+    /// The parts of the state that changed. The leader uses them to update its own view.
     pub changes: Vec<Change>,
 }
 
@@ -97,17 +97,17 @@ pub(super) fn refused(code: Code, message: String, next_step: &str) -> wire::Ref
 const ACCEPTED: Outcome = Outcome::Accepted(wire::Accepted { already: false });
 const ALREADY: Outcome = Outcome::Accepted(wire::Accepted { already: true });
 
-/// The command that is being applied.
+/// Context of the command that is being applied.
 struct ApplyContext {
     index: u64,
     /// The cluster's id; 0 before the first command.
     cluster: u64,
     /// The cluster's feature level.
     level: u32,
-    /// The latest time in any command, in milliseconds since 1970.
+    /// The highest timestamp of any command so far, in milliseconds since 1970.
     now_ms: u64,
     principal: Arc<str>,
-    /// Session of the principal, and the address that the call came from.
+    /// The principal's session id. `from` is the address that the call came from.
     session: u64,
     from: Arc<str>,
     /// Whether the principal authenticated as a service account.
@@ -143,7 +143,8 @@ impl State {
         Ok(Applied { reply: wire::Reply { outcome: Some(outcome) }, changes: cx.changes })
     }
 
-    /// Dispatches a command to the part of the state that it changes. Submissions change several parts.
+    /// Dispatches a command to the part of the state that it changes. `State` handles submissions itself, because they
+    /// change several parts.
     fn act(&mut self, cx: &mut ApplyContext, action: Action) -> Decision<Outcome> {
         match action {
             Action::InitCluster(init) => Ok(self.init(&init)),

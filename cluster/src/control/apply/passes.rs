@@ -1,5 +1,6 @@
 //! Starts the passes of a job with steps. The job ends when its last pass completes, or when any pass fails. The leader
-//! chooses the passes (`control/passes.rs`), so a later release can choose differently without a new feature level.
+//! chooses the passes (`control/passes.rs`), so a later release can change how passes are chosen without needing a new
+//! feature level.
 
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ use crate::control::jobs::Jobs;
 use crate::control::spec;
 
 impl Jobs {
-    /// The latest pass of a job with steps, until it is archived.
+    /// The latest pass of a job with steps; `None` once that pass is archived.
     pub(in crate::control) fn pass_of(&self, job: &Job) -> Option<&Arc<Job>> {
         self.unarchived.get(&job.passes.as_ref()?.latest)
     }
@@ -62,7 +63,7 @@ impl Jobs {
 
     fn check_pass(&self, pass: &wire::Pass, spec: &JobSpec) -> Result<(), (Reason, wire::Refused)> {
         spec::check(spec).map_err(|refused| (Reason::Arguments, refused))?;
-        // The parent has claimed the output of the last pass.
+        // Skip the check for the last pass: it writes the parent's output, which the parent has already claimed.
         if pass.is_last { Ok(()) } else { self.check_unclaimed(spec).map_err(|refused| (Reason::Output, refused)) }
     }
 
@@ -85,7 +86,8 @@ impl Jobs {
         let mut error = job.error.as_deref().cloned();
         if let Some(error) = error.as_mut().filter(|_| job.state == JobState::Failed) {
             error.message = format!("{}: {}", pass.label, error.message);
-            // The usual advice is to debug the task or to skip bad records. Replace it, as it does not fit a pass.
+            // These errors normally advise debugging the task or skipping bad records. That advice does not apply to a
+            // pass, so replace it.
             if matches!(error.reason(), Reason::TaskFailed | Reason::BadRecord) {
                 let logs = format!("see `gristmill job logs {}`", job_name(cx.cluster, pass.parent));
                 error.next_step = format!("correct the cause and retry the job; {logs}");
@@ -94,8 +96,9 @@ impl Jobs {
         self.end(cx, pass.parent, job.state, error);
     }
 
-    /// Restarts a restored job from its first step, unless it has ended or has an unfinished pass. Without such a pass,
-    /// the old cluster may have deleted the datasets that the next pass would read.
+    /// Makes a job that was restored from a backup restart from its first step, unless the job has ended or has an
+    /// unfinished pass. If the backup was taken between two passes, the old cluster may since have deleted the datasets
+    /// that the next pass would read.
     pub(super) fn restart_passes(&mut self, id: u64) {
         let goes_on = |job: &Arc<Job>| job.has_ended() || self.pass_of(job).is_some_and(|pass| !pass.has_ended());
         let Some(job) = self.unarchived.get(&id).filter(|job| !goes_on(job)) else { return };

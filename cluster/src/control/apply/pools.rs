@@ -1,5 +1,5 @@
-//! Commands about pools of workers: settings that override a pool's file, and what the leader has learned about the
-//! pool's workers.
+//! Commands that change the records of worker pools. A record holds the users' overrides of the pool's configuration
+//! file, and the capabilities and apps that the leader has seen on the pool's workers.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::control::limits;
 use crate::control::workers::Workers;
 
 impl Workers {
-    /// Stores what the leader learned about a pool. Keeps the users' settings.
+    /// Stores the capabilities and apps that the leader found for a pool. Keeps the users' overrides.
     pub(super) fn learn_pool(&mut self, cx: &mut ApplyContext, learned: wire::PoolRecord) -> Decision<Outcome> {
         let known = self.pool(&learned.name).cloned().unwrap_or_default();
         self.put_pool(cx, wire::PoolRecord { min: known.min, max: known.max, idle_ms: known.idle_ms, ..learned })

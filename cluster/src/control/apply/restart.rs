@@ -1,7 +1,8 @@
 //! Restarts a job on another build when no worker offers the job's current build.
 //!
-//! Builds never share results, because they may encode or order keys differently. So all task results are discarded,
-//! and a job with steps restarts from its first step. The job keeps its id, its claim on the output, and its plan.
+//! Results of different builds are never mixed, because builds may encode or order keys differently. So all task
+//! results are discarded, and a job with steps restarts from its first step. The job keeps its id, its claim on the
+//! output, and its plan.
 
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ impl Jobs {
             return Err(refused(Code::Invalid, format!("job {id} cannot begin again on this build"), ""));
         }
         let pass = self.pass_of(job).filter(|pass| !pass.has_ended());
-        // A pass or a job that is committing needs no workers.
+        // A committing job or pass needs no workers, so there is no reason to restart it.
         if job.build() != from || job.has_ended() || pass.unwrap_or(job).state == JobState::Committing {
             return Ok(ALREADY);
         }

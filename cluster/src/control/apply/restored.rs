@@ -1,9 +1,10 @@
 //! Turns the state of a backup into the initial state of a new cluster.
 //!
-//! The old workers are gone, and so are the segments on their disks. A job that ended after the backup was taken is
-//! archived with the result in its stored history: its files may have been deleted, so it could not resume. Streams fail.
-//! All other jobs resume, because the files of a job's attempts stay in the store until its history is stored. This is not a
-//! command, as there is no log yet, but it uses the same functions.
+//! The old workers are gone, and so are the segments on their disks. A job that ended after the backup was taken cannot
+//! resume, because its files may have been deleted. It is archived with the result from its stored history. Streams
+//! fail. All other jobs resume: the files of a job's attempts stay in the store until the job's history is stored.
+//!
+//! Restoring is not a command, since the new cluster has no log yet, but it uses the same functions as commands do.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use crate::control::jobs::Jobs;
 use crate::control::rights::SYSTEM;
 use crate::control::state::State;
 
-/// Reason for the loss of the old workers, in the histories of jobs.
+/// The reason that job histories show for the loss of the old workers.
 const REMOVAL_REASON: &str = "the cluster was restored from a backup";
 
 /// How a job ended after the backup was taken.
@@ -32,9 +33,10 @@ pub struct Ended {
 }
 
 impl State {
-    /// Turns this state into the initial state of a new cluster. Returns the log index at which the cluster begins:
-    /// `first` or a little above. All commands of the old cluster must have had lower indices. `ended` holds the jobs
-    /// that ended after the backup was taken, including jobs that started after it.
+    /// Turns this state into the initial state of a new cluster. Returns the log index at which the new cluster begins:
+    /// `first`, plus one for each follow-up job that is started here. `first` must be higher than every log index of
+    /// the old cluster. `ended` holds the jobs that ended after the backup was taken, including jobs that also started
+    /// after it.
     pub fn begin_anew(&mut self, first: u64, now_ms: u64, ended: &BTreeMap<u64, Ended>) -> u64 {
         self.now_ms = self.now_ms.max(now_ms);
         let (cluster, now_ms, principal, from) = (self.cluster, self.now_ms, SYSTEM.into(), "".into());
@@ -56,8 +58,8 @@ impl State {
 }
 
 impl Jobs {
-    /// Archives a job that ended after the backup was taken, and the later jobs of its sequence that ended too. Starts
-    /// the first later job without a stored history.
+    /// Archives a job if it ended after the backup was taken, along with any of its follow-up jobs that also ended.
+    /// Starts the first follow-up job that has no stored history.
     fn has_ended_since(&mut self, cx: &mut ApplyContext, id: u64, ended: &BTreeMap<u64, Ended>) {
         let Some(mut found) = ended.get(&id) else { return };
         let Some(job) = self.remove(id).filter(|job| job.pass.is_none()) else { return };
@@ -74,7 +76,7 @@ impl Jobs {
                     found = following;
                 }
                 None => {
-                    // Each job needs a log index of its own as its id.
+                    // A job's id is a log index, so use up one index for each job that is started.
                     cx.index += 1;
                     return self.begin_next(cx, &job);
                 }

@@ -1,5 +1,5 @@
-//! Commands about login sessions and machine tokens. A login session is continued with refresh tokens; a machine token
-//! stays the same until it expires.
+//! Commands for login sessions and machine tokens. A client keeps using a login session by exchanging refresh tokens. A
+//! machine token stays the same until it expires.
 
 use std::sync::Arc;
 
@@ -24,12 +24,14 @@ impl Access {
     pub(super) fn open_session(&mut self, cx: &ApplyContext, open: wire::OpenSession) -> Decision<Outcome> {
         let mut session = open.session.unwrap_or_default();
         let user = self.users.get(session.user.as_str()).ok_or_else(|| no_user(&session.user))?;
-        // The user may have been disabled, or the password changed, while this password was being checked.
+        // The password was verified before this command was proposed. Since then, the user may have been disabled or
+        // the password changed.
         if user.disabled || (!session.token && user.verifier != open.verifier) {
             return Err(session_ended());
         }
         if session.token && *cx.principal != *SYSTEM {
-            // The caller's session may have ended. A machine token cannot create tokens, as they would outlive it.
+            // Only a live login session can create a machine token. If a machine token could create tokens, they could
+            // outlive it.
             let parent = self.sessions.get(&cx.session).filter(|parent| parent.user == session.user);
             if !parent.is_some_and(|parent| !parent.token && parent.expires_ms > cx.now_ms) {
                 return Err(session_ended());
@@ -72,9 +74,9 @@ impl Access {
         Ok(Outcome::Opened(cx.index))
     }
 
-    /// Exchanges a refresh token for the next one. Each token works once. The previous token works for another minute,
-    /// since the answer with the new token may have been lost. Using it later means that it was stolen, and ends the
-    /// session.
+    /// Exchanges a refresh token for the next one. Each token is meant to be used once, but the previous token still
+    /// works for a minute, because the response with the new token may have been lost. If the previous token is used
+    /// after that minute, it is assumed stolen, and the session ends.
     pub(super) fn refresh_session(&mut self, cx: &ApplyContext, refresh: wire::RefreshSession) -> Decision<Outcome> {
         let now_ms = cx.now_ms;
         let principal = self.principal(refresh.session, now_ms);

@@ -42,8 +42,8 @@ impl Jobs {
 }
 
 impl Job {
-    /// Fails if a map ran again and produced different output, while the reader may already have parts that were
-    /// computed from the old output.
+    /// Returns an error if a map ran again and produced different output, when the stream's reader may already have
+    /// received parts that were computed from the old output.
     pub(super) fn check_stream(&self, task: TaskId, done: &wire::Done) -> Result<(), JobError> {
         let before = self.task(task.stage, task.partition).and_then(|record| record.result.as_ref());
         if self.has_delivered() && before.is_some_and(|before| before.digest != *done.digest) {

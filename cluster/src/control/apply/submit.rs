@@ -1,5 +1,5 @@
-//! New jobs: submitted, retried, or started because the job before them in a sequence completed. Also stores the
-//! numbers of tasks once a job is planned.
+//! Creates jobs: on submission, on a retry, or when the previous job of a sequence completes. Also creates a job's task
+//! records once the job is planned.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use crate::control::state::State;
 use crate::control::task::TaskRecord;
 use crate::control::workers::Workers;
 
-/// Window in which a user's submissions are counted.
+/// Length of the window for a user's submission rate limit.
 const MINUTE_MS: u64 = 60_000;
 
 impl State {
@@ -65,7 +65,8 @@ impl State {
         self.jobs.keys.remember(key, Key { spec: content, job: cx.index, at_ms: cx.now_ms });
         let mut job = Job::new(cx.index, cx.principal.clone(), Arc::new(spec), cx.now_ms);
         job.retry_of = of;
-        // Below this feature level, some masters may not know the field. Leave it unset, so that all replicas agree.
+        // Below `RESTART_LEVEL`, some masters may not know `keeps_build`. Leave it unset then, so that all replicas
+        // agree.
         job.keeps_build = (names_build || job.is_stream()) && self.level >= limits::RESTART_LEVEL;
         self.jobs.enter(&job);
         self.jobs.insert(cx, job);
@@ -74,7 +75,8 @@ impl State {
 }
 
 impl Keys {
-    /// The job that was submitted earlier with this key, if any. Fails if its content was different.
+    /// The job that was submitted earlier with this idempotency key, if any. Fails if that submission had different
+    /// content.
     fn earlier_job(&self, key: Digest, content: Digest) -> Decision<Option<u64>> {
         match self.by_digest.get(&key) {
             Some(row) if row.spec == content => Ok(Some(row.job)),
@@ -88,8 +90,8 @@ impl Keys {
 }
 
 impl Workers {
-    /// Pins the app builds of a job and of the jobs after it in the sequence. Rejects an app that no worker offers now,
-    /// at submission, instead of when its turn in the sequence comes.
+    /// Pins the app builds of a job and of its follow-up jobs. If no worker offers one of the apps, the submission is
+    /// rejected right away, instead of failing later when that job starts.
     fn pin_builds(&self, level: u32, spec: &mut JobSpec) -> Decision<()> {
         self.pin_build(level, spec)?;
         spec.then.as_deref_mut().map_or(Ok(()), |then| self.pin_builds(level, then))
@@ -97,7 +99,8 @@ impl Workers {
 
     fn pin_build(&self, level: u32, spec: &mut JobSpec) -> Decision<()> {
         let mut app = spec.app.take().unwrap_or_default();
-        // The first iteration chooses the build. The later ones check that each step has workers with that build.
+        // The first iteration chooses the build. Later iterations check that workers with that build also meet each
+        // step's requirements.
         for requires in spec::requirements(spec) {
             let Some(build) = self.build_of(level, (&app.name, &app.build), requires) else {
                 let of = if app.build.is_empty() { String::new() } else { format!(" in build {}", app.build) };
@@ -134,7 +137,7 @@ impl Jobs {
         }
     }
 
-    /// Checks that no other job claims the output of a job, or of those after it in the sequence.
+    /// Checks that no other job has claimed the output of this job or of any of its follow-up jobs.
     pub(super) fn check_unclaimed(&self, spec: &JobSpec) -> Decision<()> {
         for spec in spec::sequence(spec) {
             if let Some((taken, job)) = self.overlapping(spec::output(spec)) {
@@ -159,7 +162,7 @@ impl Jobs {
         if spec.inputs.is_empty() {
             spec.inputs.push(format!("{}/", spec::output(&before.spec)));
         }
-        // The job waits if no worker offers its app at the moment.
+        // Unlike on submission, there is no check for a suitable worker. If none offers the app, the job waits.
         let mut job = Job::new(cx.index, before.principal.clone(), Arc::new(spec), cx.now_ms);
         job.keeps_build = before.keeps_build;
         self.enter(&job);
@@ -231,7 +234,7 @@ impl Access {
     }
 }
 
-/// Submissions of a user in the current minute.
+/// Number of jobs that a user has submitted in the current one-minute window.
 fn submissions(user: &wire::UserRecord, now_ms: u64) -> u32 {
     if user.minute_ms.saturating_add(MINUTE_MS) > now_ms { user.submissions } else { 0 }
 }

@@ -1,4 +1,4 @@
-//! Applies the changes of tasks that workers and the leader reported.
+//! Applies the task changes that workers and the leader report, such as a completion, a failure or lost output.
 //!
 //! The first completed attempt of a task wins. An attempt is accepted only for its own job, epoch and partition, while
 //! its worker's incarnation is alive, and only if it has not failed before. Its term does not matter: attempts that an
@@ -57,7 +57,8 @@ impl Jobs {
         let info = AttemptInfo { worker, given_ms: change.given_ms, ended_ms: cx.now_ms, backup: change.backup };
         let (was, is_wanted) = (job.state, !record.is_done() && !record.has_failed(attempt));
         let Some(job) = self.get_mut(task.job) else { return Verdict::Late };
-        // Check the counters again: the leader's check did not include results that were not yet applied.
+        // Check the counter limits again. The leader checked them before proposing, but could not include other results
+        // that were still waiting to be applied.
         if let (What::Done(done), true) = (&what, cx.level >= limits::COUNTERS_LEVEL && is_wanted)
             && let Err(error) = job.check_counters(cx.level, &done.counters).and(job.check_stream(task, done))
         {
@@ -126,7 +127,7 @@ impl Job {
         let place = if on_worker { Place::Worker(worker) } else { Place::Store };
         let mut result = task::Result { attempt, epoch: self.epoch, place, digest, done, counters, info };
         match &before {
-            // The content is the same, so reducers that read the earlier output remain valid.
+            // The map ran again and produced the same output, so reducers that read the earlier output remain valid.
             Some(before) if before.digest == digest => {
                 result = task::Result { attempt, place, info: result.info, ..task::Result::clone(before) };
             }
@@ -259,7 +260,7 @@ impl Job {
         }
     }
 
-    /// Records in the history that the other attempt of a finished task was stopped.
+    /// Records in the history that an attempt was stopped because another attempt of the same task finished first.
     fn attempt_stopped(&mut self, cx: &ApplyContext, id: TaskId, worker: Option<Arc<str>>, beside: wire::Rival) {
         let wire::Rival { given_ms, backup, .. } = beside;
         let info = AttemptInfo { worker: worker.unwrap_or_default(), given_ms, ended_ms: cx.now_ms, backup };
@@ -276,7 +277,8 @@ impl Job {
     ) -> Verdict {
         let same = |seen: &Arc<wire::Incident>| seen.attempt == Some(attempt.into());
         if let Some(at) = self.incidents.iter().rposition(same) {
-            // The reason why the worker ended may arrive later, so update the existing incident.
+            // The attempt is already in the history. Kubernetes may report later why its worker ended, so update the
+            // reason in the existing incident.
             let (known, why) = (&mut self.incidents[at], task::cut(gone.why, limits::INCIDENT_BYTES));
             if cx.level < limits::TEAMS_LEVEL || known.kind() != Incident::Gone || known.detail == why {
                 return Verdict::Repeated;

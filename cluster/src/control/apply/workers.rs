@@ -1,5 +1,6 @@
-//! Workers register, drain and are removed. An incarnation is the log index of a worker's registration. When it ends,
-//! the segments on the worker are lost to the jobs that need them.
+//! Commands that register, drain and remove workers. An incarnation is one registration of a worker, and is identified
+//! by the log index of that registration. When an incarnation ends, the segments on the worker's disk are marked as
+//! lost.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,8 +17,8 @@ use crate::control::task::cut;
 use crate::control::workers::Workers;
 
 impl Workers {
-    /// Registers a worker. Removes an earlier incarnation of the same name, since only one worker of a name can be
-    /// live.
+    /// Registers a worker. Removes any earlier incarnation with the same name, since the names of live workers are
+    /// unique.
     pub(super) fn register(
         &mut self,
         cx: &mut ApplyContext,
@@ -97,8 +98,8 @@ impl Workers {
         Ok(ACCEPTED)
     }
 
-    /// Removes an incarnation and returns the UID of its pod. Its segments are lost to the jobs that may still need
-    /// them, and `why` is recorded in the histories of these jobs.
+    /// Removes an incarnation and returns the UID of its pod. In every job that may still need segments from this
+    /// worker, marks them as lost and records `why` in the history.
     fn end(&mut self, cx: &mut ApplyContext, jobs: &mut Jobs, incarnation: u64, why: &str) -> Option<Arc<str>> {
         let info = self.remove(incarnation)?;
         cx.changes.push(Change::Worker(incarnation));
@@ -113,8 +114,8 @@ impl Jobs {
         self.unarchived.values().filter(move |job| job.maps_on(incarnation).next().is_some()).map(|job| job.id)
     }
 
-    /// Records that a worker leaves, once in the history of each affected job: the jobs in `concerned`, which run tasks
-    /// on the worker, and the jobs with segments on it.
+    /// Adds a "worker leaves" incident to the history of each affected job, unless it is already there. The affected
+    /// jobs are those in `concerned`, which run tasks on the worker, and those with segments on the worker.
     fn note_leaving(
         &mut self,
         cx: &ApplyContext,

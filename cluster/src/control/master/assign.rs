@@ -10,8 +10,8 @@ use super::scheduler::{ActiveJob, Rules, RunningAttempt};
 use crate::control::ids::{AttemptId, Stage, TaskId};
 use gristmill_engine::knob;
 
-/// Maximum assignments in one answer. Each has a spec of at most 64 KiB, so the answer stays below the message limit of
-/// 4 MiB.
+/// Maximum number of assignments in one poll answer. Each contains a job spec of up to 64 KiB, so this keeps the answer
+/// below the message limit of 4 MiB.
 const MAX_ASSIGNMENTS: usize = 48;
 
 impl Master {
@@ -24,7 +24,8 @@ impl Master {
             }
             return;
         }
-        // Give each worker one task in turn, so that tasks spread. Workers without a suitable task become idle again.
+        // Give each worker one task in turn, to spread the tasks. Workers for which no task is suitable go back into
+        // the idle set afterwards.
         let mut unsuitable = Vec::new();
         while self.scheduler.has_tasks() {
             let Some((load, id)) = self.fleet.idle.pop_first() else { break };
@@ -98,12 +99,13 @@ impl Master {
         }
     }
 
-    /// Maximum number of reducers that run while maps of their jobs are missing.
+    /// Maximum number of early reducers in the cluster. A reducer is early if it starts before all maps of its job are
+    /// done.
     pub(super) fn max_early_reducers(&self) -> u64 {
         self.fleet.slots() * self.config.early_percent / 100
     }
 
-    /// Records a running attempt that was just assigned, or that an earlier leader assigned.
+    /// Records a running attempt: either a newly assigned one, or one adopted from an earlier leader.
     pub(super) fn begin_attempt(&mut self, attempt: AttemptId, running: RunningAttempt) {
         self.fleet.begin_attempt(running.worker, attempt);
         self.scheduler.begin(attempt, running, self.now.mono);

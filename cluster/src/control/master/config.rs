@@ -10,7 +10,7 @@ use super::Backups;
 pub struct Config {
     /// A worker that has not polled for this long is declared dead.
     pub lease: Duration,
-    /// Maximum time until a poll is answered, even without news. Must be much shorter than the lease.
+    /// Maximum time that a poll is held open before it gets an empty answer. Must be much shorter than the lease.
     pub poll_wait: Duration,
     /// Interval of [`Input::Tick`](super::Input::Tick).
     pub tick: Duration,
@@ -18,7 +18,7 @@ pub struct Config {
     pub retry: Duration,
     /// Percentage of a job's maps that must be done before its reducers may start.
     pub slow_start_percent: u32,
-    /// Percentage of all slots that reducers may hold while maps of their jobs are missing.
+    /// Percentage of all slots that may go to reducers whose jobs still have unfinished maps.
     pub early_percent: u64,
     /// How long a failed task is kept away from the workers on which it failed.
     pub avoid: Duration,
@@ -27,11 +27,13 @@ pub struct Config {
     /// A job fails when an operation, such as planning or publishing, has been retried for this long. A stream fails
     /// when its reader has sent no request for this long.
     pub outage: Duration,
-    /// Interval between sweeps of the store, which delete objects that zombies left, even of jobs that ended long ago.
+    /// Interval between sweeps of the store. A sweep deletes objects that stale attempts wrote after their job had
+    /// ended, however long ago that was.
     pub sweep: Duration,
     /// Rules for backup attempts.
     pub backups: Backups,
-    /// How long a pool creates no pods after one failed. Doubles with each failure in a row, up to 32 times this value.
+    /// How long a pool stops creating pods after a pod has failed. Doubles with each consecutive failure, up to 32
+    /// times this value.
     pub pool_pause: Duration,
     /// How often to check whether all masters support a higher feature level.
     pub level_interval: Duration,

@@ -1,9 +1,10 @@
 //! Finds the tasks that kill their workers.
 //!
-//! When a worker dies, the death is recorded for every task that was running on it. After [`SUSPECT`] deaths, a task is
-//! a suspect and runs alone on a worker. Only deaths while it runs alone add to its blame, so tasks that merely shared
-//! a worker with it are not blamed. Deleting or reclaiming a worker is not a death. Kubernetes may report the cause
-//! only after the worker has left, so the leader remembers the worker's attempts for a while.
+//! When a worker dies, the death is recorded for every task that was running on it. After [`SUSPECT`] deaths, a task
+//! becomes a suspect and runs alone on a worker. Each death of a worker on which it runs alone adds to the task's blame
+//! score, and a high score fails the job. So tasks that merely shared a worker with the culprit are not blamed. A
+//! worker whose pod is deleted or preempted does not count as a death. Kubernetes may report the cause only after the
+//! worker has left, so the leader remembers the worker's attempts for a while.
 //!
 //! The counts are not replicated, so a new leader starts from 0.
 
@@ -20,21 +21,22 @@ use crate::control::history::task_name;
 use crate::control::ids::{AttemptId, TaskId};
 use crate::control::limits::{FAILURES, TEAMS_LEVEL};
 
-/// Number of deaths after which a task runs alone.
+/// Number of worker deaths after which a task must run alone on a worker.
 const SUSPECT: u32 = 2;
-/// Blame for one death. A crash of the container weighs more than silence, which may only mean a lost machine.
+/// Blame score for one death. A container crash scores higher than a worker that just stops polling (`SILENCE`), whose
+/// machine may have failed for unrelated reasons.
 pub(super) const CRASH: u32 = 2;
 pub(super) const SILENCE: u32 = 1;
-/// Total blame at which a task fails its job.
+/// Total blame score at which a task fails its job.
 const MAX_BLAME: u32 = 3 * CRASH;
 /// How long the attempts of a worker are remembered after it has left.
 const REMEMBERED: Duration = Duration::from_secs(60);
 
-/// The deaths of the workers on which one task has run.
+/// Statistics on the workers that died while running a given task.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Deaths {
     count: u32,
-    /// Total blame for the deaths that occurred while the task ran alone.
+    /// Total blame score from the deaths that occurred while the task ran alone.
     blame: u32,
     pub(super) last: Duration,
 }
@@ -59,7 +61,7 @@ pub(super) struct Departure {
 }
 
 impl Master {
-    /// Remembers the unfinished attempts of a departing worker. Call this before the attempts are given up.
+    /// Remembers the unfinished attempts of a departing worker. Must be called before `give_up` removes them.
     pub(super) fn note_departure(&mut self, id: u64, attempts: &[AttemptId]) {
         let running = attempts.iter().filter_map(|attempt| Some((*attempt, self.scheduler.attempt(*attempt)?)));
         let unfinished = running.filter(|(_, running)| !running.reported);
@@ -77,14 +79,15 @@ impl Master {
         self.departures.retain(|_, departure| self.now.mono < departure.at + knob!(REMEMBERED, 1000, 5000));
     }
 
-    /// Departed workers whose reason for leaving is not known yet. Maps the UID of each pod to the worker's
-    /// incarnation, and to whether a signal stopped the worker.
+    /// Departed workers whose reason for leaving is not known yet. The key is the pod's UID. The value is the worker's
+    /// incarnation, and whether a signal stopped the worker.
     pub(crate) fn unexplained(&self) -> BTreeMap<String, (u64, bool)> {
         let open = self.departures.iter().filter(|(_, departure)| !departure.is_explained);
         open.map(|(id, departure)| (departure.uid.clone(), (*id, departure.was_signalled))).collect()
     }
 
-    /// Records why a worker ended in the histories of the affected jobs, and blames the tasks that it was running.
+    /// Adds the reason why a worker ended to the histories of the affected jobs, and adds blame to the tasks that the
+    /// worker was running.
     pub(super) fn explain_departure(&mut self, id: u64, why: &str, blame: u32) {
         let Some(departure) = self.departures.get_mut(&id) else { return };
         departure.is_explained = true;
@@ -124,8 +127,8 @@ impl Master {
         }
     }
 
-    /// Fails the jobs whose tasks keep killing workers. Waits until the last death is in the log, because no events can
-    /// be added to the history of a failed job.
+    /// Fails the jobs whose tasks keep killing workers. Waits until the last worker death has been written to the log,
+    /// because no events can be added to the history of a failed job.
     pub(super) fn fail_killers(&mut self) {
         let recorded = Vec::from_iter(self.killers.extract_if(.., |attempt, _| !self.outbox.has_gone(*attempt)));
         recorded.into_iter().for_each(|(_, (job, error))| self.fail(job, error, false));

@@ -1,5 +1,5 @@
 //! The leader's view of the workers: leases, free slots, running attempts, and the next answer to each worker's poll.
-//! Workers on which tasks keep failing are set aside for a while.
+//! Workers on which tasks keep failing are set aside for a while, which means that they get no tasks.
 //!
 //! The replicated record of the workers is in `control/workers`.
 
@@ -16,20 +16,20 @@ use crate::control::workers::suits;
 
 /// Number of recently fetched input objects that are remembered for each worker.
 const MAX_CACHED_OBJECTS: usize = 8;
-/// Number of failures, without a success in between, after which a worker is set aside. This is the larger of two
-/// counts: tasks that failed because of the worker, and jobs with any failed task. The second one counts jobs instead
-/// of tasks, because the tasks of a broken app fail on every worker.
+/// Number of consecutive failures after which a worker is set aside. Either count may reach it: tasks that failed
+/// through the worker's fault, or distinct jobs with any failure on the worker. The latter counts jobs rather than
+/// tasks, so that one broken app, whose tasks fail everywhere, does not get healthy workers set aside.
 const FAILURES_IN_A_ROW: usize = 3;
-/// Maximum failed tasks remembered for each worker.
+/// Maximum number of failed tasks remembered for each worker.
 const MAX_FAILED_TASKS: usize = 64;
-/// How long a worker is set aside the first time. Doubles each further time.
+/// How long a worker is set aside the first time. The duration doubles with each repetition.
 const SET_ASIDE: Duration = Duration::from_secs(60);
 /// Maximum number of times that `SET_ASIDE` is doubled.
 const MAX_SET_ASIDE_DOUBLINGS: u32 = 4;
-/// Maximum number of times that the pause of a worker that caused a failure is doubled.
+/// Maximum number of times that a worker's pause is doubled. A worker is paused after each failure that it causes.
 const MAX_PAUSE_DOUBLINGS: u32 = 6;
 
-/// Maximum tasks of small jobs that a worker runs beyond its slots.
+/// Maximum number of tasks that a worker may run in excess of its slots. Only small jobs can start such tasks.
 const MAX_EXTRA_TASKS: usize = 2;
 
 /// The workers of the cluster.
@@ -44,7 +44,7 @@ pub(super) struct Fleet {
     pub(super) polled: BTreeSet<u64>,
     /// Workers whose waiting poll must be answered now.
     to_answer: BTreeSet<u64>,
-    /// Slots of all workers.
+    /// Total number of slots of all workers.
     slots: u64,
 }
 
@@ -68,11 +68,11 @@ pub(super) struct Worker {
     pub(super) has_polled: bool,
     /// Sequence number of the worker's latest poll.
     pub(super) sequence: u64,
-    /// When its waiting poll arrived; `None` if no poll waits for an answer.
+    /// When the worker's pending poll arrived; `None` if no poll is waiting for an answer.
     pub(super) waiting_since: Option<Duration>,
-    /// Attempts that the worker runs, and ended attempts that it still reports.
+    /// Attempts that are running on the worker, or whose end it has reported but the leader has not acknowledged yet.
     pub(super) attempts: BTreeSet<AttemptId>,
-    /// The next answer, as far as it is known.
+    /// The answer that is being built for the worker's current poll.
     pub(super) answer: wire::PollAnswer,
     /// How far the worker's reducers have read the list of map outputs, by job.
     pub(super) lists_read: BTreeMap<u64, wire::SegmentsKnown>,
@@ -81,11 +81,11 @@ pub(super) struct Worker {
     /// Name digests (`ids::tag`) of the dataset parts that the worker has written, most recently used first.
     pub(super) own_parts: VecDeque<u64>,
     pub(super) draining: bool,
-    /// Jobs whose tasks the worker ran when it first asked to drain.
+    /// Jobs that had tasks running on the worker when it first asked to drain.
     pub(super) jobs_before_drain: BTreeSet<u64>,
     /// Whether the worker gets no new tasks, and drains when its last task has ended.
     pub(super) retiring: bool,
-    /// Why the worker leaves or has ended, as reported by the code that manages its pod.
+    /// Why the worker is leaving or has ended, as reported by the code that manages its pod.
     pub(super) leave_reason: Option<String>,
     /// Whether the worker ended in a way that its tasks may have caused, such as running out of memory.
     pub(super) has_crashed: bool,
@@ -95,7 +95,7 @@ pub(super) struct Worker {
     pub(super) suspect: Option<AttemptId>,
     /// Segments that the leader asked the worker to upload: (job, map).
     pub(super) uploading: BTreeSet<(u64, u32)>,
-    /// Attempts in the last poll that the leader asked the worker to cancel.
+    /// Attempts that were listed in the worker's last poll, and that the leader has asked it to cancel.
     pub(super) cancelling: BTreeSet<AttemptId>,
     /// Earliest time at which the leader may propose the next command about this worker.
     pub(super) next_proposal_at: Duration,
@@ -107,7 +107,7 @@ pub(super) struct Worker {
     failed_tasks: BTreeMap<TaskId, bool>,
     set_aside_until: Duration,
     times_set_aside: u32,
-    /// Number of failures since the last success that the worker itself caused.
+    /// Number of failures that the worker itself has caused since its last success.
     own_failures: u32,
     paused_until: Duration,
 }
@@ -153,7 +153,7 @@ impl Worker {
     }
 }
 
-/// Moves a tag to the front of a list that has at most `limit` tags.
+/// Moves or inserts `tag` at the front of `tags`, and truncates the list to `limit` entries.
 fn remember(tags: &mut VecDeque<u64>, tag: u64, limit: usize) {
     tags.retain(|other| *other != tag);
     tags.push_front(tag);
@@ -165,7 +165,7 @@ impl Fleet {
         self.workers.get(&incarnation)
     }
 
-    /// A worker, for changes that do not affect whether it can take tasks. Use `update` for all other changes.
+    /// Mutable access to a worker. Use `update` instead if the change can affect whether the worker takes tasks.
     pub(super) fn get_mut(&mut self, incarnation: u64) -> Option<&mut Worker> {
         self.workers.get_mut(&incarnation)
     }
@@ -179,12 +179,12 @@ impl Fleet {
         self.workers.len()
     }
 
-    /// Slots of all workers.
+    /// Total number of slots of all workers.
     pub(super) fn slots(&self) -> u64 {
         self.slots
     }
 
-    /// Adds a newly registered worker, or updates whether a known one drains.
+    /// Adds a newly registered worker. If the worker is already known, only updates its `draining` flag.
     pub(super) fn put(&mut self, record: &wire::WorkerRecord, lease_until: Duration) {
         if let Some(worker) = self.workers.get_mut(&record.incarnation) {
             worker.draining = record.draining;
@@ -361,8 +361,8 @@ impl Fleet {
         self.update(id, now, |worker| {
             worker.failed += 1;
             if at_fault {
-                // Only pause the worker: its disk may have space again soon, or the store may become reachable, and
-                // there may be no other worker.
+                // Pause the worker only briefly: the cause, such as a full disk or an unreachable store, may clear
+                // soon, and there may be no other worker.
                 worker.paused_until = now + retry * (1 << worker.own_failures.min(knob!(MAX_PAUSE_DOUBLINGS, 3, 5)));
                 worker.own_failures += 1;
             }
@@ -381,7 +381,7 @@ impl Fleet {
         });
     }
 
-    /// Records which workers are idle. Returns the idle workers that must be drained, because they retire.
+    /// Records which workers are idle. Returns the retiring workers that have become idle, and so must be drained.
     pub(super) fn note_idle(&mut self, now: Duration) -> Vec<u64> {
         let mut retired = Vec::new();
         for (id, worker) in &mut self.workers {

@@ -8,8 +8,8 @@ use super::Master;
 
 /// Maximum number of workers to which one request for help is forwarded.
 const MAX_CALLED: usize = 256;
-/// Maximum calls for help in one answer, and maximum slow jobs read from one poll. Each call contains a spec of at most
-/// 64 KiB.
+/// Maximum number of help requests in one poll answer. Each request contains a job spec of up to 64 KiB. Also limits
+/// how many slow jobs are read from one poll.
 const MAX_CALLS: usize = 8;
 
 impl Master {

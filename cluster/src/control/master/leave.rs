@@ -1,7 +1,7 @@
-//! Workers that leave: they drain, retire, lose their lease, or their pod ends.
+//! Handles workers that leave the cluster because they drain, retire, lose their lease, or their pod ends.
 //!
-//! A draining worker gets no tasks, returns those that it runs, and uploads the segments that other workers need. Then
-//! it may end. A retiring worker finishes its tasks first.
+//! A draining worker gets no new tasks, hands its running tasks back to the leader, and uploads the segments that other
+//! workers need. Then it may exit. A retiring worker finishes its running tasks first, and then drains.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use super::pool::News;
 use crate::control::ids::{Stage, TaskId};
 use crate::control::limits;
 
-/// Maximum segments that a draining worker is asked to upload in one answer.
+/// Maximum number of segments that a draining worker is asked to upload in one answer.
 const MAX_UPLOADS: usize = 64;
 
 impl Master {
@@ -44,8 +44,8 @@ impl Master {
         }
     }
 
-    /// Stops giving tasks to a worker, and drains it when its last task has ended. So no task has to run again, not
-    /// even a task that was assigned after the worker was chosen for removal.
+    /// Stops giving tasks to a worker, and drains it when its last task has ended. This way no task has to run again,
+    /// even if it was assigned after the worker was chosen for removal.
     fn retire(&mut self, id: u64) {
         self.fleet.update(id, self.now.mono, |worker| worker.retiring = true);
         if self.fleet.get(id).is_some_and(|worker| worker.attempts.is_empty() && !worker.draining) {
@@ -53,8 +53,10 @@ impl Master {
         }
     }
 
-    /// Tells a draining worker which segments to upload, and proposes its removal once none are left. Also orders it to
-    /// drain, unless `asks` is set: the worker asked to drain itself, or this is only the check at a tick.
+    /// Tells a draining worker which segments to upload, and proposes its removal once none are left.
+    ///
+    /// `asks` is set if the worker's own poll asked to drain, and for the periodic check at each tick. If it is not
+    /// set, the next answer also orders the worker to drain.
     pub(super) fn handle_draining(&mut self, id: u64, asks: bool) {
         let Some(worker) = self.fleet.get(id) else { return };
         if !worker.draining {
@@ -73,8 +75,8 @@ impl Master {
             let drained = Action::WorkerDrained(wire::WorkerDrained { incarnation: id });
             return self.propose_about(id, drained);
         }
-        // Repeat all uploads in every answer, because an answer may be lost. But answer at once only if there are new
-        // uploads.
+        // List the pending uploads in every answer, because an answer may be lost. But answer the poll immediately only
+        // if the list has new entries.
         let uploads: BTreeSet<(u64, u32)> = needed.into_iter().take(knob!(MAX_UPLOADS, 1, 2)).collect();
         let task = |(job, partition): &(u64, u32)| {
             let job = self.state.job(*job)?;
@@ -89,7 +91,7 @@ impl Master {
         }
     }
 
-    /// Proposes a command about a worker, unless the last one was proposed a moment ago.
+    /// Proposes a command about a worker, at most once per `config.retry` for each worker.
     fn propose_about(&mut self, id: u64, action: Action) {
         let now = self.now.mono;
         let Some(worker) = self.fleet.get_mut(id).filter(|worker| now >= worker.next_proposal_at) else { return };
@@ -109,14 +111,15 @@ impl Master {
         self.propose_about(incarnation, drain);
     }
 
-    /// The command that drains a worker, with the reason and the jobs whose histories should record it.
+    /// Builds the command that drains a worker. It includes the reason, and the jobs whose histories should record the
+    /// drain.
     fn drain_command(&self, incarnation: u64) -> Action {
         let why = self.fleet.get(incarnation).and_then(|worker| worker.leave_reason.clone()).unwrap_or_default();
         let jobs = self.jobs_of(incarnation).into_iter().take(limits::DRAINED_JOBS).collect();
         Action::DrainWorker(wire::DrainWorker { incarnation, why, jobs })
     }
 
-    /// Jobs whose tasks a worker runs, or ran when it began to drain.
+    /// Jobs that have tasks running on a worker, or had when the worker began to drain.
     pub(super) fn jobs_of(&self, incarnation: u64) -> BTreeSet<u64> {
         let Some(worker) = self.fleet.get(incarnation) else { return BTreeSet::new() };
         &self.scheduler.jobs_of(&worker.attempts) | &worker.jobs_before_drain

@@ -1,5 +1,5 @@
-//! The life of a job besides its tasks: plan, publish, retire, archive. A job runs one of these operations at a time,
-//! and the state determines which.
+//! Drives the operations of a job other than its tasks: plan, publish, retire (store the history and delete scratch
+//! objects) and archive. A job runs one operation at a time, and the replicated state determines which one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,9 +55,10 @@ pub(super) struct Lifecycle {
     failures: u32,
     /// When the current operation first failed with a temporary error, and the latest such error.
     error: Option<(Duration, String)>,
-    /// The plan that was created or loaded, until the `ActiveJob` takes it.
+    /// The plan that was created or loaded. It is kept here until the `ActiveJob` takes it.
     pub(super) plan: Option<Arc<Plan>>,
-    /// The error with which the job must fail, and whether the cause is that its decided output cannot be published.
+    /// The error with which the job must fail. The flag is set if the job is committing but its output cannot be
+    /// published.
     fatal: Option<(JobError, bool)>,
     /// For a retry of a job with steps: the progress of the failed job, from which the retry resumes.
     resumed: Option<Progress>,
@@ -67,7 +68,7 @@ pub(super) struct Lifecycle {
 }
 
 impl Lifecycle {
-    /// Why the job waits; `None` unless an operation is being retried.
+    /// Why the job is waiting; `None` unless an operation is being retried.
     pub(super) fn waits_for(&self) -> Option<String> {
         self.error.as_ref().map(|(_, why)| format!("retrying: {why}"))
     }
@@ -100,7 +101,7 @@ impl Lifecycle {
     /// running, or if its retry delay has not passed.
     fn start(&mut self, job: &Job, situation: Situation, now: Duration) -> Option<Operation> {
         if job.has_ended() {
-            // Free the plan, which may list the inputs of 100,000 maps: no further operation needs it.
+            // An ended job does not need its plan. Free it, since it may list the inputs of 100,000 maps.
             self.plan = None;
         }
         let needed = self.needed(job, situation);
@@ -158,7 +159,7 @@ impl Lifecycle {
     }
 }
 
-/// Checks a new plan against the limits of jobs.
+/// Checks that a new plan is within the limits on the numbers of tasks and parts.
 fn check_plan(plan: &Plan, phase: Phase) -> Result<(), JobError> {
     let (maps, reduces) = (plan.maps.len(), plan.reduces);
     let error = |reason: Reason, message: String, next_step: &str| {
@@ -227,8 +228,8 @@ impl Master {
         self.run_next_step(job);
     }
 
-    /// Handles a failed operation of a job. A permanent error fails the job. After a temporary error, the job shows the
-    /// error, and the operation is retried for at most [`Config::outage`](super::Config::outage).
+    /// Handles a failed operation of a job. A permanent error fails the job. After a temporary error, the job's status
+    /// shows the error, and the operation is retried for at most [`Config::outage`](super::Config::outage).
     fn step_failed(&mut self, job: u64, error: EffectError, unpublishable: bool) {
         let why = match error {
             EffectError::Never(error) => return self.fail(job, error, unpublishable),

@@ -1,5 +1,5 @@
-//! Finished maps whose segments workers could not fetch. Workers repeat their reports until they get the segments or
-//! the leader marks them as lost.
+//! Tracks finished maps whose segments could not be fetched. A worker keeps reporting such segments as missing until
+//! its fetch succeeds or the leader marks them as lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,7 +13,7 @@ const MAX_MISSING: usize = 10_000;
 /// Number of workers that must report another worker's segments as missing before the leader treats them as lost.
 const WITNESSES: usize = 2;
 
-/// Reported maps, by job and number.
+/// Reports of missing segments, by (job, map).
 #[derive(Debug, Default)]
 pub(super) struct MissingSegments(BTreeMap<(u64, u32), Report>);
 
@@ -49,8 +49,9 @@ impl MissingSegments {
         }
         report.last_at = now;
         report.workers.insert(id);
-        // Believe the worker that should hold the segments at once. Any other worker may only have lost its connection
-        // to it, so wait for a report of a second worker, but at most half a lease, so that the reducer can continue.
+        // If the report comes from the worker that should hold the segments, they are lost. Any other worker may merely
+        // be unable to reach the holder, so wait for a second worker to confirm the report. Wait at most half a lease,
+        // so that the reducer is not blocked forever.
         let is_old = now >= report.first_at + lease / 2;
         let lost = place == Place::Worker(id) || report.workers.len() >= knob!(WITNESSES, 1, 1) || is_old;
         if lost {

@@ -1,16 +1,17 @@
-//! The leader: inputs and the time go in, effects come out.
+//! The leader's logic, as a state machine that takes inputs and the current time, and returns effects to carry out.
 //!
-//! A [`Master`] does no I/O and has no clock. A node creates it on becoming leader and drops it when deposed. It
-//! proposes what workers report, assigns tasks, and says what to plan, publish and retire. It is level-triggered: all
-//! it does follows from the [`State`] and the latest polls of the workers. So a lost effect is repeated, and a new
-//! leader continues where the old one stopped. Every effect may be carried out any number of times.
+//! A [`Master`] does no I/O and has no clock. A node creates it on becoming leader and drops it when deposed. It turns
+//! the workers' reports into commands for the log, assigns tasks, and requests the planning, publishing and retiring of
+//! jobs. It is level-triggered: all its actions are derived from the [`State`] and the workers' latest polls. So a lost
+//! effect is requested again, and a new leader continues where the old one stopped. Every effect is safe to carry out
+//! any number of times.
 //!
-//! The leader has four parts, each with fields of its own: the `scheduler` (active jobs and their running attempts),
-//! the `fleet` (workers, and the next answer to each), the `lifecycle` (planning, publishing and archiving of jobs),
-//! and the `outbox` (effects and proposals). The functions of [`Master`] connect them: `sync` handles changes of the
-//! state, `poll` the polls of workers, `assign` assignments, `helpers` calls for help,
-//! `leave` workers that leave, `deaths` tasks that kill them, and `timeouts` leases, delays
-//! and time limits. `queries` answers read-only queries.
+//! The leader has four parts, each with its own fields: the `scheduler` (active jobs and their running attempts), the
+//! `fleet` (workers, and the next answer to each), the `lifecycle` (planning, publishing and archiving of jobs), and
+//! the `outbox` (effects and proposals). The methods of [`Master`] connect these parts, and are grouped by module:
+//! `sync` (state changes), `poll` (workers' polls), `assign` (task assignment), `helpers` (requests for help with slow
+//! attempts), `leave` (departing workers), `deaths` (tasks that kill workers), `timeouts` (leases, delays and time
+//! limits) and `queries` (read-only queries).
 
 mod assign;
 mod config;
@@ -50,18 +51,20 @@ pub use config::Config;
 pub use queries::{ClusterMetrics, WorkerView, Workers};
 pub use scheduler::{Backups, Plan};
 
-/// A period of leadership. A node may lead the same term more than once, if it gave up in between.
+/// One uninterrupted period in which a node acts as leader. A term can have several, if the node steps down and then
+/// resumes leading without a new election.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
     pub term: u64,
     /// Number of earlier leaderships of this node in the same term.
     pub earlier: u64,
-    /// Number of attempts that it assigned during those earlier leaderships.
+    /// Number of attempts that the node assigned during those earlier leaderships.
     pub assigned_before: u64,
 }
 
 impl Leadership {
-    /// Number of a job's first list of map outputs. Differs between leaderships, so that workers notice a new list.
+    /// Initial version number of each job's list of map outputs. It differs between leaderships, so that workers notice
+    /// that the list was rebuilt and read it from the start.
     fn first_list(self) -> u64 {
         (self.term << 32) + (self.earlier << 16)
     }
@@ -74,12 +77,12 @@ impl From<u64> for Leadership {
     }
 }
 
-/// The time at which an input arrives, by two clocks.
+/// The time at which an input arrives, on both the monotonic clock and the wall clock.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Now {
     /// Monotonic, from an arbitrary start. Leases and timeouts use only this.
     pub mono: Duration,
-    /// The wall clock in milliseconds since 1970, for commands.
+    /// The wall clock in milliseconds since 1970. Used to timestamp commands.
     pub wall_ms: u64,
 }
 
@@ -103,7 +106,7 @@ pub enum Input {
         /// Sequence number of the poll.
         sequence: u64,
     },
-    /// The result of [`Effect::Plan`] or [`Effect::LoadPlan`]. The plan's object is in the store.
+    /// The result of [`Effect::Plan`] or [`Effect::LoadPlan`]. On success, the plan is already in the store.
     Planned {
         job: u64,
         /// The plan.
@@ -160,7 +163,7 @@ pub enum EffectError {
     /// A temporary error: the operation is retried.
     Later(String),
     /// A permanent error: the job fails. Publishing fails permanently only if another object already has the output's
-    /// name.
+    /// name, or if the target table rejects the commit.
     Never(JobError),
 }
 
@@ -170,10 +173,11 @@ pub enum EffectError {
 pub enum Effect {
     /// Propose a command to the log and report the outcome.
     Propose {
-        /// Ticket for [`Input::Proposed`].
+        /// Identifies the proposal. Pass it back in [`Input::Proposed`].
         ticket: u64,
         command: Box<wire::Command>,
-        /// Minimum delay before the outcome is reported, so that more changes gather in the meantime.
+        /// Minimum delay before the outcome is reported. This delays the next batch, so that it collects more task
+        /// changes.
         pause: Duration,
     },
     /// Answer a worker's poll.
@@ -187,14 +191,14 @@ pub enum Effect {
     Plan(Arc<Job>),
     /// Read a job's plan from the store.
     LoadPlan(Arc<Job>),
-    /// Find the first bad record beyond a job's limit.
+    /// Find the first bad record that exceeds the job's limit, and build the job's error from it.
     Judge(Arc<Job>),
-    /// Publish a decided output.
+    /// Publish the output of a committing job.
     Publish(Publication),
     /// Store a job's history, then delete the scratch objects of its attempts.
     Retire(Arc<Job>),
-    /// Delete what zombies wrote to the store after their jobs were retired: the objects of all jobs with ids up to
-    /// `upto`, except those in `keep`.
+    /// Delete objects that stale attempts wrote to the store after their jobs were retired. Covers the scratch objects
+    /// of all jobs with ids up to `upto`, except the jobs in `keep`.
     Sweep {
         /// The newest job whose objects may be deleted.
         upto: u64,
@@ -220,8 +224,8 @@ pub struct Master {
     missing_segments: MissingSegments,
     /// Workers that recently left with unfinished attempts, by incarnation.
     departures: BTreeMap<u64, deaths::Departure>,
-    /// Tasks that keep killing their workers. Maps the last attempt of each to its job and the error that fails the
-    /// job.
+    /// Tasks that keep killing their workers. The key is the task's last attempt. The value is the job's id and the
+    /// error with which the job will fail.
     killers: BTreeMap<AttemptId, (u64, JobError)>,
     /// Current problems of the pools of workers.
     pool_notices: Vec<pool::Notices>,
@@ -298,7 +302,7 @@ impl Master {
         self.outbox.take_effects()
     }
 
-    /// The next period of leadership, if this node leads the same term again.
+    /// The `Leadership` to use if this node leads the same term again.
     pub fn next_leadership(&self) -> Leadership {
         let Leadership { term, earlier, .. } = self.leadership;
         Leadership { term, earlier: earlier + 1, assigned_before: self.last_attempt }

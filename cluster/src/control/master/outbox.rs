@@ -1,7 +1,8 @@
-//! What the leader sends: effects for its node to carry out, among them proposals to the replicated log.
+//! Collects the effects that the leader's node must carry out, including proposals to the replicated log.
 //!
-//! Task changes are collected while a batch is in flight, and for longer if batches follow each other closely or a
-//! job has a backlog. So a busy cluster writes few log entries, and a quiet cluster has no extra delay.
+//! Task changes are proposed in batches. They accumulate while the previous batch is in flight, and for an extra pause
+//! if batches are frequent or a job has a backlog of tasks. So a busy cluster writes few log entries, and a quiet
+//! cluster has no extra delay.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -19,10 +20,10 @@ use crate::control::limits::CHANGES;
 
 /// Maximum size of a batch, in bytes. A command has at most 1 MiB.
 const BATCH_BYTES: usize = 512 << 10;
-/// Interval between batches once [`BURST`] batches have followed each other faster. A log entry costs the masters much
-/// more than the changes in it.
+/// Minimum interval between batches once the allowance of [`BURST`] quick batches is used up. Batching pays off because
+/// the fixed cost of a log entry is much higher than the cost of the changes in it.
 const BATCH_INTERVAL: Duration = Duration::from_millis(20);
-/// Maximum batches that may follow each other without a pause: enough for a few small jobs.
+/// Maximum number of batches that may be proposed without a pause between them. This is enough for a few small jobs.
 const BURST: u32 = 10;
 /// Minimum interval between batches while any job has a backlog of tasks. Other jobs' changes then wait this long too.
 const BACKLOG_INTERVAL: Duration = Duration::from_millis(100);
@@ -36,7 +37,8 @@ pub(super) struct Outbox {
     last_ticket: u64,
     /// Task changes for the next batches.
     changes: VecDeque<wire::TaskChange>,
-    /// Changes that wait or are in flight, by attempt and kind, so that repeated reports are proposed once.
+    /// Changes that are queued or in flight, by attempt and kind. Used to propose a change only once, although workers
+    /// repeat their reports.
     known: BTreeSet<(AttemptId, ChangeKind)>,
     batch_in_flight: bool,
     /// The theoretical arrival time of the next batch, at a rate of one batch per [`BATCH_INTERVAL`] (generic cell rate
@@ -53,7 +55,7 @@ enum ChangeKind {
     Gone,
 }
 
-/// The subject of a proposal.
+/// What a proposal is about.
 #[derive(Debug)]
 pub(super) enum Proposal {
     TaskChanges(Vec<wire::TaskChange>),
@@ -109,7 +111,7 @@ impl Outbox {
         self.propose_and_pause(now, Proposal::TaskChanges(changes), action, pause);
     }
 
-    /// Takes the next batch, unless one is in flight. Also returns the minimum time until the one after it.
+    /// Takes the next batch, unless one is in flight. Also returns the minimum pause before the following batch.
     fn next_batch(&mut self, now: Duration) -> Option<(Vec<wire::TaskChange>, Duration)> {
         if self.batch_in_flight || self.changes.is_empty() {
             return None;
@@ -158,7 +160,7 @@ impl Outbox {
         self.batch_in_flight = false;
         for change in batch.iter().rev() {
             if outcome == Proposed::Unknown {
-                // The change may have been applied already. Applying it again does no harm.
+                // The outcome is unknown, so propose the change again. Applying it twice does no harm.
                 self.changes.push_front(change.clone());
             } else if let Some(key) = key(change) {
                 self.known.remove(&key);

@@ -1,5 +1,5 @@
 //! Handles the polls of workers: reads their reports, and answers when there is news. Answers may be lost, so workers
-//! repeat reports until they are settled, and the leader repeats requests until the workers comply.
+//! repeat each report until the leader acknowledges it, and the leader repeats requests until the workers comply.
 
 use std::collections::BTreeSet;
 
@@ -16,11 +16,11 @@ use crate::control::job::JobState;
 use crate::control::state::Settled;
 use crate::control::task::{Place, bounded, bounded_done};
 
-/// Maximum entries of each kind that are read from a poll.
+/// Maximum number of entries of each kind that are read from a poll.
 const MAX_REPORTS: usize = 1_024;
-/// Maximum jobs with files on the worker's disk that are read from a poll.
+/// Maximum number of entries that are read from a poll's `scratch_jobs`, the jobs that have files on the worker's disk.
 const MAX_SCRATCH: usize = 10_000;
-/// Maximum locations of segments in one update.
+/// Maximum number of segment locations in one update.
 const MAX_PLACES: usize = 4_096;
 /// Maximum number of concurrent attempts of one task.
 const MAX_CONCURRENT_ATTEMPTS: usize = 2;
@@ -38,11 +38,12 @@ impl Master {
         worker.has_polled = true;
         worker.was_signalled |= poll.draining && !worker.draining;
         if poll.draining && worker.jobs_before_drain.is_empty() {
-            // The worker is returning its attempts. The reason may arrive later, so remember which jobs are affected.
+            // The worker is handing back its attempts. The reason for the drain may be reported later, so remember
+            // which jobs' histories should record it.
             worker.jobs_before_drain = self.scheduler.jobs_of(&worker.attempts);
         }
-        // Discard an answer that was not sent, because its content is computed again. Attempts that it assigned are
-        // missing from this poll, so the code below gives them up.
+        // Discard any unsent answer, because its content is recomputed. If it assigned attempts, the worker never
+        // received them. They are missing from this poll, so the code below abandons them.
         worker.answer = wire::PollAnswer::default();
         let cancelled = std::mem::take(&mut worker.cancelling);
         worker.lists_read = poll.known.iter().take(MAX_REPORTS).map(|read| (read.job, *read)).collect();
@@ -109,8 +110,8 @@ impl Master {
         if !self.adopt(id, task, attempt, epoch, (report.given_ms, report.share)) {
             let worker = self.fleet.get_mut(id)?;
             worker.cancelling.insert(attempt);
-            // Repeat the cancellation in every answer, because an answer may be lost. But only the first one is sent at
-            // once: otherwise a task that is slow to stop would make the worker poll without a pause.
+            // Repeat the cancellation in every answer, because an answer may be lost. But answer immediately only the
+            // first time. Otherwise a task that is slow to stop would make the worker poll in a busy loop.
             worker.answer.cancel.push(attempt.into());
             if !cancelled.contains(&attempt) {
                 self.fleet.answer_now(id);
@@ -124,12 +125,14 @@ impl Master {
         Some(attempt)
     }
 
-    /// Whether the attempt may continue. Takes it over if an earlier leader assigned it.
+    /// Returns whether the attempt may continue. If an earlier leader assigned the attempt, this leader starts tracking
+    /// it.
     fn adopt(&mut self, id: u64, task: TaskId, attempt: AttemptId, epoch: u32, (given_ms, share): (u64, u32)) -> bool {
         if let Some(running) = self.scheduler.attempt(attempt) {
             return running.worker == id && running.task == task && running.epoch == epoch;
         }
-        // This leader has given the attempt up, or nobody assigned it.
+        // Adopt an unknown attempt only if its id is from an earlier leadership. Otherwise this leader has abandoned
+        // the attempt, or it was never assigned.
         let is_earlier = (attempt.term, attempt.counter) <= (self.leadership.term, self.leadership.assigned_before);
         if !is_earlier || self.state.settled(task, attempt, epoch) != Settled::Open {
             return false;
@@ -145,7 +148,8 @@ impl Master {
         true
     }
 
-    /// Handles the reported end of an attempt. Returns the attempt as long as its end is not settled.
+    /// Handles a worker's report that an attempt has ended. Returns the attempt if the state has not yet accepted or
+    /// rejected its result.
     fn handle_report(&mut self, id: u64, report: &wire::TaskReport) -> Option<AttemptId> {
         let (task, attempt, epoch) = TaskId::read(report.task.as_ref()?)?;
         let end = report.end.as_ref()?;
@@ -178,8 +182,8 @@ impl Master {
             self.fail(task.job, error, false);
             return Some(attempt);
         }
-        // Truncate the report to the limits of a command. Turn an invalid success into a failure: `apply` would reject
-        // it every time, so it would never be settled.
+        // Truncate the report so that it fits into a command. Turn a success with an invalid digest into a failure:
+        // `apply` would ignore it as invalid, so the worker would repeat the report forever.
         let what = match end.clone() {
             End::Done(done) if done.digest.len() == 16 => What::Done(bounded_done(done)),
             End::Done(_) => What::Failure(wire::Failure {

@@ -1,5 +1,5 @@
-//! The leader's interface to the code that manages the pods of workers. The leader reports how many tasks wait and
-//! which workers are idle. It learns why workers leave or are missing.
+//! The leader's interface to the code that manages worker pods. The leader tells that code how many tasks are waiting
+//! and which workers are idle. In return, it is told why workers are leaving or could not be started.
 
 use std::time::Duration;
 
@@ -34,7 +34,8 @@ pub struct PodWorker {
 /// News from the code that manages the pods of workers.
 #[derive(Clone, Debug)]
 pub enum News {
-    /// A worker has ended permanently, because its pod has ended. It may have left the cluster before.
+    /// A worker's pod has ended, so the worker will not come back. The worker may already have been removed from the
+    /// cluster.
     Gone {
         incarnation: u64,
         /// Why, in at most 256 bytes.
@@ -50,7 +51,7 @@ pub enum News {
     },
     /// A worker must get no more tasks, finish its running ones, and drain.
     Retire { incarnation: u64 },
-    /// The current problems of all pools. They replace earlier ones.
+    /// The current problems of all pools. Replaces the previous list.
     Notices(Vec<Notices>),
 }
 

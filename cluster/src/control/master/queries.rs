@@ -17,7 +17,7 @@ use crate::control::state::State;
 use crate::control::task::AttemptInfo;
 use crate::control::workers::{can_serve, suits};
 
-/// Maximum notices that are shown for a job.
+/// Maximum number of notices that are shown for a job.
 const MAX_NOTICES: usize = 16;
 
 /// Metrics of a cluster.
@@ -30,7 +30,7 @@ pub struct ClusterMetrics {
     /// Tasks that could start at once if there were free slots, within the quotas of their users.
     pub waiting: u64,
     pub workers: Workers,
-    /// Slots of all workers.
+    /// Total number of slots of all workers.
     pub slots: u64,
 }
 
@@ -85,7 +85,8 @@ impl Master {
         self.scheduler.attempts().map(|(id, running)| (id, running.task, running.worker, running.progress_ppm))
     }
 
-    /// Events for the assignment of running attempts, at `from_ms` or later. The history in the state lacks them.
+    /// Assignment events of the job's running attempts, from `from_ms` on. Running attempts are not replicated, so the
+    /// history that is derived from the state lacks these events.
     pub fn assignment_events(&self, job: u64, from_ms: u64) -> Vec<JobEvent> {
         let attempts = self.scheduler.job(job).into_iter().flat_map(|job| job.all_attempts());
         let running = attempts.filter_map(|attempt| Some((attempt, self.scheduler.attempt(attempt)?)));
@@ -131,7 +132,8 @@ impl Master {
         metrics
     }
 
-    /// Name and entry count of each table in which the leader keeps data about jobs.
+    /// The name and size of each in-memory collection in which the leader keeps data about jobs. Used to check for
+    /// leaks.
     pub(crate) fn held(&self) -> Vec<(&'static str, usize)> {
         let of_workers = self.fleet.iter().map(|(_, one)| one.attempts.len() + one.lists_read.len()).sum();
         let own = [
@@ -166,7 +168,8 @@ impl Master {
         })
     }
 
-    /// Why a job waits: the error of an operation or a task that is being retried, or the reason why workers are missing.
+    /// Messages that explain why a job is waiting, such as the error of an operation or task that is being retried, or
+    /// the reason why workers are missing.
     fn notices(&self, job: u64) -> Vec<String> {
         let of_operation = self.lifecycles.get(&job).and_then(Lifecycle::waits_for);
         let retried = of_operation.into_iter().chain(self.scheduler.job(job).and_then(ActiveJob::waits_for));

@@ -26,7 +26,7 @@ impl Master {
                     jobs.insert(*job);
                 }
                 Change::Worker(worker) => self.sync_worker(*worker),
-                // The code that manages pods reads the pools from the state.
+                // Nothing to update: the code that manages pods reads the pool records directly from the state.
                 Change::Pools => {}
                 Change::Task(task) => {
                     if let Some(job) = self.state.job(task.job) {
@@ -41,8 +41,8 @@ impl Master {
         jobs.into_iter().for_each(|job| self.sync_job(job));
     }
 
-    /// Handles a change of maps or of the survey. Other tasks may be able to run now, and waiting reducers may get
-    /// their last segments.
+    /// Handles a change to a job's maps or survey. Tasks that depend on them may have become runnable, and reducers may
+    /// be waiting for the last segment locations.
     fn sync_maps(&mut self, id: u64) {
         self.scheduler.update_runnable(id, self.now.mono);
         if self.scheduler.job(id).is_some_and(|job| job.record.is_spoilt()) {
@@ -90,7 +90,7 @@ impl Master {
         self.missing_segments.forget_job(id);
     }
 
-    /// Handles a task whose record changed: cancels or settles its attempts, and queues it if necessary.
+    /// Handles a task whose record changed: cancels or acknowledges its attempts, and queues it if necessary.
     fn sync_task(&mut self, task: TaskId) {
         let Some(job) = self.scheduler.job(task.job) else { return };
         for attempt in job.attempts_of(task).to_vec() {
@@ -117,7 +117,8 @@ impl Master {
         self.end_attempt(attempt);
     }
 
-    /// Gives up an attempt that ended for an external reason, and records the reason in the history of its job.
+    /// Abandons an attempt for a reason outside of the task, such as a lost worker. Records `why` in the job's history,
+    /// and queues the task again if necessary.
     pub(super) fn give_up(&mut self, attempt: AttemptId, why: &str) {
         if let Some(running) = self.scheduler.attempt(attempt) {
             let (task, id) = (running.task.write(attempt, running.epoch), running.worker);
@@ -142,7 +143,7 @@ impl Master {
     pub(super) fn sync_worker(&mut self, id: u64) {
         if let Some(record) = self.state.worker(id) {
             self.fleet.put(record, self.now.mono + self.config.lease);
-            // Draining affects whether the worker counts as idle.
+            // A draining worker takes no tasks, so refresh its entry in the idle set.
             self.fleet.update(id, self.now.mono, |_| {});
             return self.handle_draining(id, false);
         }

@@ -1,5 +1,5 @@
-//! Handles everything that depends on time: expires leases, answers polls without news, finds stragglers for backup
-//! attempts, takes slots from reducers that wait for maps, and retries failed operations.
+//! Handles everything that depends on time: expires leases, answers polls that have waited too long, finds stragglers
+//! for backup attempts, preempts reducers that block maps, and retries failed operations.
 
 use std::time::Duration;
 
@@ -54,7 +54,7 @@ impl Master {
         if waiting_since.is_some_and(|since| now >= since + self.config.poll_wait || self.has_new_segments(id)) {
             self.fleet.answer_now(id);
         }
-        // The pause of a worker that was set aside may be over, so update whether it is idle.
+        // The worker's pause or set-aside period may have expired, so refresh its entry in the idle set.
         self.fleet.update(id, now, |_| {});
     }
 

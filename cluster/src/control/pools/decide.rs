@@ -5,8 +5,9 @@
 //! corrects lost or repeated actions. Its [`Memory`] is only used for pauses and delays, and a new leader starts with
 //! an empty one.
 //!
-//! A worker is never stopped while it works. It gets no new tasks, finishes its running ones, and uploads the segments
-//! that other workers need. Then its pod is deleted. Only pods without a worker are deleted at once.
+//! A worker is never stopped while it is running tasks. To remove a worker, the leader gives it no new tasks and lets
+//! it finish its running ones and upload the segments that other workers need. Only then is its pod deleted. Pods
+//! without a worker are deleted immediately.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,11 +22,11 @@ use crate::control::task::cut;
 
 /// A worker that ends within this time after its start is treated as a failed start.
 const MIN_UPTIME: Duration = Duration::from_secs(30);
-/// Time from the end of a pool's pause until its failures are forgotten, unless more pods fail. A worker that keeps
-/// running clears them earlier.
+/// A pool's failures are forgotten this long after its pause ends, unless more pods fail. They are forgotten sooner if
+/// a new worker stays up for `MIN_UPTIME`.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
-/// A pool without workers is stuck once a pod has been pending with a reason for this long, or once its pods have been
-/// failing for this long.
+/// A pool without workers counts as stuck after this long, if its pods keep failing or a pod stays pending with a
+/// reason such as "Unschedulable".
 const STUCK: Duration = Duration::from_secs(120);
 /// Maximum length of a reason's text, in bytes.
 const MAX_TEXT_BYTES: usize = 256;
@@ -65,11 +66,11 @@ pub enum Action {
     /// Delete this pod: its worker has ended, never registered, or has drained.
     Delete {
         name: String,
-        /// UID of the pod. Another pod of the same name is kept.
+        /// UID of the pod, so that a newer pod with the same name is not deleted by mistake.
         uid: String,
         /// The reason, in one line.
         why: String,
-        /// Whether the pod failed to start or ended by itself. Its last output is stored then.
+        /// Whether the pod failed to start or ended by itself. If so, its last log lines are saved.
         failed: bool,
         /// Delete it only if it still has no worker, as a worker may register in the meantime.
         unused: bool,
@@ -83,7 +84,7 @@ pub enum Action {
         /// Name and UID of the pod.
         pod: (String, String),
     },
-    /// Somebody else is deleting the pod of a worker, with notice.
+    /// Somebody else is deleting a worker's pod. The worker is still running, and has a grace period in which to drain.
     Leaves { incarnation: u64, why: Reason },
 }
 
@@ -91,9 +92,9 @@ pub enum Action {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PoolStatus {
     pub name: String,
-    /// Minimum number of workers in effect.
+    /// Minimum number of workers, after applying overrides.
     pub min: u32,
-    /// Maximum number of workers in effect.
+    /// Maximum number of workers, after applying overrides.
     pub max: u32,
     /// How long a worker beyond the minimum may be idle before it is drained.
     pub idle: Duration,
@@ -135,7 +136,7 @@ pub struct Memory {
 #[derive(Debug)]
 pub(super) struct Pause {
     in_a_row: u32,
-    /// Times of the first and of the last failure.
+    /// Time of the first failure. `since` is the time of the latest one.
     began: Duration,
     since: Duration,
     pub(super) until: Duration,
@@ -154,7 +155,7 @@ impl Memory {
         let new = Pause { in_a_row: 0, began: now, since: now, until: now, why: why.clone() };
         let pause = self.pauses.entry(pool.into()).or_insert(new);
         pause.since = now;
-        // Pods that were created together fail together, so count such failures once.
+        // Pods that were created together tend to fail together, so failures during a pause do not lengthen it.
         if now >= pause.until {
             let doubled = self.pause * (1 << pause.in_a_row.min(5));
             pause.until = now + doubled.max(at_least.unwrap_or_default());
@@ -163,8 +164,8 @@ impl Memory {
         pause.why = why;
     }
 
-    /// Adds the last output of a failed pod to the reason of the pool's pause, as one line, since it may be more
-    /// precise than the reason from Kubernetes. If several pods failed together, the output of the first is kept.
+    /// Appends a failed pod's last log line to the reason for the pool's pause, since the line may be more precise than
+    /// the reason from Kubernetes. If several pods failed together, keeps the line of the first.
     pub fn add_last_output(&mut self, pool: &str, line: &str) {
         const PREFIX: &str = "its last log line: ";
         if let Some(pause) = self.pauses.get_mut(pool).filter(|pause| !pause.why.text.contains(PREFIX)) {
@@ -176,8 +177,8 @@ impl Memory {
 }
 
 impl Memory {
-    /// Whether an action is due. A deletion without effect is repeated with growing delays. Only the first attempt is
-    /// reported as a failure.
+    /// Whether to carry out an action now. If a pod still exists after being deleted, the deletion is repeated with
+    /// exponential backoff. Only the first deletion keeps the `failed` flag.
     fn is_due(&mut self, action: &mut Action, now: Duration) -> bool {
         let Action::Delete { uid, failed, .. } = action else { return true };
         let (times, next) = self.deleted.entry(uid.clone()).or_insert((0, now));
@@ -329,7 +330,8 @@ fn fate(
     if worker.is_some_and(|worker| worker.draining) {
         return Some(Fate::Draining);
     }
-    // A registered worker may lose its connection for a while, so measure from its last poll.
+    // If the pod once had a registered worker, the worker may only be disconnected for a while. Measure the timeout
+    // from when the worker was last seen, instead of from the pod's start.
     if worker.is_none() && silent.unwrap_or(age) >= pool.start_within {
         let why = pod.reason.as_ref().map_or_else(|| "unknown reason".to_string(), Reason::to_string);
         let seconds = pool.start_within.as_secs();

@@ -1,9 +1,9 @@
-//! Pools of workers, which the leader scales with the load: their settings and their pods.
+//! Settings and pods of worker pools. The leader scales each pool with the load.
 //!
-//! Each worker of a pool runs in a pod. The pod's name is derived from pool, generation and index. So creating the same
-//! pod twice has no effect, and two masters that both believe they lead create no more pods than one. A pod records the
-//! term of the leader that created it. `decide` and, for one pool, `plan` choose the actions, without side effects.
-//! `node/master/pools/` carries them out, through the interface in `node/pods.rs`.
+//! Each worker of a pool runs in a pod. The pod's name is derived from its pool, generation and index, so creating the
+//! same pod twice has no effect, even if two masters both believe that they lead. A pod records the term of the leader
+//! that created it. `decide` chooses the actions for all pools, and calls `plan` for each pool. Neither has side
+//! effects: `node/master/pools/` carries the actions out, through the interface in `node/pods.rs`.
 
 pub mod decide;
 mod plan;
@@ -34,11 +34,12 @@ pub struct Pool {
     pub slots: u32,
     /// Capabilities of its workers.
     pub capabilities: Vec<String>,
-    /// Changes whenever other settings in the file change. Idle pods of another generation are replaced.
+    /// Identifies the version of the pod configuration in the pool's file. Idle pods of another generation are
+    /// replaced.
     pub generation: u32,
     /// Of the pools that can run a task, the one with the highest priority grows first.
     pub priority: i32,
-    /// Whether its workers may run the programs of jobs.
+    /// Whether the pool's workers may run user code in subprocesses (`--processes`).
     pub runs_programs: bool,
 }
 
@@ -53,7 +54,7 @@ pub(crate) fn is_program(app: &str) -> bool {
     PROGRAMS.contains(&app)
 }
 
-/// Identifies a pod of a pool. There is at most one such pod at a time.
+/// A position for one pod in a pool. At most one pod occupies a seat at a time.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Seat {
     pub pool: String,
@@ -79,7 +80,7 @@ pub struct Pod {
     pub phase: Phase,
     /// Whether it is being deleted or is about to be.
     pub leaving: bool,
-    /// Why it waits, leaves or has ended, if known.
+    /// Why the pod is pending, is being deleted or has ended, if known.
     pub reason: Option<Reason>,
 }
 
@@ -95,9 +96,10 @@ pub enum Phase {
 }
 
 impl Pod {
-    /// Whether the pod's status gives no reason besides an exit code. A pod that was evicted for its disk usage can
-    /// look like this: permanently if the worker exited with 0
-    /// (<https://github.com/kubernetes/kubernetes/issues/120182>), and briefly if the worker was killed.
+    /// Whether the pod's status gives no reason besides an exit code. This can hide an eviction for disk usage. If the
+    /// evicted worker exited with 0, the status never shows the eviction
+    /// (<https://github.com/kubernetes/kubernetes/issues/120182>). If the worker was killed, the status shows it after
+    /// a short delay.
     pub(crate) fn has_only_exited(&self) -> bool {
         !self.leaving && self.reason.as_ref().is_some_and(|reason| matches!(&*reason.word, "Completed" | "Error"))
     }

@@ -15,10 +15,11 @@ use crate::control::workers::can_serve;
 /// Idle time after which a worker of an older generation is removed, unless the pool's own limit is shorter. The worker
 /// is not removed at once, because it may be the only one with the build that submitted jobs need.
 const OUTDATED_IDLE: Duration = Duration::from_secs(10);
-/// Maximum notices that are shown for a pool.
+/// Maximum number of notices that are shown for a pool.
 const MAX_NOTICES: usize = 16;
 
-/// Sorts pools by priority, and then by number of capabilities, to keep more capable workers free for the jobs that need them.
+/// Sorts pools by descending priority. Among equal priorities, pools with fewer capabilities come first, which keeps
+/// more capable workers free for the jobs that need them.
 pub(super) fn by_preference(pools: &[Pool]) -> Vec<&Pool> {
     let mut sorted: Vec<&Pool> = pools.iter().collect();
     sorted.sort_by_key(|pool| (std::cmp::Reverse(pool.priority), pool.capabilities.len(), &pool.name));
@@ -91,7 +92,7 @@ impl Plan<'_> {
     pub(super) fn actions(&self, memory: &Memory) -> Vec<Action> {
         let outdated = |member: &&PodAndWorker<'_>| member.seat.generation != self.pool.generation;
         let count = self.pods.len() as u32;
-        // Outdated pods are replaced one at a time: allow one extra pod as a successor.
+        // Pods of an older generation are replaced one at a time, so allow one extra pod for the replacement.
         let spare = u32::from(self.pods.iter().any(|member| outdated(&member)));
         let goal = self.status.wanted + spare.min(self.status.wanted);
         if count < goal {
@@ -99,8 +100,8 @@ impl Plan<'_> {
         }
         let successors_ready =
             self.pods.iter().filter(|member| !outdated(member)).all(|member| member.worker.is_some());
-        // A successor that has not started yet is not surplus: the pod that it replaces stays until the successor's
-        // worker has registered.
+        // Do not count the replacement pod as surplus until its worker has registered. That keeps the outdated pod
+        // running in the meantime.
         let coming = if successors_ready { 0 } else { spare };
         let mut surplus = (count - self.status.wanted).saturating_sub(coming);
         let above_max = count.saturating_sub(self.status.max + spare);
@@ -113,7 +114,8 @@ impl Plan<'_> {
                 break;
             }
             let must = (actions.len() as u32) < above_max;
-            // A successor stays as long as the worker that it replaces. Otherwise it would be created again at once.
+            // Keep the replacement pod while the outdated pod still exists. If it were removed, the next round would
+            // just create it again.
             if !must && !outdated(&member) && count - actions.len() as u32 <= goal {
                 continue;
             }

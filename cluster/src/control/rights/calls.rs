@@ -30,8 +30,8 @@ pub const CALLS: &[(&str, Needs)] = &[
     ("gristmill.v1.Data/Put", Needs::Own(Right::DataWrite, Right::DataWriteAny)),
     ("gristmill.v1.Data/Get", Needs::Own(Right::DataRead, Right::DataReadAny)),
     ("gristmill.v1.Data/Remove", Needs::Own(Right::DataWrite, Right::DataWriteAny)),
-    // No further check is needed: whoever knows a file's digest has the file, or got the digest from somebody who has
-    // it.
+    // This call needs no ownership check: a caller who knows a file's digest either has the file, or got the digest
+    // from somebody who has it.
     ("gristmill.v1.Apps/Missing", Needs::Own(Right::JobsSubmit, Right::AppsPush)),
     ("gristmill.v1.Apps/PutFile", Needs::Own(Right::JobsSubmit, Right::AppsPush)),
     ("gristmill.v1.Apps/GetFile", Needs::Own(Right::AppsRead, Right::AppsReadAny)),

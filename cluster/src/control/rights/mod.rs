@@ -1,8 +1,8 @@
-//! Access control: rights, roles, the requirements of each call, and the function that decides.
+//! Access control: rights, roles, the requirements of each call, and the authorization check.
 //!
-//! A right is a verb on a kind of resource, such as `jobs.cancel`. It applies to the user's own resources; with the
-//! suffix `.any`, to the resources of all users. [`CALLS`] lists every call of every service; calls that are not listed
-//! are denied to everybody. `docs/reference/rights.md` is generated from this code.
+//! A right allows one action on one kind of resource, such as `jobs.cancel`. It applies to the user's own resources.
+//! The same right with the suffix `.any` applies to the resources of all users. [`CALLS`] lists every call of every
+//! service; calls that are not listed are denied to everybody. `docs/reference/rights.md` is generated from this code.
 
 mod calls;
 
@@ -161,7 +161,7 @@ pub const SHARED: &str = "shared/";
 pub struct Principal {
     /// Name of the user.
     pub name: Arc<str>,
-    /// Role of the machine token if it has one, else of the user; empty: none.
+    /// The machine token's role if it has one, otherwise the user's role. Empty if there is no role.
     pub role: Arc<str>,
     /// What the caller may do.
     pub rights: Rights,
@@ -169,7 +169,7 @@ pub struct Principal {
     pub session: u64,
     /// The caller's service account, as NAMESPACE/NAME; empty if the caller did not authenticate as one.
     pub account: Arc<str>,
-    /// Prefix of the names of all files that the user owns; empty: none.
+    /// Name prefix of all files that the user owns. Empty if the user owns no files.
     pub prefix: Arc<str>,
     /// Whether the user must change the password before any other call.
     pub must_change: bool,
@@ -250,10 +250,10 @@ pub enum Needs {
     Token,
     /// This right.
     Right(Right),
-    /// The first right for the caller's own resources, the second for the resources of other users. The code that looks
-    /// up the resource checks its owner.
+    /// Requires the first right for the caller's own resources, and the second for those of other users. Ownership is
+    /// checked later, by the code that looks up the resource.
     Own(Right, Right),
-    /// A valid token for the caller's own resources, this right for the resources of other users.
+    /// Requires only a valid token for the caller's own resources, and this right for those of other users.
     Self_(Right),
     /// The caller is a master.
     Master,
@@ -272,8 +272,8 @@ pub enum Denial {
     Unknown,
     /// The password must be changed first.
     Password,
-    /// The caller lacks the first right. If there is a second right, it would also allow the call, and is required for
-    /// resources of other users.
+    /// The caller lacks the first right. The second right, if present, is the alternative that also covers other users'
+    /// resources. Either right would allow the call.
     Right(Right, Option<Right>),
     /// Only these nodes may make the call.
     Nodes { masters: bool, workers: bool },

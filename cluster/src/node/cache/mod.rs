@@ -1,12 +1,13 @@
-//! Cache of store objects, and of ranges of them, on a worker's scratch disk. Each is fetched once for all attempts that
-//! read it.
+//! Caches store objects, or byte ranges of them, on a worker's scratch disk. Each entry is fetched once and shared by
+//! all attempts that read it.
 //!
 //! An entry is identified by name, version and range, so it is never out of date. Attempts wait for an entry that is
 //! already being fetched. If space is needed, unused entries are removed, least recently used first. Entries in use stay,
 //! even beyond the limit.
 //!
-//! The cache also keeps the dataset parts that this worker writes, so that the next step need not fetch them. Another
-//! attempt may have won, so such a part is used only if its checksum matches the dataset's manifest.
+//! The cache also keeps the dataset parts that this worker writes, so that the next step need not fetch them. The
+//! published part may come from another attempt of the same task, so such a part is used only if its checksum matches
+//! the dataset's manifest.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -28,7 +29,7 @@ use crate::store::{Error, Kind};
 use gristmill_engine::output::commit::{Manifest, SUCCESS};
 use gristmill_engine::scratch::{self, Mapping, Scratch};
 
-/// Maximum cached objects. Each takes one memory mapping, and Linux allows 65,530 mappings per process.
+/// Maximum number of cached objects. Each takes one memory mapping, and Linux allows 65,530 mappings per process.
 const MAX_OBJECTS: usize = 10_000;
 
 /// Name and version of an object, and start and end of a range. A part that this worker wrote has no version until its
@@ -39,7 +40,8 @@ type Key = (String, Option<String>, (u64, u64));
 pub(crate) struct Cache<Rt: AsyncRuntime> {
     /// Maximum size of all entries, in bytes. Entries in use may exceed it.
     limit: u64,
-    /// The latest result of [`Cache::disk_share`], in bytes. A fetch evicts unused entries to stay within this limit too.
+    /// The latest result of [`Cache::disk_share`], in bytes. A fetch evicts unused entries to stay within both this
+    /// value and `limit`.
     disk_share: AtomicU64,
     kept: Mutex<Entries>,
     /// Raised when a fetch has succeeded or failed.
@@ -49,19 +51,21 @@ pub(crate) struct Cache<Rt: AsyncRuntime> {
 #[derive(Default)]
 struct Entries {
     entries: BTreeMap<Key, Entry>,
-    /// Counter that orders uses for eviction and gives each file a unique name.
+    /// Logical clock. It timestamps each use for LRU eviction, and gives each file a unique name.
     clock: u64,
 }
 
 struct Entry {
-    /// `None` for a part that this worker wrote: its attempt unlinks the file, and dropping the mapping frees the space.
+    /// Name of the cache file. `None` for a part that this worker wrote: the attempt unlinks that file itself, and
+    /// dropping the mapping frees the space.
     file: Option<String>,
     used: u64,
     /// `None` while the object is being fetched.
     mapping: Option<Arc<Counted>>,
 }
 
-/// A mapping with its own reference count, because scratch may hold references to the inner mapping.
+/// Wraps a mapping in a separate `Arc`, whose count shows whether any attempt uses the entry. The count of the inner
+/// `Arc` would not, because the scratch implementation may hold references to it too.
 struct Counted(Arc<dyn Mapping>);
 
 impl Mapping for Counted {
@@ -167,7 +171,8 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
         }
     }
 
-    /// Verifies this worker's copy of a part against the manifest. A matching copy is cached under `key`; any other is dropped.
+    /// Checks this worker's own copy of a part against the manifest. Caches it under `key` if the checksums match, and
+    /// drops it otherwise.
     async fn check_own_part<E: Env<Rt = Rt>>(&self, env: &E, key: &Key) {
         let unchecked = (key.0.clone(), None, key.2);
         let Some(part) = self.lock().entries.get(&unchecked).and_then(|entry| entry.mapping.clone()) else { return };
@@ -184,8 +189,8 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
         }
     }
 
-    /// Maximum disk space for inputs, in bytes: half the sum of the cache's size and the free space. The other half is
-    /// for the output of tasks.
+    /// Maximum disk space for cached inputs, in bytes: (cache size + free space) / 2. The other half is left for the
+    /// output of tasks.
     pub(crate) async fn disk_share<E: Env<Rt = Rt>>(&self, env: &E) -> u64 {
         let scratch = env.scratch().clone();
         let free = env.blocking(move || scratch.free()).await.flatten();
@@ -213,8 +218,8 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
         has_freed
     }
 
-    /// Removes the entries whose object names `selects` accepts, except entries that are being fetched. Attempts keep
-    /// their mappings.
+    /// Removes the entries whose object names `selects` accepts, except entries that are being fetched. Mappings that
+    /// attempts already hold stay valid.
     pub(crate) async fn forget<E: Env<Rt = Rt>>(&self, env: &E, selects: impl Fn(&str) -> bool) {
         let is_selected = |key: &Key, entry: &mut Entry| entry.mapping.is_some() && selects(&key.0);
         let entries = Vec::from_iter(self.lock().entries.extract_if(.., is_selected));
@@ -260,7 +265,7 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
         };
         remove(env, room).await;
         match self.fetch(env, object, &fetching).await {
-            // The disk may be full of unused entries.
+            // Unused entries may be filling the disk. Remove them and try once more.
             Err(e) if matches!(e.kind, Kind::Scratch | Kind::Denied) && self.remove_unused(env).await => {
                 self.fetch(env, object, &fetching).await
             }
@@ -286,7 +291,7 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
     }
 }
 
-/// The CRC-32C of a part, from the manifest beside it.
+/// Reads a part's CRC-32C from the manifest in the same folder.
 async fn published_checksum<E: Env>(env: &E, name: &str) -> Option<u32> {
     let (folder, file) = name.rsplit_once('/')?;
     let manifest = objects::whole(env, &format!("{folder}/{SUCCESS}")).await.ok()?;
@@ -300,8 +305,8 @@ async fn write<E: Env>(
     (start, end): (u64, u64),
     file: &str,
 ) -> Result<Arc<dyn Mapping>, Error> {
-    // An input that exceeds this worker's scratch limit would exceed that of the other workers too, so report `Denied`
-    // instead of a disk failure.
+    // An input that exceeds this worker's scratch limit would exceed it on the other workers too. Report `Denied`
+    // rather than a disk failure, so that the error counts against the task instead of this worker.
     let is_beyond_limit = |e: &scratch::Error| e.source.kind() == std::io::ErrorKind::FileTooLarge;
     let on_scratch = |e| Error::new(if is_beyond_limit(&e) { Kind::Denied } else { Kind::Scratch }, e.to_string());
     let mut spool = Spool::create(env, file.to_string()).await.map_err(on_scratch)?;

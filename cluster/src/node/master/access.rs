@@ -1,5 +1,5 @@
-//! Login, logout, registration and password changes by users themselves: `gristmill.v1.Access`, independent of the
-//! transport.
+//! Implements `gristmill.v1.Access`, independent of the transport: login, logout, self-registration, and changing one's
+//! own password.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ pub(super) fn unexpected_reply() -> ApiError {
 }
 
 impl<E: MasterEnv> Inner<E> {
-    /// Checks the password of a user who may log in.
+    /// Checks a user's password. Also fails if the user does not exist or is disabled.
     async fn check_password(
         &self,
         name: &str,
@@ -74,7 +74,7 @@ impl<E: MasterEnv> MasterNode<E> {
         if name.len() > SHORT_NAME_BYTES || password.expose().len() > *BYTES.end() {
             return Err(wrong_password());
         }
-        // Check the limit of failed logins first, because the steps below also put load on other masters.
+        // Check the rate limit first, because the steps below contact the other masters.
         inner.passwords.check_attempts(&name, from)?;
         self.confirm().await?;
         let user = match inner.check_password(&name, from, password.clone()).await {
@@ -126,7 +126,8 @@ impl<E: MasterEnv> MasterNode<E> {
         let ended = || refused(Code::Unauthenticated, "the session has ended", "log in again");
         let (session, digest) = random_token::read(random_token::Kind::Refresh, shown.expose()).ok_or_else(ended)?;
         self.confirm().await?;
-        // Reject a token that is neither the current nor the previous one before it costs a log entry.
+        // Reject a token that is neither the current nor the previous one here, so that invalid tokens do not create
+        // log entries.
         let known = self.inner.log.read_stale(|replica| replica.state.access().session(session).cloned());
         let known = known
             .filter(|known| random_token::same(&known.secret, &digest) || random_token::same(&known.before, &digest));
@@ -245,7 +246,8 @@ impl<E: MasterEnv> MasterNode<E> {
     ) -> Result<api::RegisterResponse, ApiError> {
         let (name, password) = (request.user, Secret::from(request.password));
         self.confirm().await?;
-        // Count each registration as a failed login, so that nobody can probe for names or fill the state.
+        // Rate-limit registrations like failed logins, so that nobody can probe for existing names or flood the state
+        // with users.
         self.inner.passwords.begin_attempt(&format!(" registers from {from}"), from)?;
         if !self.inner.log.read_stale(|replica| replica.state.access().registration()) {
             return Err(refused(Code::Denied, "registration is disabled", "ask an administrator for a user"));

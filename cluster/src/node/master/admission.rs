@@ -12,8 +12,8 @@ use crate::store::{Error, Kind, Name, Pattern, Store as _, literally};
 
 impl<E: MasterEnv> MasterNode<E> {
     /// Rejects a job whose inputs are missing or forbidden, or whose output exists. Other store errors are ignored
-    /// here, because planning or publishing reports them. Publishing also reports an output folder whose parent is an
-    /// object.
+    /// here, because planning or publishing reports them. The same goes for an output folder whose parent is an object,
+    /// which only publishing detects.
     pub(super) async fn check_store(&self, job: &api::JobSpec) -> Result<(), ApiError> {
         for (n, input) in job.inputs.iter().enumerate() {
             let hidden = job.input_names.get(n).map_or(Hidden::Hadoop, |name| Hidden::of_input(name));
@@ -34,7 +34,8 @@ impl<E: MasterEnv> MasterNode<E> {
             }
         }
         let steps = Steps::of(job).unwrap_or_default();
-        // A table is checked when the job is planned, because its manifest may be large.
+        // Skip the output check for a job that appends to a table. The table's manifest may be large, so it is checked
+        // during planning.
         let own = (!crate::control::spec::appends(job)).then(|| job.output.clone());
         for output in Vec::from_iter(steps.iter().flat_map(Steps::kept).chain(own)) {
             let Ok(name) = Name::new(output.as_str()) else { continue };
@@ -55,7 +56,7 @@ impl<E: MasterEnv> MasterNode<E> {
     /// Whether an input matches any object. Lists only one page, and assumes a match if there are more pages.
     async fn is_there(&self, input: &str, hidden: Hidden) -> Result<bool, Error> {
         let store = self.inner.env.store();
-        // `may_run` has rejected invalid patterns.
+        // `may_run` has already rejected invalid patterns.
         let Ok(named) = Pattern::new(input) else { return Ok(true) };
         if let Ok(name) = Name::new(input)
             && literally(input, store.head(&name).await)?.is_some()
@@ -73,7 +74,7 @@ impl<E: MasterEnv> MasterNode<E> {
     async fn has_input(&self, named: &Pattern, hidden: Hidden) -> Result<bool, Error> {
         let store = self.inner.env.store();
         let page = store.list(named.prefix(), None).await?;
-        // Keys that are not valid names are reported when the job is planned.
+        // Count keys that are not valid object names as matches. Planning reports an error for them.
         Ok(page.more || !page.left_out.is_empty() || page.objects.iter().any(|(name, _)| named.selects(name, hidden)))
     }
 }

@@ -164,8 +164,8 @@ impl<E: MasterEnv> MasterNode<E> {
         Ok(self.archived_history(job, number).await?.status.unwrap_or_default())
     }
 
-    /// Confirms with a quorum that this node leads, and updates the leader's view with every command acknowledged
-    /// before this call.
+    /// Confirms with a quorum that this node is the leader, and brings its in-memory view up to date with every command
+    /// acknowledged before this call.
     pub(super) async fn confirm(&self) -> Result<(), ApiError> {
         self.inner.log.led(knob!(ELECTION_WAIT, 0, 1000)).await;
         match self.inner.log.read(|_| ()).await {
@@ -180,7 +180,7 @@ impl<E: MasterEnv> MasterNode<E> {
         }
     }
 
-    /// Digests of the app files that unfinished jobs need, including the later jobs of their sequences.
+    /// Digests of the app files that unfinished jobs need, including those of their follow-up jobs.
     ///
     /// # Errors
     /// Fails if this master does not lead.
@@ -244,8 +244,8 @@ impl<E: MasterEnv> MasterNode<E> {
         }
     }
 
-    /// Waits until this master has applied the end of a job, whether it leads or not. Waits for ever for a job that it
-    /// does not know.
+    /// Waits until this master, whether leader or follower, has applied the command that ends a job. Waits forever if
+    /// the job is unknown.
     pub async fn ended(&self, job: &str) {
         let mut applied = self.inner.changes.signal.listen();
         let has_ended = |number: u64| {
@@ -277,7 +277,7 @@ impl<E: MasterEnv> MasterNode<E> {
         }
     }
 
-    /// The status of a job. Fails unless `who` may cancel and retry it.
+    /// Returns the status of a job, if `who` is allowed to cancel and retry the job.
     pub(super) async fn changeable(&self, who: &Principal, job: &str) -> Result<api::JobStatus, ApiError> {
         self.confirm().await?;
         let status = self.status_of(job).await?;

@@ -1,4 +1,4 @@
-//! The audit log. Masters send events to the leader: rejected calls, and actions that do not go through the replicated
+//! The audit log. Each master sends the leader events for rejected calls and for actions that bypass the replicated
 //! log. The leader adds the events to the state, and moves the oldest ones to the store.
 
 use std::collections::VecDeque;
@@ -23,7 +23,7 @@ use crate::node::objects;
 use crate::node::rpc::{CallError, Method, Net as _};
 use crate::store::{self, Kind};
 
-/// Maximum events in one command. An event has at most 2 KiB, and a command at most 1 MiB.
+/// Maximum number of events in one command. An event takes at most 2 KiB, and a command may take at most 1 MiB.
 const MAX_BATCH: usize = 400;
 /// Timeout of a call to the leader.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -80,7 +80,8 @@ impl<E: MasterEnv> MasterNode<E> {
     /// Adds an audit event for a rejected call.
     pub fn refusal(&self, user: &str, session: &str, from: &str, action: &str, target: &str, why: &ApiError) {
         let why = match why {
-            // These errors are not rejections: another master answers, or the caller retries.
+            // Do not audit these errors. They are not rejections: the call is forwarded to another master, or the
+            // caller retries it.
             ApiError::NotLeader { .. } | ApiError::Refused { code: Code::Unavailable | Code::Unknown, .. } => return,
             ApiError::Refused { message, .. } => message.clone(),
         };
@@ -107,7 +108,7 @@ impl<E: MasterEnv> MasterNode<E> {
         self.inner.record_event(api::AuditEvent { user, session, from, action, target, ..Default::default() });
     }
 
-    /// Adds the events of another master to the replicated log.
+    /// Receives audit events from another master, and adds them to the replicated log.
     ///
     /// # Errors
     /// Fails if this master does not lead or the outcome is unknown.
@@ -187,7 +188,7 @@ impl<E: MasterEnv> Inner<E> {
         let name = format!("{}{upto:020}", commit::audit(state.cluster()));
         let file = Arc::new(wire::AuditFile { events }.encode_to_vec());
         match objects::put(&self.env, &name, file).await {
-            // If this fails, the next round finds the file in the store.
+            // If the proposal fails, the next round repeats the upload, finds that the file exists, and proposes again.
             Ok(()) => drop(self.propose(&Principal::system(), Action::ArchiveAudit(wire::ArchiveAudit { upto })).await),
             Err(e) => self.env.note(Note::Trouble { what: format!("cannot move the audit log to the store: {e}") }),
         }

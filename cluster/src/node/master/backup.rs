@@ -25,13 +25,14 @@ const NAME_BYTES: usize = 64;
 /// Length of the digest at the end of a backup, in bytes.
 const DIGEST_BYTES: u64 = 32;
 
-/// The time in a backup's generated name, in UTC: `20260213T101500.123Z`. Such names sort by time.
+/// Formats the timestamp for a generated backup name, in UTC, such as `20260213T101500.123Z`. Names in this format sort
+/// by time.
 fn stamp(ms: u64) -> String {
     let time = i64::try_from(ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
     time.unwrap_or(jiff::Timestamp::MAX).strftime("%Y%m%dT%H%M%S%.3fZ").to_string()
 }
 
-/// Whether a backup's name was generated: a timestamp and the last applied log index.
+/// Whether a backup's name has the generated form: a timestamp followed by the last applied log index.
 fn is_timed(name: &str) -> bool {
     let shape = |(at, c): (usize, char)| match at {
         8 => c == 'T',
@@ -129,7 +130,8 @@ impl<E: MasterEnv> MasterNode<E> {
         // Remove the scratch files of an earlier backup that was aborted.
         spool::remove(&inner.env, SCRATCH.into()).await.map_err(|e| unavailable(&e))?;
         let (scratch, head) = (inner.env.scratch().clone(), info.clone());
-        // Writing continues if the caller gives up, so hold the permit until it has ended.
+        // The write continues even if the caller is cancelled, so move the permit into the closure to hold it until the
+        // write ends.
         let write = move || (write(&*scratch, &format!("{SCRATCH}taken"), &head, &state), permit);
         let written = inner.env.blocking(write).boxed().await;
         let (file, _permit) = written.ok_or_else(|| unavailable(&"writing it to disk panicked"))?;
@@ -200,7 +202,8 @@ impl<E: MasterEnv> Inner<E> {
         Ok(meta.len == len && bytes.ends_with(&end))
     }
 
-    /// Deletes old backups with generated names. Keeps `keep` backups: `taken` and the newest others.
+    /// Deletes old backups that have generated names. Keeps the backup `taken`, and the newest `keep - 1` of the
+    /// others.
     async fn remove_older(&self, cluster: u64, taken: &Name, keep: u32) -> Result<(), store::Error> {
         let folder = backup::folder(cluster);
         let mut found = patiently::<E::Rt, _, _>(|| store::list_all(self.env.store(), &folder)).await?;

@@ -18,7 +18,7 @@ use crate::node::env::Note;
 
 /// Interval at which a master checks the accounts, and sends and archives audit events.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// Maximum files of audit events that are moved to the store in one round.
+/// Maximum number of audit files that are written to the store in one round.
 const MAX_AUDIT_FILES: usize = 8;
 /// Name of the first user.
 const FIRST_USER: &str = "admin";
@@ -43,7 +43,7 @@ impl<E: MasterEnv> Inner<E> {
             if self.options.accounts.first && !self.state().access().has_administrator() {
                 self.create_first_user().await;
             }
-            // A cluster that did not require logins before may have users but no signing key.
+            // A cluster that previously ran without logins may have users but no signing key.
             if self.options.accounts.first && self.state().access().signing_key().is_none() {
                 self.create_signing_key().await;
             }

@@ -1,5 +1,5 @@
-//! Serves the histories of jobs and the logs of their tasks, while they run and afterwards. The history of an archived
-//! job is in the store, as are all logs.
+//! Serves job histories and task logs, both for running and for ended jobs. All logs, and the histories of archived
+//! jobs, are read from the store.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -93,8 +93,8 @@ pub struct LogReader<E: MasterEnv> {
 }
 
 impl<E: MasterEnv> LogReader<E> {
-    /// The new lines, sorted by time; empty if there are none at the moment. If there are more than 64 MiB of logs,
-    /// each call returns a part of them, in the order of the tasks.
+    /// The new lines, sorted by time; empty if there are none at the moment. If more than 64 MiB of logs are unread,
+    /// each call returns only some of them, going through the tasks in order.
     ///
     /// # Errors
     /// Fails if the logs cannot be read at the moment.
@@ -102,8 +102,8 @@ impl<E: MasterEnv> LogReader<E> {
         self.next_if(|_| true).await
     }
 
-    /// Like [`LogReader::next`], but first calls `may_hold` with the number of stored bytes that it wants to read. If
-    /// that returns `false`, reads only one piece of one attempt's log.
+    /// Like [`LogReader::next`], but first calls `may_hold` with the number of stored bytes that it is about to read,
+    /// so that the caller can limit memory use. If `may_hold` returns `false`, reads only a single log object.
     ///
     /// # Errors
     /// Fails if the logs cannot be read at the moment.

@@ -1,6 +1,5 @@
 //! The feature level of the cluster. The leader raises it once every master supports a higher one, so that a rolling
-//! upgrade needs no downtime. The level stays as it is while a master does not answer or is too old to support the
-//! call.
+//! upgrade needs no downtime. The level is not raised while any master is unreachable or too old to report its level.
 
 use std::sync::Arc;
 use std::time::Duration;

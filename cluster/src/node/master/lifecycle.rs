@@ -38,9 +38,10 @@ use gristmill_engine::stats::counters::from_bits;
 use gristmill_engine::task::plan::TASK_BYTES;
 use gristmill_engine::task::{self, Object, Range, TaskPlan};
 
-/// Maximum concurrent reads or deletions in the store while one job is planned.
+/// Maximum number of concurrent reads or deletions in the store while one job is planned.
 const MAX_CALLS: usize = 64;
-/// Maximum input of a job whose map tasks get a fixed number of lines, in bytes. The leader reads all of it into memory.
+/// Maximum input size in bytes for a job that gives each map task a fixed number of lines. To plan such a job, the
+/// leader reads its whole input into memory.
 const MAX_DIVIDED_BY_LINES: u64 = 256 << 20;
 /// Task memory passed to the engine for planning. It does not affect the plan.
 const PLANNING_MEMORY: u64 = 1 << 30;
@@ -53,12 +54,13 @@ fn indivisible(e: gristmill_engine::error::Error) -> EffectError {
     never(Reason::Input, e.to_string(), "")
 }
 
-/// Treats every store error as temporary, because no job waits for this operation.
+/// Converts any store error to a temporary error. For operations whose failure must not fail a job, such as retiring
+/// one.
 fn later(e: store::Error) -> EffectError {
     EffectError::Later(e.to_string())
 }
 
-/// Converts a store error in an operation that a job waits for. A permanent error fails the job.
+/// Converts a store error in an operation that a job needs in order to proceed. A permanent error fails the job.
 pub(super) fn step_failed(reason: Reason) -> impl Fn(store::Error) -> EffectError {
     move |e| match e.kind {
         Kind::Retryable => later(e),
@@ -113,7 +115,8 @@ impl<E: MasterEnv> Operations<E> {
     async fn plan_whole(&self, job: &Job) -> Result<wire::PlanFile, EffectError> {
         let mut file = wire::PlanFile { objects: self.inputs(job).await?, ..Default::default() };
         let mut divided = self.divide(job, &file).await?;
-        // An input may have no new objects, but each output needs a part.
+        // With `only_new`, there may be no input objects at all. A job without reducers still needs one map task,
+        // because an output must have at least one part.
         if divided.tasks.is_empty() && divided.parts == 0 {
             divided.tasks.push(Vec::new());
         }
@@ -132,7 +135,8 @@ impl<E: MasterEnv> Operations<E> {
         let arguments = |e: String| never(Reason::Arguments, e, "see `gristmill run APP --help`");
         let app = job.spec.app.clone().unwrap_or_default();
         if !self.env.apps().has(&app.name) {
-            // A master of another build accepted the job. A later leader may have the app.
+            // The job was accepted by a master with a different build. Treat this as temporary, because a later leader
+            // may have the app.
             return Err(EffectError::Later(format!(
                 "this master's build has no app '{}'; transfer leadership to a master that has it",
                 app.name
@@ -187,9 +191,10 @@ impl<E: MasterEnv> Operations<E> {
         Ok(all)
     }
 
-    /// Reads the first bytes of objects that are large enough for several tasks, to recognise contents that cannot be
-    /// split, such as compressed data. If an object cannot be read now, its format is inferred from its name. If the
-    /// name is misleading, one task later reads the whole object, and the tasks for its other ranges read nothing.
+    /// Reads the first bytes of each object that is large enough for several tasks, to detect content that cannot be
+    /// split, such as compressed data. If the read fails, the object's format is inferred from its name. The result is
+    /// correct even if that guess is wrong: one task then reads the whole object, and the tasks for its other ranges
+    /// read nothing.
     async fn detect_contents(&self, listing: &mut [Object], options: &Options, target: u64) {
         let large = listing.iter().enumerate().filter(|(_, object)| object.len > target);
         let heads: Vec<_> = large
@@ -239,7 +244,7 @@ impl<E: MasterEnv> Operations<E> {
     /// Deletes objects that late attempts wrote after their job was archived.
     pub(super) async fn sweep(&self, upto: u64, keep: &BTreeSet<u64>) {
         let cluster = self.state().cluster();
-        // List only scratch objects, because there may be many histories and logs.
+        // List only the scratch prefixes. The cluster's folder also holds histories and logs, which may be numerous.
         for root in commit::all_scratch(cluster) {
             let listed = objects::patiently::<E::Rt, _, _>(|| store::list_all(self.env.store(), &root)).await;
             let swept = match listed {
@@ -271,7 +276,7 @@ impl<E: MasterEnv> Operations<E> {
         Ok(())
     }
 
-    /// The error of a job with too many bad records, with the same message as in a local run.
+    /// Builds the error for a job that has too many bad records. The message is the same as in a local run.
     pub(super) async fn judge(&self, job: &Job) -> Result<JobError, EffectError> {
         let met = self.read_all(&commit::all_bad_records(self.state().cluster(), job)).await?;
         let error = task::too_many_bad_records(met.iter().map(Vec::as_slice), job.spec.skip_bad_records);
@@ -291,7 +296,7 @@ impl<E: MasterEnv> Operations<E> {
         Ok(all)
     }
 
-    /// Publishes an output after its commit.
+    /// Publishes the output of a committing job.
     pub(super) async fn publish(&self, publication: &Publication) -> Result<(), EffectError> {
         self.env.reached(Point::Publishing);
         let cluster = self.state().cluster();
@@ -319,8 +324,9 @@ impl<E: MasterEnv> Operations<E> {
         })
     }
 
-    /// Carries bad records from pass to pass. The last pass prepends the bad records of the earlier passes to `own`,
-    /// and returns how many it added. Every other pass stores `own` and returns 0.
+    /// Collects bad records across the passes of a job. `own` holds the bad records of the pass being published. For
+    /// the last pass, prepends the bad records of all earlier passes to `own`, and returns how many were added. For any
+    /// other pass, saves `own` in the store and returns 0.
     async fn pass_on_bad_records(
         &self,
         cluster: u64,

@@ -15,8 +15,8 @@ impl<E: MasterEnv> MasterNode<E> {
         Some((metrics, pools))
     }
 
-    /// Name and entry count of each table in which the leader keeps data about jobs. All counts are 0 once all jobs are
-    /// archived.
+    /// The name and size of each in-memory collection in which the leader keeps data about jobs. Used to check for
+    /// leaks: all sizes are 0 once all jobs are archived.
     #[doc(hidden)]
     pub fn held(&self) -> Vec<(&'static str, usize)> {
         let Some(leading) = &*self.inner.leading() else { return Vec::new() };

@@ -1,11 +1,11 @@
 //! A master: a member of the replicated log. While it leads, it passes events to a [`Master`] and carries out the
 //! returned effects. Other masters answer with the leader's address, and the transport forwards the request.
 //!
-//! `lifecycle` plans, publishes and archives jobs, `inputs` lists their inputs, and `resume` lets a retry skip
-//! finished steps. `api`, `submit` and `stream` serve clients,
-//! and `workers` the polls of workers. `access` and `users` manage accounts, `passwords` and `gate` check passwords and
-//! tokens, `first_user` creates the first account, `audit` keeps the audit log. `pools` creates and removes workers,
-//! `backup` stores the state, `expiry` deletes old objects, `notes` and `metrics` inform operators.
+//! `lifecycle` plans, publishes and archives jobs, `inputs` lists their inputs, and `resume` lets a retry skip finished
+//! steps. `api`, `submit` and `stream` serve clients, and `workers` serves the workers' polls. `access` and `users`
+//! manage accounts, `passwords` checks passwords, `gate` checks tokens, `first_user` creates the first account, and
+//! `audit` keeps the audit log. `pools` creates and removes workers, `backup` backs up the state, and `expiry` deletes
+//! old objects. `notes` and `metrics` provide log messages and metrics for operators.
 
 mod access;
 mod admission;
@@ -88,7 +88,7 @@ pub struct Options {
 
 #[derive(Clone, Debug, Default)]
 pub struct Accounts {
-    /// Cost of hashing a password. An attacker pays it for each guess.
+    /// Cost of hashing a password. A higher cost slows down brute-force guessing.
     pub cost: Cost,
     /// Whether to create the first user if the cluster has no administrator.
     pub first: bool,
@@ -102,8 +102,8 @@ type Log<E> = Node<<E as MasterEnv>::Log, Replica<<E as Env>::Rt>>;
 
 /// Maximum time that a request waits for an election.
 const ELECTION_WAIT: Duration = Duration::from_secs(3);
-/// Maximum delay of the main loop. Beyond it, the process was suspended and no worker could renew its lease, so the
-/// leader steps down.
+/// If the main loop is delayed by more than this, the process is assumed to have been suspended. Workers could not
+/// renew their leases meanwhile, so the leader steps down instead of declaring them dead.
 const SUSPENDED_AFTER: Duration = Duration::from_secs(2);
 /// Timeout of the transfer of leadership when a master stops.
 const TRANSFER_WITHIN: Duration = Duration::from_secs(2);
@@ -126,7 +126,7 @@ struct Inner<E: MasterEnv> {
     options: Options,
     started: <E::Rt as AsyncRuntime>::Instant,
     leading: Mutex<Option<Leading>>,
-    /// The `Leadership` and the state with which this node last stepped down, kept in case it leads again in the same term.
+    /// The `Leadership` to use if this node leads the same term again, and the state at the time it stepped down.
     last_leadership: Mutex<Option<(Leadership, State)>>,
     /// Raised when the leader's view has changed.
     changed: Signal<E::Rt>,
@@ -264,7 +264,7 @@ impl<E: MasterEnv> Inner<E> {
         self.log.read_stale(|replica| replica.state.clone())
     }
 
-    /// Begins or ends this node's leadership, following the replicated log.
+    /// Starts or stops acting as leader, to match this node's current role in the replicated log.
     async fn update_leadership(self: &Arc<Self>) {
         let leadership = self.log.leadership();
         let leads = self.leading().as_ref().map(|leading| leading.master.term());
@@ -276,7 +276,8 @@ impl<E: MasterEnv> Inner<E> {
             return;
         }
         self.step_down();
-        // Forget earlier changes. Changes applied from here on may be reported twice, which is harmless.
+        // Discard the queued changes, because the new leader starts from the full state. A change that is applied from
+        // here on may be both in that state and in the queue, which is harmless.
         self.changes.take();
         // This read waits until everything that earlier leaders committed is applied here.
         let Ok(state) = self.log.read(|replica| replica.state.clone()).await else { return };
@@ -308,8 +309,9 @@ impl<E: MasterEnv> Inner<E> {
         }
     }
 
-    /// Passes an input to the leader and carries out the effects. Steps down if no quorum has confirmed the leadership
-    /// recently: the next leader derives its view from the state and from the workers' polls.
+    /// Passes an input to the leader and carries out the effects. If no quorum has confirmed the leadership recently,
+    /// steps down and drops the input. That is safe, because the next leader rebuilds its view from the state and the
+    /// workers' polls.
     fn handle_input(self: &Arc<Self>, input: Input) {
         if !self.has_quorum() {
             return self.step_down();
@@ -330,8 +332,8 @@ impl<E: MasterEnv> Inner<E> {
         let (notes, effects) = {
             let mut leading = self.leading();
             let Some(leading) = leading.as_mut() else { return };
-            // Read under the lock, so that the leader gets changes in order, each with exactly the state that it
-            // produced.
+            // Read while holding the `leading` lock, so that the leader receives batches of changes in order, each
+            // together with the state that resulted from it.
             let (changes, state) = self.log.read_stale(|replica| (self.changes.take(), replica.state.clone()));
             let changes = changes.unwrap_or_else(|| all_changes(leading.master.state(), &state));
             // Jobs may wait for a higher level, which no `Change` reports.
@@ -403,8 +405,8 @@ impl<E: MasterEnv> Inner<E> {
         }
     }
 
-    /// Runs an operation of a job and passes its result to the leader, even if it panicked. Reports failures that will
-    /// be retried to operators.
+    /// Runs an operation of a job in the background, and passes its result to the leader. A panic becomes a temporary
+    /// error. Temporary errors are also logged for operators.
     fn run_step<T: Send + 'static>(
         self: &Arc<Self>,
         doing: &'static str,
@@ -473,7 +475,8 @@ impl<E: MasterEnv> Inner<E> {
     }
 }
 
-/// Changes that cover all jobs, tasks and workers, including those that have been removed.
+/// Builds a `Change` for every job, task and worker, including those in `before` that have since been removed. Used
+/// when the exact changes are not known.
 fn all_changes(before: &State, state: &State) -> Vec<Change> {
     let jobs = state.jobs().flat_map(|job| {
         let task = |stage, partition| Change::Task(TaskId { job: job.id, stage, partition });

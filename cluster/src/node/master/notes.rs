@@ -1,6 +1,6 @@
-//! Notes about jobs, attempts and workers, for the operators of the leading master.
+//! Creates the notes (log events for operators) that the leader emits about jobs, attempts and workers.
 //!
-//! They are derived from the states before and after commands, so commands need not record them. Notes are
+//! Notes are derived by comparing the state before and after commands, so the commands need not record them. Notes are
 //! informational and may be lost. The complete history of a job is in `control::history`.
 
 use std::collections::BTreeSet;
@@ -26,7 +26,7 @@ impl StartedJobs {
         Self(state.jobs().filter(|job| job.state != JobState::Queued).map(|job| job.id).collect())
     }
 
-    /// Notes about jobs whose first task is assigned in this poll answer.
+    /// Returns a note for each job that gets its first task assignment in this poll answer.
     pub(super) fn started_by(&mut self, state: &State, answer: &wire::PollAnswer) -> Vec<Note> {
         let mut notes = Vec::new();
         for assignment in &answer.assignments {

@@ -21,9 +21,9 @@ use crate::node::semaphore::BoundedSemaphore;
 
 /// Minimum time until a failed login is answered.
 const MIN_FAILURE_TIME: Duration = Duration::from_millis(400);
-/// Maximum passwords that are hashed concurrently.
+/// Maximum number of passwords that are hashed concurrently.
 const MAX_HASHING: usize = 1;
-/// Maximum requests that wait for hashing.
+/// Maximum number of requests that wait for hashing.
 const MAX_WAITING: usize = 16;
 
 /// Checks passwords, and counts failed attempts.
@@ -56,7 +56,7 @@ fn too_many_attempts(wait: Duration) -> ApiError {
 /// Checks the length of a password.
 ///
 /// # Errors
-/// Fails if the length is out of bounds, and names the bounds.
+/// Fails if the password is too short or too long. The error states the allowed range.
 pub(super) fn check_length(password: &Secret) -> Result<(), ApiError> {
     if BYTES.contains(&password.expose().len()) {
         return Ok(());
@@ -89,7 +89,8 @@ impl<E: Env> Passwords<E> {
         self.attempts().check(user, from, self.now()).map_err(too_many_attempts)
     }
 
-    /// Counts an attempt before it is made, and rejects it if too many have failed.
+    /// Rejects an attempt if too many have failed. Otherwise records it in advance as a failure, which a success
+    /// undoes.
     pub(super) fn begin_attempt(&self, user: &str, from: &str) -> Result<(), ApiError> {
         self.attempts().begin(user, from, self.now()).map_err(too_many_attempts)
     }
@@ -108,7 +109,7 @@ impl<E: Env> Passwords<E> {
         done.ok_or_else(|| refused(Code::Unknown, "hashing the password panicked", "try again"))
     }
 
-    /// Hashes a new password. The result, its verifier, is stored in the user's record.
+    /// Hashes a new password. The hash, called a verifier, is stored in the user's record.
     pub(super) async fn verifier(&self, password: Secret) -> Result<String, ApiError> {
         check_length(&password)?;
         let (salt, cost) = (random::<E::Rt, 16>(), self.cost);

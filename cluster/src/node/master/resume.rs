@@ -1,8 +1,9 @@
 //! Lets the retry of a failed job with steps begin at the pass that has failed.
 //!
-//! The failed job keeps its scratch folder for a day, with a file that records its progress. The leader starts the first pass
-//! of a retry from that progress, and passes read the old job's datasets in place. If anything has changed or expired, the
-//! retry begins with the first step. Resuming changes no command of the log, so it needs no feature level.
+//! The failed job keeps its scratch folder for a day, with a file that records its progress. The leader starts the
+//! first pass of a retry from that progress, and passes read the old job's datasets in place. If anything has changed
+//! or expired, the retry begins with the first step. Resuming uses only existing log commands, so it needs no feature
+//! level.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,11 +24,13 @@ use crate::store::{self, Kind, Meta, Name};
 
 /// Time after a job's end within which a retry may use its datasets, in milliseconds.
 const RESUMABLE_MS: u64 = 24 * 60 * 60 * 1000;
-/// Extra time before the sweep deletes the datasets, so that a retry which starts at the deadline can commit its first pass.
+/// Extra time before the sweep deletes the datasets. It lets a retry that starts just before the deadline get its first
+/// pass into the log, which protects the datasets.
 const GRACE_MS: u64 = 60 * 60 * 1000;
 
 impl<E: MasterEnv> Operations<E> {
-    /// Stores the progress of an ended job, if a retry can use it. Returns whether its scratch folder must stay.
+    /// Stores the progress of an ended job, if a retry can use it. Returns whether the job's scratch folder must be
+    /// kept.
     pub(super) async fn keep_for_retry(&self, cluster: u64, job: &Job) -> Result<bool, store::Error> {
         let Some(resumable) = job.resumable(cluster) else { return Ok(false) };
         let bytes = serde_json::json!(resumable).to_string().into_bytes();
@@ -55,7 +58,8 @@ impl<E: MasterEnv> Operations<E> {
         for (n, (name, patterns)) in steps.input_names().zip(steps.inputs()).enumerate() {
             let [before, now] = [old, job.id].map(|job| commit::inputs(cluster, job, n));
             self.store_list(&now, job, (name, patterns)).await?;
-            // Compare only the inputs that a finished pass has read. The user may have corrected the others.
+            // Resuming requires unchanged inputs, but only for the inputs that a finished pass has read. The user may
+            // have corrected the others.
             if progress.input_bytes.contains_key(name)
                 && self.stored_list(&before).await.ok() != Some(self.stored_list(&now).await?)
             {

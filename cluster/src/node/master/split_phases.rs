@@ -19,7 +19,7 @@ use gristmill_engine::output::commit::{Manifest, SUCCESS};
 
 /// Name of the segment index in the output of a `--phase map` job.
 const INDEX: &str = "_segments";
-/// Maximum segments in the output of a `--phase map` job, which bounds the size of its index.
+/// Maximum number of segments in the output of a `--phase map` job. This bounds the size of its index.
 pub(super) const MAX_SEGMENTS: u64 = 4 << 20;
 
 /// Name of the segment file of map `n`.
@@ -28,7 +28,7 @@ pub(super) fn segments_name(n: usize) -> String {
 }
 
 impl<E: MasterEnv> Operations<E> {
-    /// Creates the segment index of a `--phase map` job: its name and content.
+    /// Creates the segment index of a `--phase map` job. Returns the index's file name and content.
     pub(super) async fn index_of(&self, publication: &Publication) -> Result<(String, Vec<u8>), EffectError> {
         let state = self.state();
         let job = state

@@ -21,7 +21,7 @@ use crate::store::{self, Name, Store as _};
 
 /// Maximum time that a call waits for the requested part to be written.
 const WAIT: Duration = Duration::from_secs(2);
-/// Maximum bytes of a part in one answer.
+/// Maximum number of bytes of a part in one response.
 const PIECE: u64 = 1 << 20;
 
 impl<E: MasterEnv> MasterNode<E> {
@@ -62,7 +62,8 @@ impl<E: MasterEnv> MasterNode<E> {
         }
     }
 
-    /// The job that writes the parts of a stream, once it is planned: the stream itself, or its last pass.
+    /// The job that writes a stream's parts: the stream job itself or, if it has steps, its last pass. `None` until
+    /// that job is planned.
     fn writer_of(&self, stream: u64) -> Option<Arc<Job>> {
         let state = self.inner.state();
         let job = state.job(stream)?;

@@ -24,7 +24,7 @@ use crate::node::point::Point;
 use crate::node::{clock, spec};
 use crate::store::Pattern;
 
-/// How long a submission waits for the archiving of a completed job that still holds the output name.
+/// How long a submission waits for a completed job to be archived, if that job still claims the same output.
 const MAX_ARCHIVE_WAIT: Duration = Duration::from_secs(10);
 /// Interval at which a waiting submission checks again if no change is signalled.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -40,7 +40,7 @@ impl<E: MasterEnv> MasterNode<E> {
         for input in &spec.inputs {
             let pattern =
                 Pattern::new(input).map_err(|e| refused(Code::Invalid, e.text, "correct the name of the input"))?;
-            // All matches of a pattern begin with its prefix.
+            // Checking the prefix is enough, because every name that matches the pattern begins with it.
             if !self.may_read(who, pattern.prefix()) {
                 return Err(denied("read", input));
             }
@@ -78,11 +78,13 @@ impl<E: MasterEnv> MasterNode<E> {
         }
         self.confirm().await?;
         self.wait_until_archived(&spec.output).await;
-        // If another job claims the output, the proposal below is rejected with that job's id.
+        // Check the store only for a new submission whose output is unclaimed. If another job claims the output, the
+        // proposal below is rejected with a better error, which names that job.
         let is_new = || self.inner.state().job_of_key(&who.name, &request.key).is_none();
         if is_new() && self.inner.state().claim(&spec.output).is_none() {
             match self.check_store(&spec).await {
-                // An earlier attempt with this key may have been accepted meanwhile, and written the output.
+                // Check the key again: an earlier request with the same key may have been accepted meanwhile, and its
+                // job may have written the output. Then the error does not apply.
                 Err(refused) if is_new() => return Err(refused),
                 _ => {}
             }
@@ -91,8 +93,8 @@ impl<E: MasterEnv> MasterNode<E> {
         self.submitted(who, Action::SubmitJob(submit)).await
     }
 
-    /// Waits while a completed job that is not archived yet claims an overlapping output, for at most [`MAX_ARCHIVE_WAIT`].
-    /// After this time the submission is rejected with the id of the completed job.
+    /// If a completed job still claims an overlapping output, waits up to [`MAX_ARCHIVE_WAIT`] for that job to be
+    /// archived. If it is not archived in time, the submission is later rejected with an error that names the job.
     async fn wait_until_archived(&self, output: &str) {
         let begun = clock::now::<E::Rt>();
         while begun.elapsed() < knob!(MAX_ARCHIVE_WAIT, 0, 500) {
@@ -119,7 +121,7 @@ impl<E: MasterEnv> MasterNode<E> {
                 "choose another folder",
             ));
         }
-        // The leader runs the app's code to split the inputs into tasks.
+        // The leader must have the app, because it runs the app's code to split the inputs into tasks.
         if !self.inner.env.apps().has(&app.name) {
             let what = format!("the leader's build has no app '{}'", app.name);
             return Err(refused(Code::Invalid, what, "see `gristmill apps`, or run masters of a build that has it"));

@@ -1,7 +1,8 @@
-//! Users, roles, machine tokens and signing keys: `gristmill.v1.Users`, independent of the transport.
+//! Implements `gristmill.v1.Users`, independent of the transport: users, roles, machine tokens and signing keys.
 //!
-//! The rights of the caller are checked before these calls (`control::rights`). Rules for all callers, such as that
-//! nobody can grant a right that they lack, are checked when the command is applied (`control/apply/access.rs`).
+//! The caller's right to make these calls is checked beforehand (`control::rights`). Rules that apply to every caller
+//! are checked when the command is applied (`control/apply/access.rs`). One such rule is that nobody can grant a right
+//! that they lack.
 
 use std::sync::Arc;
 
@@ -219,7 +220,7 @@ impl<E: MasterEnv> MasterNode<E> {
         self.confirm().await?;
         let number = u64::from_str_radix(id, 16).map_err(|_| no_session(id))?;
         let user = self.inner.access(|access| access.session(number).map(|session| session.user.clone()));
-        // A machine token may end itself, but no other session of its user.
+        // A machine token may revoke itself, but not the other sessions of its user.
         let own = !self.is_token(who.session) || number == who.session;
         let may = |user: &String| (own && *user == *who.name) || who.rights.has(Right::UsersManage);
         let user = user.filter(may).ok_or_else(|| no_session(id))?;
@@ -229,8 +230,8 @@ impl<E: MasterEnv> MasterNode<E> {
     /// `Users.CreateToken`.
     ///
     /// # Errors
-    /// Fails if there is no such role, the caller has not logged in with a password, or this master does not lead.
-    /// Service accounts never log in.
+    /// Fails if there is no such role, the caller has not logged in with a password, or this master does not lead. So a
+    /// service account, which never logs in, cannot create tokens.
     pub async fn create_token(
         &self,
         who: &Principal,

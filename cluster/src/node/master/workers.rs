@@ -1,4 +1,5 @@
-//! The calls of workers: registration and long polls. A poll waits here until the leader has an answer to it.
+//! Serves the calls that workers make: registration and long polls. A poll is held here until the leader has an answer
+//! for it.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +54,7 @@ impl<E: MasterEnv> MasterNode<E> {
     /// Answers a worker's long poll as soon as there are orders for the worker, or when the poll times out.
     ///
     /// # Errors
-    /// [`CallError::NotLeader`], also if this node believes that it leads but has no quorum.
+    /// [`CallError::NotLeader`] if this node is not the leader, or believes that it is but has no quorum.
     pub async fn poll(&self, poll: wire::Poll) -> Result<wire::PollAnswer, CallError> {
         let (incarnation, sequence) = (poll.incarnation, poll.sequence);
         let (answer, answered) = oneshot::channel();
@@ -103,8 +104,8 @@ impl<E: MasterEnv> Drop for ClosedPoll<'_, E> {
 }
 
 impl<E: MasterEnv> Inner<E> {
-    /// Address of a live worker with the same name but another folder, if there is one. Two workers with the same name
-    /// would replace each other's registration again and again.
+    /// If a different worker (one with another folder id) is already registered under the same name, returns its
+    /// address. The registration must then be rejected, or the two workers would keep replacing each other.
     fn namesake(&self, request: &wire::Register) -> Option<String> {
         let other = |info: &&wire::Register| info.folder != request.folder && info.folder != 0 && request.folder != 0;
         let state = self.state();
@@ -116,7 +117,7 @@ impl<E: MasterEnv> Inner<E> {
         let mut leading = self.leading();
         let Some(leading) = leading.as_mut() else { return };
         if let Some(waiting) = leading.polls.take(incarnation, answer.sequence) {
-            // Ignore a caller that has stopped waiting: `ClosedPoll` reports it.
+            // The send fails if the caller has stopped waiting. Ignore that, because `ClosedPoll` tells the leader.
             let _ = waiting.send(answer);
         }
     }

@@ -1,5 +1,6 @@
-//! Caches apps and their files on a worker. An app is created once for all tasks of a job, and a file is fetched once
-//! for all jobs. The store names these files by their SHA-256, and each download is verified against it.
+//! Caches apps and their files on a worker. An app is instantiated once per job and shared by the job's tasks. A file
+//! is fetched once and shared by all jobs. In the store, each file is named after its SHA-256, and downloads are
+//! verified against that name.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -45,7 +46,7 @@ type App = (Arc<dyn Job>, Mask);
 /// App files that this worker has fetched completely.
 #[derive(Default)]
 struct Files {
-    /// Bytes of each file, and the value of `requests` when it was last requested.
+    /// The size of each file in bytes, and the value of `requests` when the file was last requested.
     fetched: BTreeMap<Digest, (u64, u64)>,
     /// Counts lookups of files, to order the files for eviction.
     requests: u64,
@@ -85,7 +86,7 @@ impl Files {
     }
 }
 
-/// Keeps the files of an app on this worker until it is dropped.
+/// Guard that protects an app's files from eviction until it is dropped.
 struct FilesInUse(Arc<Mutex<Files>>, Vec<Digest>);
 
 impl FilesInUse {
@@ -157,8 +158,8 @@ impl<E: Env> AppCache<E> {
         lock(&self.apps).len()
     }
 
-    /// Forgets the apps of dropped jobs. Frees them in the background, because this also deletes the files that their
-    /// code left, which may take a while.
+    /// Forgets the apps of dropped jobs. The apps are freed in the background, because that also deletes the files that
+    /// their user code left behind, which may take a while.
     pub(super) fn forget(&self, is_dropped: impl Fn(u64) -> bool) {
         let mut apps = lock(&self.apps);
         let (keep, useless): (Apps, Apps) =

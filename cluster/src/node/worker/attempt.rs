@@ -43,8 +43,8 @@ use gristmill_engine::{codec, scratch};
 /// How long a reducer runs before it reports that it has fetched all segments. A reducer that finishes sooner reports
 /// only its result, which saves a poll and a log entry.
 const FETCHED_DELAY: Duration = Duration::from_millis(25);
-/// Minimum size at which a reducer's part is uploaded while its slot already runs the next task, in bytes. A smaller
-/// part is not worth the extra poll.
+/// If a reducer's part has at least this many bytes, its slot is freed for the next task while the part is uploaded.
+/// For a smaller part, that is not worth the extra poll.
 const OVERLAPPED_PART: u64 = 256 << 10;
 
 /// The plan of a job, which all its attempts on this worker share.
@@ -53,7 +53,7 @@ pub(super) struct Plan {
     /// The names and lengths of the plan's inputs, converted once for all attempts.
     listing: Vec<Object>,
     names: Vec<String>,
-    /// The digest of the survey's result, and the first keys of the parts.
+    /// The cached survey result: its digest, and the keys at which the parts' key ranges begin.
     boundaries: Mutex<Option<([u8; 16], Boundaries)>>,
     indexes: shuffle::Indexes,
 }
@@ -69,8 +69,8 @@ pub(super) fn failure(cause: Cause, message: impl ToString) -> wire::Failure {
     wire::Failure { cause: cause.into(), message, ..Default::default() }
 }
 
-/// Converts a store error to a task failure. Denied, missing and corrupt objects count against the task's retry limit,
-/// so that the task is not tried on every worker.
+/// Converts a store error to a task failure. Denied, missing and corrupt objects would fail on every worker, so these
+/// errors count towards the task's maximum attempts instead of being blamed on the worker.
 pub(super) fn of_store(e: store::Error) -> wire::Failure {
     let cause = match e.kind {
         store::Kind::Changed => Cause::InputChanged,
@@ -109,7 +109,7 @@ fn of_engine(e: Error) -> wire::Failure {
     failure(cause, e)
 }
 
-/// The attempt number that user code sees: the leader's counter of all attempts in its term.
+/// The attempt number that user code sees. It comes from the leader's per-term counter, which all tasks share.
 fn number_of(task: &wire::Task) -> u32 {
     task.attempt.map_or(0, |attempt| attempt.counter as u32)
 }
@@ -175,9 +175,9 @@ impl<E: Env> Inner<E> {
         Ok(done)
     }
 
-    /// Drops `work` as soon as the attempt is cancelled. Only for work that waits for other nodes. Work on this
-    /// machine's disk and threads must check the `stop` flag itself, because it must have ended before its files are
-    /// removed.
+    /// Runs `work`, but drops it as soon as the attempt is cancelled. Use this only for work that waits for other
+    /// nodes. Work on this machine's disk or threads must check the `stop` flag itself, because it has to finish before
+    /// the attempt's files are removed.
     async fn unless_stopped<T>(
         &self,
         controls: &Controls,
@@ -257,7 +257,7 @@ impl<E: Env> Inner<E> {
         Ok(wire::Done { digest: digest.to_vec().into(), length, ..Default::default() })
     }
 
-    /// The first keys of the parts, as determined by the survey task.
+    /// The keys at which the parts' key ranges begin, as determined by the survey task.
     async fn boundaries(
         &self,
         assignment: &wire::Assignment,
@@ -302,8 +302,8 @@ impl<E: Env> Inner<E> {
         let meter = Meter::new(&self.env, controls, (0, 990_000));
         let (name, number, maps) = (assignment.job_name.clone(), task.partition, assignment.maps);
         let id = number_of(task);
-        // Jobs that fold to few keys get few, large tasks (`task_size`). An idle slot may find no other task, so let
-        // this one borrow its core.
+        // A job that folds to few keys gets few, large tasks (see `task_size`), so other slots may have nothing to run.
+        // Let this task use the cores of idle slots.
         let borrows = job.folds_to_few_keys() && bytes > knob!(TASK_BYTES, input / 16);
         let own = inputs.clone();
         let work = Arc::new(move |exec: &dyn Exec| {
@@ -370,7 +370,7 @@ impl<E: Env> Inner<E> {
         })
     }
 
-    /// Uploads a map's file of bad records. Returns their number.
+    /// Uploads a map's file of bad records. Returns the number of records.
     async fn put_bad_records(
         &self,
         cluster: u64,
@@ -431,7 +431,8 @@ impl<E: Env> Inner<E> {
         if made.bytes >= knob!(OVERLAPPED_PART, 0, 64) {
             self.free_slot(controls);
         }
-        // Publishing finds these files by their prefix. Every attempt writes the same files.
+        // Upload the app's extra files under the prefix that publishing lists. The names need no attempt id, because
+        // every attempt writes the same content.
         for (extra, bytes) in extras {
             let name = format!("{}{extra}", commit::extras(assignment.cluster, task.job));
             objects::put(&self.env, &name, Arc::new(bytes)).await.map_err(of_store)?;
@@ -462,8 +463,9 @@ impl<E: Env> Inner<E> {
         side_files::upload(&self.env, &folder, files).await.map_err(of_store)
     }
 
-    /// The name under which a dataset part will be published, if the next step would have to fetch it. Returns `None`
-    /// for a part of the job's output, and if the store is a folder.
+    /// The name under which this dataset part will be published, if the part is worth caching for the next step.
+    /// Returns `None` for a part of the job's final output, and if the store is a folder, whose files are read in
+    /// place.
     fn fetched_later(&self, assignment: &wire::Assignment, part: u32) -> Option<String> {
         let spec = JobSpec::decode(assignment.spec.clone()).ok()?;
         let name = commit::dataset_part(assignment.cluster, assignment.parent, &spec.output, part)?;
@@ -471,7 +473,8 @@ impl<E: Env> Inner<E> {
         (is_fetched && self.attempts().has_job(assignment.parent)).then_some(name)
     }
 
-    /// Uploads a finished part, and the side files of its task. A part of a dataset is also kept for the next step.
+    /// Uploads a finished part, and the side files of its task. A part of a dataset is also cached on this worker for
+    /// the next step.
     async fn put_part(
         &self,
         (assignment, task): (&wire::Assignment, &wire::Task),

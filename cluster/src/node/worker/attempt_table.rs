@@ -28,12 +28,12 @@ pub(crate) fn id_of(task: &proto::Task) -> Id {
     id(task.attempt.as_ref())
 }
 
-/// Maximum reports, and maximum missing segments, in one poll.
+/// Maximum number of reports in one poll. Applies separately to missing segments.
 const MAX_REPORTS: usize = 256;
-/// A poll takes no further report once its reports reach this size, in bytes. One report may have 340 KiB of counters.
+/// No more reports are added to a poll once they total this many bytes. A single report may have 340 KiB of counters.
 const REPORTS_BYTES: usize = MAX_MESSAGE_BYTES / 4;
 
-/// State that an attempt shares with the poll.
+/// State that a running attempt shares with the polling loop.
 #[derive(Clone, Default)]
 pub(crate) struct Controls {
     /// Set to end the attempt.
@@ -42,7 +42,7 @@ pub(crate) struct Controls {
     pub(crate) progress: Arc<AtomicU32>,
     /// All segments have been fetched.
     pub(crate) fetched: Arc<AtomicBool>,
-    /// Set once the attempt only waits for the store, so that its slot can take the next task.
+    /// Set once the attempt has only its upload left, so that its slot can take the next task.
     pub(crate) only_waits: Arc<AtomicBool>,
     /// Counters of the user code so far.
     pub(crate) counters: Arc<Mutex<Vec<proto::Counter>>>,
@@ -72,8 +72,8 @@ impl Source {
     }
 }
 
-/// Locations of a job's segments that the leader has sent so far. They are kept until the job ends, so that the leader
-/// sends each once to a worker, not once for each of its reducers.
+/// The segment locations that the leader has sent so far for one job. They are kept until the job ends, so the leader
+/// sends each location once per worker rather than once per reducer.
 #[derive(Debug, Default)]
 struct Segments {
     epoch: u32,
@@ -101,7 +101,7 @@ pub(crate) struct Orders {
     pub(crate) upload: Vec<proto::Task>,
     /// Jobs with new segment locations.
     pub(crate) segments: Vec<u64>,
-    /// Calls for help from slow attempts, which free slots may answer.
+    /// Requests for help with slow attempts. This worker's free slots may serve them.
     pub(crate) calls: Vec<proto::HelpCall>,
     /// The drain is complete: the worker may end.
     pub(crate) drained: bool,
@@ -121,7 +121,7 @@ pub(crate) struct AttemptTable {
     uploading: BTreeSet<Id>,
     /// Jobs whose attempts have asked for help since the last poll.
     pub(crate) slow_jobs: BTreeSet<u64>,
-    /// The worker returns its tasks and ends once its results are not needed.
+    /// Whether the worker is draining: it hands its tasks back, and exits once no job needs the results on its disk.
     pub(crate) draining: bool,
 }
 
@@ -146,8 +146,9 @@ impl AttemptTable {
         self.incarnation
     }
 
-    /// Number of slots in use. Attempts that only wait for the store are not counted, up to one per slot, and only
-    /// while the total stays within the `SLOTS` attempts that a poll may list.
+    /// Number of slots in use. An attempt that is only waiting for the store does not occupy a slot. At most one such
+    /// attempt per slot is exempt, and fewer if the total number of attempts could otherwise exceed `SLOTS`, the most
+    /// that a poll may list.
     pub(crate) fn busy(&self) -> u32 {
         let waiting = self.running.values().filter(|attempt| attempt.controls.only_waits.load(Relaxed)).count();
         let beside = waiting.min(self.slots.min(SLOTS.saturating_sub(self.slots)) as usize);
@@ -171,13 +172,13 @@ impl AttemptTable {
                 bytes += report.encoded_len();
                 reports.push(report.clone());
             } else if !matches!(report.end, Some(proto::task_report::End::Moved(_))) {
-                // The report does not fit into this poll. List the attempt as running, because the leader gives up an
+                // The report does not fit into this poll. List the attempt as running, because the leader abandons any
                 // attempt that a poll omits.
                 let proto::TaskReport { task, given_ms, .. } = *report;
                 running.push(proto::Running { task, given_ms, progress_ppm: 1_000_000, ..Default::default() });
             }
         }
-        // The leader reads only the first entries of `known`, so put the jobs with running attempts first.
+        // The leader reads only a limited number of entries of `known`, so put the jobs with running attempts first.
         let (needed, others): (Vec<_>, Vec<_>) =
             self.segments.iter().partition(|(job, _)| self.running.values().any(|attempt| attempt.task.job == **job));
         let known = needed.into_iter().chain(others);
@@ -306,8 +307,8 @@ impl AttemptTable {
         self.missing.insert((job, epoch, map), (proto::Missing { job, epoch, map, attempt }, false));
     }
 
-    /// The segments that a reducer `lacks` and can fetch, grouped by source. Omits segments that are currently recorded
-    /// as missing.
+    /// The segments that a reducer should fetch next, grouped by source. `lacks` tells whether the reducer still needs
+    /// a map's segment. Omits segments that are currently recorded as missing.
     pub(crate) fn wanted(
         &self,
         proto::Task { job, epoch, .. }: &proto::Task,

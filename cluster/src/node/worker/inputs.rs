@@ -1,12 +1,13 @@
 //! The inputs of an attempt. If the store is on this machine, the worker reads its files in place. From objects in a
 //! bucket, it fetches only the ranges that the attempt reads.
 //!
-//! Only the engine knows which ranges it needs, but it cannot wait for the store. So it runs with the ranges that are
-//! already fetched. If it requests a missing range, the worker discards the result, fetches the range, and runs the
-//! engine again. The engine requests its ranges before it maps any record.
+//! Only the engine knows which ranges it needs, but the engine is synchronous and cannot wait for a download. So it
+//! runs with the ranges that are already fetched. If it requests a missing range, the worker discards the result,
+//! fetches the range, and runs the engine again. Little work is wasted, because the engine requests its ranges before
+//! it maps any record.
 //!
-//! Ranges with records go through the cache on disk. If the disk is too small for the ranges of all slots, a task may
-//! hold its ranges in up to half of its memory instead.
+//! Ranges that hold records are fetched into the disk cache. If the disk is too small to hold the ranges of all slots,
+//! a task may instead keep its ranges in memory, using up to half of its memory limit.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read as _};
@@ -28,9 +29,10 @@ use crate::node::env::Env;
 use crate::node::objects;
 use crate::store::{Error, Name, Store as _};
 
-/// Maximum ranges that are fetched, or inputs that are checked, at the same time.
+/// Maximum number of concurrent range fetches or input checks.
 const MAX_FETCHES: usize = 32;
-/// Maximum bytes kept in memory for ranges that the engine reads only to locate records. Further ranges go through the cache.
+/// Maximum total size in bytes of the ranges that are kept in memory because the engine reads them only to locate
+/// records. Beyond this size, such ranges go into the disk cache too.
 const MAX_PEEKED: u64 = 48 << 20;
 
 /// Maximum size of a Parquet file that is fetched whole, in bytes. Up to this size, one request is cheaper than
@@ -51,7 +53,8 @@ struct Remote {
     object: wire::PlannedObject,
     /// The fetched ranges by start offset. No range contains another.
     fetched: Mutex<BTreeMap<u64, Arc<dyn Mapping>>>,
-    /// Start and end of each range that the engine requested before it was fetched, and whether to fetch it through the cache.
+    /// Ranges (start, end) that the engine has requested but that are not fetched yet. The flag selects the disk cache
+    /// instead of memory.
     wanted: Mutex<BTreeMap<(u64, u64), bool>>,
     /// Bytes that were fetched into memory.
     memory: AtomicU64,
@@ -142,8 +145,8 @@ impl Inputs {
         self.0.values().filter_map(|place| if let Place::Remote(remote) = place { Some(remote) } else { None })
     }
 
-    /// Requests an object whole if the map task is known to read all of it, or if the cache already has all of it. An
-    /// empty range marks a part of a lookup table, which the task needs whole.
+    /// Marks an object to be fetched in full if the map task is known to read all of it, or if the cache already has
+    /// all of it. A range that ends at 0 marks a file of a lookup table, which the task always needs in full.
     pub(super) fn want_whole<E: Env>(&self, cache: &Cache<E::Rt>, ranges: &[task::Range]) {
         for range in ranges {
             if let Some(Place::Remote(remote)) = self.0.get(&range.object)

@@ -1,5 +1,6 @@
-//! The [`Journal`] of a task whose job has a checkpoint. The journal is a folder in the store, to which each attempt adds
-//! objects with its new entries. The next attempt starts by reading all of them, even if it belongs to a later job.
+//! The [`Journal`] of a task whose job has a checkpoint. The journal is a folder in the store, to which each attempt
+//! adds objects with its new entries. A later attempt starts by reading all of these objects, even if it belongs to
+//! another job that uses the same checkpoint.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -31,7 +32,7 @@ pub(super) struct StoredJournal {
     earlier: PathBuf,
     /// Name prefix of this attempt's objects.
     prefix: String,
-    /// The entries that are not stored yet, and the last sequence number taken for an object's name.
+    /// The entries that are not stored yet, and the last sequence number that was used in an object name.
     waiting: Mutex<(Vec<u8>, u32)>,
     /// Held while an object is stored.
     storing: futures_util::lock::Mutex<()>,

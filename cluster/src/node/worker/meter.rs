@@ -38,7 +38,7 @@ pub(super) struct Meter {
     progress: Arc<AtomicU32>,
     counters: Arc<Mutex<Vec<wire::Counter>>>,
     so_far: Mutex<LiveCounters>,
-    /// Progress of the whole task at the beginning and at the end of the metered work, in parts per million.
+    /// The range of the task's overall progress that this meter covers: (start, end) in parts per million.
     share: (u32, u32),
     total: AtomicU64,
     done: AtomicU64,
@@ -113,10 +113,10 @@ impl Observer for Meter {
     fn so_far(&self, task: &str, counted: &BTreeMap<String, i64>, status: Option<&str>) {
         let mut so_far = lock(&self.so_far);
         let before = so_far.status.clone();
-        // A map and its combiner report separately.
+        // A map and its combiner report separately, so `so_far` merges their reports.
         so_far.update(task, counted, status);
-        // Every poll repeats the live counters, so send at most `COUNTERS` that every feature level accepts. The others
-        // are reported when the attempt ends.
+        // Every poll repeats the live counters, so send at most `COUNTERS` of them, and only those that are valid at
+        // every feature level. The rest are reported when the attempt ends.
         let shown =
             on_wire(to_bits(so_far.counters()), &self.log.mask()).filter(counters::suits_every_level).take(COUNTERS);
         *lock(&self.counters) = shown.collect();

@@ -4,7 +4,7 @@
 //! `attempt_table` tracks the worker's attempts and does no I/O. `attempt` runs one attempt at a task. `shuffle`
 //! fetches segments of finished maps, and serves the segments of this worker. `apps` creates the apps of jobs and
 //! fetches their files, and `inputs` fetches the input of maps. `sharing` lets free slots help slow attempts. `meter`
-//! observes the engine, and `journal` saves the results of a task's slow calls in the job's checkpoint.
+//! observes the engine, and `journal` saves the results of slow calls to user functions in the job's checkpoint.
 
 mod apps;
 mod attempt;
@@ -49,12 +49,13 @@ use crate::control::commit;
 
 /// Timeout of a registration.
 const REGISTER_WITHIN: Duration = Duration::from_secs(10);
-/// How long the leader may hold the first poll. For later polls, the leader's answers set this time.
+/// How long the worker expects the leader to hold a poll, until an answer sets another time in `wait_ms`.
 const FIRST_WAIT: Duration = Duration::from_secs(1);
 /// Added to a poll's timeout for network latency.
 const NETWORK_DELAY: Duration = Duration::from_secs(5);
-/// Minimum age at which a poll that asks for tasks is abandoned to send a new report. A younger poll is likely to be
-/// answered at once, and the tasks in an abandoned answer must be assigned again.
+/// When there is something new to report, the worker abandons its pending poll and sends a new one. If the pending poll
+/// asks for tasks, the worker first lets it reach this age. Such a poll is often answered immediately, and tasks in an
+/// abandoned answer have to be assigned again.
 const MIN_POLL_AGE: Duration = Duration::from_millis(2);
 /// Shortest and longest pause after a failed poll.
 const MIN_PAUSE: Duration = Duration::from_millis(20);
@@ -112,11 +113,11 @@ struct Inner<E: Env> {
     has_cancelled: Signal<E::Rt>,
     draining: AtomicBool,
     stopped: AtomicBool,
-    /// The cluster's id, once a task was assigned.
+    /// The cluster's id; 0 until the first task is assigned.
     cluster: AtomicU64,
     plans: Mutex<Plans>,
     apps: AppCache<E>,
-    /// Fetched objects of the store.
+    /// Cache of objects that were fetched from the store.
     inputs: Cache<E::Rt>,
     map_files: Arc<MapFiles>,
     owners: Owners,
@@ -161,8 +162,8 @@ impl<E: Env> Worker<E> {
         }
     }
 
-    /// Runs until the worker is drained or stopped. First removes all scratch files of an earlier process, which the
-    /// leader considers lost.
+    /// Runs until the worker is drained or stopped. First deletes any scratch files left by a previous worker process,
+    /// because the leader treats that process's results as lost.
     pub async fn run(&self) {
         let inner = &self.inner;
         inner.clear_scratch().await;
@@ -182,8 +183,8 @@ impl<E: Env> Worker<E> {
             match inner.poll_until_end(incarnation).await {
                 End::Fenced(why) => {
                     inner.env.note(Note::Fenced { why });
-                    // An attempt that ends after this belongs to no incarnation. It removes its own files, perhaps
-                    // after the scratch was cleared.
+                    // Reset the table to incarnation 0. An attempt that is still running sees this when it ends, and
+                    // removes its own files, even those written after the scratch was cleared below.
                     *inner.attempts() = AttemptTable::new(0, inner.options.slots);
                     inner.has_cancelled.raise();
                     inner.plans().clear();
@@ -227,8 +228,8 @@ impl<E: Env> Worker<E> {
         self.inner.attempts().is_idle()
     }
 
-    /// Name and entry count of each table in which the worker keeps data about jobs. All counts drop to 0 soon after
-    /// all jobs have ended.
+    /// The name and size of each in-memory collection in which the worker keeps data about jobs. Used to check for
+    /// leaks: all sizes drop to 0 soon after all jobs have ended.
     #[doc(hidden)]
     pub fn held(&self) -> Vec<(&'static str, usize)> {
         let Inner { apps, owners, helpers, .. } = &*self.inner;
@@ -328,7 +329,8 @@ impl<E: Env> Inner<E> {
                 }
                 has_report.wait().await;
             };
-            // An outdated poll is abandoned. The next poll reports all running attempts again.
+            // If there is something new to report before the answer arrives, abandon this poll. The next poll repeats
+            // all running attempts.
             let Select2::First(reply) = E::Rt::select2(call, outdated).await else { continue };
             let answer = match reply.map(proto::PollAnswer::decode) {
                 Ok(Ok(answer)) => answer,
@@ -421,7 +423,7 @@ impl<E: Env> Inner<E> {
         controls: attempt_table::Controls,
     ) {
         let task = assignment.task;
-        // A pass logs under its parent job, so that the logs of all passes are in one place.
+        // The logs of a pass are stored under its parent job, so that the logs of all passes are in one place.
         let logged =
             task.map(|task| if assignment.parent == 0 { task } else { proto::Task { job: assignment.parent, ..task } });
         let (log, cluster, name) = (controls.log.clone(), assignment.cluster, self.options.name.clone());
@@ -444,7 +446,7 @@ impl<E: Env> Inner<E> {
             self.env.note(noted(task, &end, clock::now::<E::Rt>() - begun));
         }
         let error = match &end {
-            // A stopped attempt has no error.
+            // Log no error for an attempt that was merely stopped.
             proto::task_report::End::Failure(f) if f.cause() != proto::failure::Cause::Returned => Some(&*f.message),
             _ => None,
         };
@@ -453,14 +455,15 @@ impl<E: Env> Inner<E> {
             // Store the log before the result is reported, so that whoever sees the failure finds the reason.
             log.store(&self.env, cluster, task, &name).await;
         }
-        // Results of an earlier incarnation are useless.
+        // Delete the attempt's files if it failed, or if the worker has since registered again, which makes its result
+        // useless.
         let mine = self.attempts().incarnation() == incarnation;
         if let Some(task) = task.filter(|_| !mine || matches!(end, proto::task_report::End::Failure(_))) {
             spool::discard(&self.env, paths::attempt(&task)).await;
         }
         if matches!(&end, proto::task_report::End::Failure(f) if matches!(f.cause(), proto::failure::Cause::Worker | proto::failure::Cause::Limit))
         {
-            // The cache may have filled the disk.
+            // The failure may be due to a full disk, so free the unused cache entries.
             self.inputs.remove_unused(&self.env).await;
         }
         let mut attempts = self.attempts();
@@ -471,8 +474,8 @@ impl<E: Env> Inner<E> {
         self.has_report.raise();
     }
 
-    /// Blames the worker instead of the task for a full scratch folder, if other jobs take more space than the task's
-    /// job and the free space together.
+    /// Decides who is at fault when an attempt exceeds the scratch limit. Blames the worker instead of the task if
+    /// other jobs use more scratch space than this job's files and the free space combined.
     async fn judged(&self, task: Option<proto::Task>, mut failure: proto::Failure) -> proto::Failure {
         if let (Some(task), proto::failure::Cause::Limit) = (task, failure.cause()) {
             let (scratch, has_others) = (self.env.scratch().clone(), self.attempts().runs_other_than(task.job));
@@ -480,8 +483,8 @@ impl<E: Env> Inner<E> {
                 let bytes =
                     |prefix: &str| scratch.list(prefix).unwrap_or_default().iter().map(|file| file.1).sum::<u64>();
                 let own = bytes(&paths::job(task.job));
-                // The folders of user code cannot be attributed to a job, so count them as other jobs' files if another
-                // job runs.
+                // The scratch folders of user code cannot be attributed to a job. If another job is running, count them
+                // as belonging to other jobs.
                 let of_code = if has_others { bytes(&format!("{}/", paths::CODE)) } else { 0 };
                 (bytes(paths::JOBS) + of_code).saturating_sub(own) > own + scratch.free().unwrap_or(0)
             });

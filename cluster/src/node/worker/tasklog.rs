@@ -1,9 +1,9 @@
 //! The log of an attempt: messages of the engine, errors that did not end the attempt, and the final error. It is
-//! stored in pieces, below the job and the attempt, so that it can be read while the attempt runs and after its worker
-//! is gone. An attempt without messages stores nothing.
+//! stored as a series of objects, named after the job and the attempt, so that it can be read while the attempt runs
+//! and after its worker is gone. An attempt without messages stores nothing.
 //!
 //! A line has at most 16 KiB, and a log at most 256 KiB. Further lines are dropped and counted. Notes for the user have
-//! a separate 256 KiB, and the final error is always kept. The values of the job's secrets are masked.
+//! their own limit of 256 KiB, and the final error is always kept. The values of the job's secrets are masked.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -34,7 +34,7 @@ pub(crate) struct TaskLog(Arc<Mutex<LogBuffer>>);
 #[derive(Default)]
 struct LogBuffer {
     mask: Mask,
-    /// Lines that have not been stored yet. They lack the names of task, attempt and worker.
+    /// Lines that have not been stored yet. `store` fills in their task, attempt and worker fields.
     lines: Vec<LogLine>,
     /// Structured data of the exception, which `end` attaches to the final error.
     exception: String,
@@ -79,7 +79,7 @@ impl TaskLog {
         }
     }
 
-    /// Sets the data of the final error, unless it is larger than a whole log.
+    /// Sets the structured data that is attached to the final error. Data larger than `LOG_BYTES` is dropped.
     pub(crate) fn set_exception(&self, data: &str) {
         let mut buffer = self.buffer();
         buffer.exception = if data.len() <= LOG_BYTES { buffer.mask.text(data).into() } else { String::new() };
@@ -97,7 +97,8 @@ impl TaskLog {
         buffer.ended = true;
     }
 
-    /// Takes the new lines, with the number of their piece.
+    /// Takes the lines that have not been stored yet, together with the sequence number of the object that will hold
+    /// them.
     fn take(&self) -> Option<(u32, Vec<LogLine>)> {
         let mut buffer = self.buffer();
         if buffer.lines.is_empty() {

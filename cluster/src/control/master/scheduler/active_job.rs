@@ -17,10 +17,10 @@ use crate::control::job::Job;
 use crate::control::master::deaths::Deaths;
 use crate::control::master::fleet::Worker;
 
-/// Maximum waiting reduces that are searched for one that may run on a worker.
+/// Maximum number of queued reduce tasks to examine when choosing one for a worker.
 const MAX_SEARCHED: usize = 64;
-/// How long a suspect task (see `deaths`) waits for a worker without other tasks. The replacement of the dead worker
-/// will be such a worker.
+/// How long a suspect task (see `deaths`) waits for a worker that has no other tasks. Such a worker should appear soon,
+/// because the worker that died is replaced by an empty one.
 const ISOLATION_WAIT: Duration = Duration::from_secs(60);
 
 /// How a job is split into tasks. The plan is in the store, under its digest.
@@ -28,11 +28,12 @@ const ISOLATION_WAIT: Duration = Duration::from_secs(60);
 pub struct Plan {
     /// Digest of the plan's object.
     pub digest: Digest,
-    /// What each map task reads.
+    /// The input ranges of each map task.
     pub maps: Vec<Vec<wire::InputRange>>,
-    /// Number of parts, up to 10,000; 0: one part for each map task.
+    /// Number of reduce tasks, and so of parts, up to 10,000. If 0, each map task writes a part.
     pub reduces: u32,
-    /// Whether parts are ranges of keys, which a survey must determine first.
+    /// Whether the output is partitioned by key range. If so, a survey task must first sample the input to choose the
+    /// ranges.
     pub survey: bool,
     /// Bytes of all inputs, before decompression.
     pub input_bytes: u64,
@@ -63,9 +64,10 @@ pub(crate) struct ActiveJob {
     slow_start_percent: u32,
     /// `None` until the plan is created or loaded.
     pub(crate) plan: Option<Arc<Plan>>,
-    /// The epoch at the last check of the running attempts.
+    /// The job's epoch when its running attempts were last checked. If the epoch changes, they are all checked again.
     pub(crate) epoch: Option<u32>,
-    /// No task starts before this time, unless all workers report their running attempts sooner. Set by a new leader.
+    /// No task starts before this time, unless all workers have polled by then. A new leader sets this, so that it
+    /// learns of the running attempts before it assigns tasks.
     pub(crate) held_until: Duration,
     pub(super) survey_waits: bool,
     pub(super) maps_wait: MapQueue,
@@ -74,11 +76,11 @@ pub(crate) struct ActiveJob {
     pub(super) stragglers: BTreeSet<TaskId>,
     /// Running attempts of each task.
     pub(super) attempts: BTreeMap<(Stage, u32), Vec<AttemptId>>,
-    /// Number of these attempts.
+    /// Total number of running attempts.
     pub(super) running: u64,
-    /// Sum of their shares of the job's `concurrency`.
+    /// Units of the job's `concurrency` that the running attempts hold (see `room`).
     pub(super) held_units: u64,
-    /// Parts with an attempt that has fetched all segments.
+    /// Reduce tasks that have a running attempt which has fetched all segments.
     pub(super) fetched: BTreeSet<u32>,
     /// Maps that were done but whose segments are lost.
     pub(super) lost_maps: BTreeSet<u32>,
@@ -100,7 +102,7 @@ pub(crate) struct ActiveJob {
 }
 
 impl ActiveJob {
-    /// `list` is the number of the first list of map outputs.
+    /// `list` is the initial version number of the job's list of map outputs.
     pub(crate) fn new(cluster: u64, record: Arc<Job>, offer: u32, list: u64, slow_start_percent: u32) -> Self {
         Self {
             offer,
@@ -132,7 +134,8 @@ impl ActiveJob {
         }
     }
 
-    /// Updates the record, and the id of its build, which changes when the job restarts.
+    /// Updates the job's record and its build id (`offer`). The build id changes when the job restarts on another
+    /// build.
     pub(crate) fn update(&mut self, record: &Arc<Job>, offer: u32) {
         if self.offer != offer {
             (self.offer, self.spec, self.unserved_since) = (offer, record.encoded_spec(), None);
@@ -183,7 +186,7 @@ impl ActiveJob {
         self.record.maps_missing() == 0 || (may_be_early && done * 100 >= maps * u64::from(self.slow_start_percent))
     }
 
-    /// Whether lost maps can stay lost, because every unfinished reduce task has fetched all segments.
+    /// Whether every unfinished reduce task has fetched all segments. If so, lost maps need not run again.
     fn all_fetched(&self) -> bool {
         !self.record.reduces.is_empty() && self.fetched.len() as u64 >= u64::from(self.record.reduces_open())
     }
@@ -220,8 +223,9 @@ impl ActiveJob {
         self.attempts.entry((task.stage, task.partition)).or_default().push(attempt);
         self.running += 1;
         self.stragglers.remove(&task);
-        // If a worker caused the last failure, clear its time, so that the next failure restarts the backoff. After
-        // other failures, keep the time, so that the task avoids workers only for one period.
+        // If the last failure was a worker's fault, clear `failed_at`, so that the next backoff is measured from the
+        // next failure. Otherwise keep it, so that further failures do not extend the time for which the task avoids
+        // workers.
         if self.record.task(task.stage, task.partition).is_some_and(|record| record.workers_failure().is_some()) {
             self.failed_at.remove(&(task.stage, task.partition));
         }
@@ -252,8 +256,8 @@ impl ActiveJob {
         }
     }
 
-    /// Queues a task if it must run, else removes it from its queue. Returns whether it waits; `None` if there is no
-    /// such task.
+    /// Queues a task if it must run, and otherwise removes it from its queue. Returns whether the task is queued, or
+    /// `None` if there is no such task.
     pub(super) fn requeue(&mut self, task: TaskId, now: Duration) -> Option<bool> {
         let record = self.record.task(task.stage, task.partition)?;
         let (done, lost, failed) = (record.is_done(), record.is_lost(), !record.failed.is_empty());
@@ -308,8 +312,8 @@ impl ActiveJob {
         })
     }
 
-    /// Why a task is being retried, if its worker caused the failure, for example by a full disk or an unreachable
-    /// store.
+    /// Why a task is being retried, if its worker caused the failure, for example because its disk was full or it could
+    /// not reach the store.
     pub(crate) fn waits_for(&self) -> Option<String> {
         self.failed_at.keys().chain(self.attempts.keys()).find_map(|&(stage, partition)| {
             let failure = self.record.task(stage, partition)?.workers_failure()?;
@@ -317,8 +321,8 @@ impl ActiveJob {
         })
     }
 
-    /// Takes the next task for a worker out of its queue. A backup attempt starts only if the first attempt
-    /// `runs_elsewhere`.
+    /// Takes the next task for a worker out of its queue. `runs_elsewhere` tells whether an attempt runs on a different
+    /// worker, since a backup attempt must not share a worker with the first attempt.
     pub(super) fn take_task(
         &mut self,
         worker: &Worker,

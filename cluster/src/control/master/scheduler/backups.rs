@@ -11,14 +11,15 @@ use super::active_job::ActiveJob;
 use super::running_attempt::RunningAttempt;
 use crate::control::ids::{AttemptId, Stage, TaskId};
 
-/// Number of concurrent backup attempts that a stage may always have, however few tasks it has: enough for all tasks of
-/// one slow worker. They only use slots that no first attempt of the stage needs.
+/// A stage may always have this many concurrent backup attempts, however few tasks it has. That is enough to back up
+/// all tasks of one slow worker. Backups start only when no task of the stage is waiting for a slot.
 const MIN_ALLOWED: usize = 4;
 
 /// Rules for backup attempts.
 #[derive(Clone, Debug)]
 pub struct Backups {
-    /// A task gets no backup before it has run for this long, and for at least the usual duration of a task.
+    /// A task gets a backup only after it has run for at least this long, and for at least the usual duration of a
+    /// task.
     pub min_running: Duration,
     /// A task gets a backup only if its expected duration exceeds this percentage of the usual duration.
     pub slower_percent: u32,
@@ -33,8 +34,8 @@ impl Default for Backups {
     }
 }
 
-/// The tasks that should get a backup attempt now. If the limit allows only some, tasks with the most time left come
-/// first.
+/// The tasks that should get a backup attempt now. If there are more candidates than the limit allows, prefers those
+/// with the longest estimated remaining time.
 pub(super) fn stragglers(
     job: &ActiveJob,
     attempts: &BTreeMap<AttemptId, RunningAttempt>,
@@ -92,14 +93,15 @@ fn of_stage(
     slow.into_iter().map(|(_, _, task)| task).take(share.saturating_sub(backups))
 }
 
-/// Expected total duration of a task: at most twenty times its running time, in case it reports no progress.
+/// Estimates a task's total duration from its progress. Progress below 5% counts as 5%, so the estimate is at most
+/// twenty times the elapsed time, even if the task reports no progress.
 fn expected_duration(elapsed: Duration, progress_ppm: u32) -> Duration {
     let ppm = u64::from(progress_ppm.clamp(50_000, 1_000_000));
     Duration::from_micros(u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX).saturating_mul(1_000_000) / ppm)
 }
 
-/// Usual duration of a task of the stage: the mean of the finished tasks, else the median estimate of the running
-/// tasks.
+/// The usual duration of a task in this stage: the mean of the finished tasks or, if none has finished, the median
+/// estimate of the running tasks.
 fn usual(job: &ActiveJob, stage: Stage, expected: &mut [Duration]) -> Option<Duration> {
     job.mean_duration(stage).or_else(|| {
         expected.sort_unstable();

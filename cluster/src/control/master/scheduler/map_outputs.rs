@@ -1,5 +1,5 @@
-//! The outputs of a job's finished maps, in the order in which they became available. Reducers read this list from
-//! their last position, so each location of segments is sent to a worker once.
+//! The outputs of a job's finished maps, in the order in which they became available. Each worker reports how far it
+//! has read this list, so the leader sends it only the new segment locations.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +12,10 @@ use crate::control::job::Job;
 use crate::control::state::State;
 use crate::control::task::Place;
 
-/// The list of one job.
+/// The list of one job's map outputs.
 #[derive(Debug)]
 pub(crate) struct MapOutputs {
-    /// Number of the list, which changes when the list is rebuilt.
+    /// Version number of the list. Changes when the list is rebuilt.
     list: u64,
     maps: Vec<u32>,
     /// Attempt and place of each map when it was added to the list.
@@ -23,7 +23,7 @@ pub(crate) struct MapOutputs {
 }
 
 impl MapOutputs {
-    /// An empty list with this number.
+    /// An empty list with this version number.
     pub(super) fn new(list: u64) -> Self {
         Self { list, maps: Vec::new(), listed: BTreeMap::new() }
     }
@@ -35,7 +35,8 @@ impl MapOutputs {
         if self.listed.insert(map, output) == Some(output) || output.1 == Place::Lost {
             return;
         }
-        // Rebuild the list when it gets long, because maps may be lost and run again any number of times.
+        // Compact the list when it gets long. A map is appended each time it runs again, so the list could otherwise
+        // grow without bound.
         if self.maps.len() > knob!(4 * job.maps.len() + 1024, 1, 12) {
             self.list += 1;
             let done = (0..).zip(&job.maps).filter(|(_, record)| record.is_done());

@@ -1,13 +1,15 @@
 //! Map tasks of a job that wait for a slot, grouped by the input object that they read.
 //!
-//! A worker preferably gets a task whose input object it has written or cached. Otherwise it gets a task of the object
-//! with the fewest assigned tasks, so that not every worker fetches every object.
+//! A worker preferably gets a task whose input object it has written or cached. Otherwise it gets a task that reads the
+//! object with the fewest tasks assigned so far. This spreads the objects over the workers, so that each worker fetches
+//! only some of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use gristmill_engine::knob;
 
-/// Maximum number of objects, and of tasks of each object, that are searched for a task that may run on a worker.
+/// Limits the search for a task that may run on a worker: at most this many objects are examined, and this many tasks
+/// for each object.
 const MAX_SEARCHED: usize = 16;
 
 /// The queue of one job.

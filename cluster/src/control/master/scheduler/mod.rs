@@ -39,7 +39,7 @@ pub(super) use running_attempt::RunningAttempt;
 const BACKLOG: u64 = 32;
 /// A job is small if its input has at most this many bytes.
 const SMALL_BYTES: u64 = 16 << 20;
-/// Maximum users whose small jobs are looked at in one assignment.
+/// Maximum number of users who can get an extra slot for a small job in one round of assignments.
 const MAX_STARVING: usize = 16;
 
 /// All jobs that are mapping, shuffling or reducing.
@@ -83,8 +83,9 @@ impl Scheduler {
         attempts.iter().filter_map(|id| self.attempts.get(id)).map(|running| running.task.job).collect()
     }
 
-    /// Jobs of these attempts whose reducers still fetch segments. Reducers whose end was reported are left out:
-    /// updates for them would make the worker poll without a pause until the end is settled.
+    /// The jobs that have a reducer among `attempts` which is still fetching segments. Ignores reducers that have
+    /// reported their end: sending segment updates for them would make the worker poll in a busy loop until the report
+    /// is acknowledged.
     pub(super) fn jobs_fetching(&self, attempts: &BTreeSet<AttemptId>) -> BTreeSet<u64> {
         let running = attempts.iter().filter_map(|id| self.attempts.get(id));
         running.filter(|running| running.is_fetching()).map(|running| running.task.job).collect()
@@ -125,7 +126,8 @@ impl Scheduler {
         self.update_runnable(task.job, now);
     }
 
-    /// Updates which lost maps must run again: none, once every unfinished reduce task has fetched all segments.
+    /// Queues or dequeues a job's lost maps. They must run again unless every unfinished reduce task has already
+    /// fetched all segments.
     fn requeue_lost_maps(&mut self, id: u64, now: Duration) {
         let lost: Vec<u32> = self.jobs.get(&id).into_iter().flat_map(|job| &job.lost_maps).copied().collect();
         for partition in lost {
@@ -133,8 +135,8 @@ impl Scheduler {
         }
     }
 
-    /// Handles a change of a job's maps or of its survey. Returns the workers of its reducers if all maps are done, so
-    /// that they get their last segments at once instead of at the next tick.
+    /// Handles a change to a job's maps or to its survey. If all maps are done, returns the workers that run the job's
+    /// reducers. The caller then sends them the last segment locations immediately instead of at the next tick.
     pub(super) fn maps_changed(&mut self, id: u64) -> Vec<u64> {
         let Some(job) = self.jobs.get(&id).filter(|job| job.record.maps_missing() == 0) else { return Vec::new() };
         self.has_new_tasks |= job.has_waiting_reduces();
@@ -166,7 +168,7 @@ impl Scheduler {
         !self.shares.is_empty()
     }
 
-    /// Whether a job has enough waiting tasks to keep this many slots busy for a while.
+    /// Whether any job has enough waiting tasks to keep `slots` slots busy for a while.
     pub(super) fn has_backlog(&self, slots: u64, now: Duration) -> bool {
         self.jobs.values().any(|job| job.waiting_tasks(now, &mut 0) > knob!(BACKLOG, 0, 1) * slots)
     }
@@ -204,7 +206,7 @@ impl Scheduler {
         self.shares.starving().filter_map(|mut jobs| jobs.find(is_small)).take(knob!(MAX_STARVING, 1, 2)).collect()
     }
 
-    /// Records a running attempt that was just assigned, or that an earlier leader assigned.
+    /// Records a running attempt: either a newly assigned one, or one adopted from an earlier leader.
     pub(super) fn begin(&mut self, attempt: AttemptId, running: RunningAttempt, now: Duration) {
         let id = running.task.job;
         let Some(job) = self.jobs.get_mut(&id) else { return };
@@ -223,7 +225,7 @@ impl Scheduler {
         let task = ended.task;
         let Some(job) = self.jobs.get_mut(&task.job) else { return Some(ended) };
         self.shares.ended(&job.record.principal);
-        // If the user was at the quota, another task of theirs may start, on any worker.
+        // A user with a quota may have been at the limit. If so, another of their tasks can start, on any worker.
         self.has_new_tasks |= access.quota(&job.record.principal).cores > 0;
         // If the user has no running attempt left, a small job of theirs may start a task even if all slots are taken.
         self.has_new_tasks |= self.shares.running(&job.record.principal) == 0;
@@ -278,10 +280,12 @@ impl Scheduler {
         }
     }
 
-    /// Reducers that must give their slots to maps of the same job, because these maps have waited for `patience`.
-    /// Otherwise a map that is lost late and the reducers that need it could wait for each other. A tenth of the
-    /// reducers is enough: a cancelled reducer loses all segments that it has fetched, and if many maps were lost with
-    /// their workers, these workers mostly come back with slots of their own.
+    /// Chooses reducers to cancel so that maps of the same job get slots, once these maps have waited for `patience`.
+    /// Otherwise the job could deadlock: a lost map would wait for a slot, while the reducers that hold the slots wait
+    /// for that map.
+    ///
+    /// Chooses at most a tenth of the reducers, because a cancelled reducer loses all segments that it has fetched.
+    /// That is enough: if many maps were lost, so were their workers, and these usually come back and add free slots.
     pub(super) fn reducers_to_cancel(&mut self, id: u64, patience: Duration, now: Duration) -> Vec<AttemptId> {
         let Some(job) = self.jobs.get_mut(&id) else { return Vec::new() };
         let is_fetching = |id: &AttemptId| self.attempts.get(id).is_some_and(RunningAttempt::is_fetching);
@@ -323,13 +327,13 @@ impl Scheduler {
         demand
     }
 
-    /// Builds a task change for a command. Adds the attempt's assignment time, whether it is a backup, and, for a
-    /// finished task, the other attempt.
+    /// Builds a `TaskChange` to propose. Includes when the attempt was assigned, and whether it is a backup. If the
+    /// attempt finished its task, also includes the task's other running attempt, if any.
     pub(super) fn task_change(&self, task: wire::Task, worker: u64, what: What) -> wire::TaskChange {
         let attempt = task.attempt.map(AttemptId::from);
         let running = attempt.and_then(|attempt| self.attempts.get(&attempt));
         let (given_ms, backup) = running.map_or((0, false), |running| (running.given_ms, running.backup));
-        // The other attempt of a finished task is stopped.
+        // When one attempt finishes, the other is stopped. Include it, so that the history can record this.
         let beside = running.filter(|_| matches!(what, What::Done(_))).and_then(|running| {
             let attempts = self.jobs.get(&running.task.job)?.attempts_of(running.task);
             let other = *attempts.iter().find(|other| Some(**other) != attempt)?;

@@ -8,13 +8,13 @@ use super::Scheduler;
 use crate::control::job::Job;
 use crate::control::limits::{FETCHED_PPM, WHOLE_PPM};
 
-/// Converts `ppm`, in a range from 0 to `part`, to parts per million.
+/// Rescales `ppm` from the range `0..=part` to the range `0..=1_000_000`.
 fn scaled(ppm: u32, part: u32) -> u64 {
     u64::from(ppm) * u64::from(WHOLE_PPM) / u64::from(part.max(1))
 }
 
 impl Scheduler {
-    /// Adds the running tasks and their progress to the status of a job, which has only the finished tasks.
+    /// Adds the running tasks and their progress to `status`, which so far covers only the job's finished tasks.
     pub(crate) fn add_progress(&self, job: &Job, status: &mut JobStatus) {
         let (mut maps, mut reduces) = (status.maps.unwrap_or_default(), status.reduces.unwrap_or_default());
         let finished = |counts: &TaskCounts| u64::from(counts.done) * u64::from(WHOLE_PPM);
@@ -32,7 +32,8 @@ impl Scheduler {
             let Some(furthest) = furthest.max_by_key(|running| (running.fetched, running.progress_ppm)) else {
                 continue;
             };
-            // A finished task that runs again keeps the counters of its first result.
+            // Ignore the counters of a task that runs again after finishing: `status` already includes those of its
+            // first result.
             let has_result = job.task(*stage, *partition).is_some_and(|record| record.result.is_some());
             for counter in furthest.counters.iter().filter(|_| !has_result) {
                 if status.counters.len() < MAX_COUNTERS || status.counters.contains_key(&counter.name) {
@@ -43,7 +44,8 @@ impl Scheduler {
             if *stage == wire::Stage::Map {
                 mapped += u64::from(ppm);
             } else if furthest.fetched || ppm > FETCHED_PPM {
-                // If a poll has no room for a finished attempt's report, it sends full progress without `fetched`.
+                // `ppm` is checked too, because `fetched` may be unset for a finished attempt: if its report does not
+                // fit into the poll, the worker only sends full progress.
                 fetched += u64::from(WHOLE_PPM);
                 reduced += scaled(ppm.saturating_sub(FETCHED_PPM), WHOLE_PPM - FETCHED_PPM);
             } else {

@@ -1,8 +1,8 @@
 //! Which tasks of a job can start, within its own limits: `max_running_tasks` and `concurrency`.
 //!
-//! A job's `concurrency` is a number of units. Each map holds a share of these units until it ends. The size of a share
-//! depends on the number of slots, so later maps get smaller shares as the cluster grows. Workers report the shares in
-//! every poll, so a new leader learns how many units are held.
+//! A job's `concurrency` is a budget of units that its running maps divide among themselves. Each map holds its share
+//! until it ends. A share is roughly the budget divided by the number of slots, so later maps get smaller shares as the
+//! cluster grows. Workers report the shares in every poll, so a new leader learns how many units are held.
 
 use std::time::Duration;
 
@@ -10,7 +10,8 @@ use gristmill_engine::knob;
 
 use super::ActiveJob;
 
-/// Shares are computed for at least this many slots, so that the first workers of a pool leave units for later ones.
+/// Shares are computed as if there were at least this many slots. Otherwise the first worker of a growing pool would
+/// take all units, and leave none for later workers.
 const MIN_SLOTS: u64 = 4;
 
 impl ActiveJob {
@@ -49,9 +50,9 @@ impl ActiveJob {
         u32::try_from(of_free.min(units.div_ceil(width)).max(1)).unwrap_or(u32::MAX)
     }
 
-    /// Number of tasks that could start if there were more slots. This includes maps that only wait for units, because
-    /// more slots make the shares smaller. `early` is the number of reducers, over all jobs, that may still start
-    /// before their maps are done. This job's early reducers are subtracted from it.
+    /// Number of tasks that could start if there were more slots. This includes maps that are only waiting for units,
+    /// because more slots make the shares smaller. `early` is the cluster's remaining allowance of reducers that may
+    /// start before their maps are done. It is reduced by the number of such reducers that are counted for this job.
     pub(super) fn waiting_tasks(&self, now: Duration, early: &mut u64) -> u64 {
         if !self.is_released(now) {
             return 0;

@@ -16,7 +16,7 @@ pub(crate) struct RunningAttempt {
     pub(crate) progress_ppm: u32,
     /// For a reduce: whether it has fetched all segments.
     pub(crate) fetched: bool,
-    /// Whether the worker has reported its end, but the state has neither accepted nor rejected the report yet.
+    /// Whether the worker has reported that the attempt ended. The state has not yet accepted or rejected that report.
     pub(crate) reported: bool,
     /// Whether it is a reducer that started before all maps were done.
     pub(crate) early: bool,
@@ -31,7 +31,7 @@ pub(crate) struct RunningAttempt {
 }
 
 impl RunningAttempt {
-    /// An attempt that no worker has reported yet.
+    /// A new attempt, with no progress reported yet.
     pub(crate) fn new(task: TaskId, epoch: u32, worker: u64, since: Duration, given_ms: u64) -> Self {
         let (progress_ppm, fetched, reported, early, backup, share, counters) = Default::default();
         Self { task, epoch, worker, since, progress_ppm, fetched, reported, early, given_ms, backup, share, counters }

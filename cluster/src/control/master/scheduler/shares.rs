@@ -29,7 +29,7 @@ impl Shares {
         self.users.len()
     }
 
-    /// Runnable jobs, in the order in which they should get slots. `quota` returns the limit of a user's running
+    /// Runnable jobs, in the order in which they should get slots. `quota` returns a user's maximum number of running
     /// attempts; 0 means no limit. Users at their limit are skipped.
     pub(super) fn jobs<'s>(&'s self, quota: impl Fn(&str) -> u32 + 's) -> impl Iterator<Item = u64> + 's {
         let is_below_quota = move |running: usize, user: &str| match quota(user) {
@@ -46,7 +46,7 @@ impl Shares {
         users.filter_map(|(_, user)| self.users.get(user)).map(|user| user.runnable.iter().map(|(_, job)| *job))
     }
 
-    /// Sets whether a job is runnable. Returns `true` if this changed.
+    /// Marks a job as runnable or not. Returns `true` if that changed its status.
     pub(super) fn set(&mut self, user: &Arc<str>, priority: i32, job: u64, runnable: bool) -> bool {
         self.change(user, |user| {
             let job = (Reverse(priority), job);

@@ -12,7 +12,7 @@ use crate::node::master::lifecycle::Operations;
 use crate::node::master::{MasterEnv, MasterNode};
 use crate::store::{self, Store as _};
 
-/// Maximum jobs that expire in one sweep, so that a sweep ends before the next one begins.
+/// Maximum number of jobs whose histories one sweep deletes, so that a sweep ends before the next one begins.
 const MAX_JOBS: usize = 2000;
 
 impl<E: MasterEnv> MasterNode<E> {
@@ -29,7 +29,8 @@ impl<E: MasterEnv> Operations<E> {
     }
 
     pub(in crate::node::master) async fn expire_histories(&self) {
-        // Skip the listing if no retention is set: then not even the earliest timestamp, 1, has expired.
+        // Skip the listing if no retention is set. In that case even the earliest possible timestamp, 1, has not
+        // expired.
         if self.has_expired(1)
             && let Err(e) = self.delete_expired().await
         {

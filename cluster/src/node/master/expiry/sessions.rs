@@ -1,5 +1,5 @@
-//! Deletes the session folders that Python programs have left in the store because they could not clean up. A running
-//! program refreshes its folder, so that it does not expire.
+//! Deletes session folders that Python programs left in the store when they exited without cleaning up. A running
+//! program regularly writes to its folder, so the folder does not expire.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,14 +12,14 @@ use crate::node::master::MasterEnv;
 use crate::node::master::lifecycle::Operations;
 use crate::store::{self, Store as _};
 
-/// Time from the last modification of any of its files until a folder expires, in milliseconds.
+/// A folder expires when none of its files has been modified for this many milliseconds.
 const EXPIRY_MS: u64 = 7 * 24 * 60 * 60 * 1000;
-/// Maximum users whose folders one sweep lists. The next sweep continues with the others.
+/// Maximum number of users whose folders one sweep lists. The next sweep continues with the next users.
 const MAX_USERS: usize = 200;
 
 impl<E: MasterEnv> Operations<E> {
-    /// Deletes the expired folders of one batch of users. `interval` is the time between two sweeps, so that each sweep
-    /// picks the next batch.
+    /// Deletes the expired folders of one batch of users. `interval` is the time between sweeps. The batch is chosen
+    /// from the current time divided by `interval`, so successive sweeps take successive batches.
     pub(in crate::node::master) async fn expire_sessions(&self, interval: Duration) {
         let state = self.state();
         // Include the empty prefix, which all callers use if logins are disabled.

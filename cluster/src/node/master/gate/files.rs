@@ -30,7 +30,7 @@ impl<E: MasterEnv> MasterNode<E> {
         })
     }
 
-    /// The URL of an attached prefix inside `folder` that the caller may not write, if there is one.
+    /// If `folder` contains an attached bucket prefix that the caller may not write, returns the URL of that prefix.
     pub fn locked_within(&self, who: &Principal, folder: &str) -> Option<&str> {
         let mut urls = self.inner.env.store().attached().iter().map(|bucket| &*bucket.url);
         urls.find(|url| within(folder.trim_end_matches('/'), url).is_some() && !self.may_write(who, url))
@@ -56,8 +56,9 @@ impl<E: MasterEnv> MasterNode<E> {
         self.inner.env.store().attached().iter().filter(move |bucket| within(&bucket.url, name).is_some())
     }
 
-    /// Whether `roles` lists both the caller's role and the role of the caller's user. Both are required, because users
-    /// choose the roles of their machine tokens.
+    /// Whether `roles` contains both the caller's effective role and the role of the caller's user. The two differ for
+    /// a machine token with its own role. Checking only the token's role would be unsafe, because users choose that
+    /// role themselves.
     pub(in crate::node::master) fn has_role(&self, who: &Principal, roles: &[String]) -> bool {
         let user = self.inner.log.read_stale(|replica| replica.state.access().user(&who.name).cloned());
         roles.iter().any(|role| **role == *who.role) && user.is_some_and(|user| roles.contains(&user.role))

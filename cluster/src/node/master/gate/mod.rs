@@ -1,8 +1,9 @@
 //! Checks the tokens of callers. A change of users or rights takes effect on all masters within a second.
 //!
-//! Each call looks up the token's session in the state on this master (`gate/tokens`). This state is at most a second
-//! old, because a quorum has confirmed a read that began within the last second. A follower asks the leader up to
-//! which index it must apply the log (ReadIndex; Ongaro's thesis §6.4).
+//! Each call looks up the token's session in this master's copy of the state (`gate/tokens`). That copy is at most a
+//! second old, because the master uses it only if a quorum has confirmed a read that began within the last second. To
+//! refresh its copy, a follower asks the leader for a log index, and waits until it has applied the log up to that
+//! index (ReadIndex; Ongaro's thesis §6.4).
 
 mod files;
 pub(crate) mod tokens;
@@ -56,8 +57,8 @@ impl<E: MasterEnv> MasterNode<E> {
     /// The user who owns this token.
     ///
     /// # Errors
-    /// [`Code::Unauthenticated`]: the token is invalid or has ended; [`Code::Unavailable`]: this master cannot refresh
-    /// its state.
+    /// [`Code::Unauthenticated`]: the token is invalid, expired or revoked; [`Code::Unavailable`]: this master cannot
+    /// refresh its state.
     pub async fn authenticate(&self, bearer: &str) -> Result<Principal, ApiError> {
         let gate = &self.inner.gate;
         let begun = clock::now::<E::Rt>();
@@ -65,7 +66,7 @@ impl<E: MasterEnv> MasterNode<E> {
         match gate.owner_of(bearer) {
             Ok(principal) => Ok(principal),
             Err(Rejection::Final(why)) => Err(unknown(&why)),
-            // The token may have just been created on another master.
+            // The token may have just been created on another master. Refresh the state and check again.
             Err(Rejection::MayBeOutdated(_)) => {
                 gate.refresh(begun, Duration::ZERO).await?;
                 gate.owner_of(bearer).map_err(|(Rejection::MayBeOutdated(why) | Rejection::Final(why))| unknown(&why))
@@ -94,7 +95,7 @@ impl<E: MasterEnv> MasterNode<E> {
         if let Some(principal) = self.inner.gate.user_of_account(account) {
             return Ok(principal);
         }
-        // The account may have just been bound on another master.
+        // The account may have just been bound on another master. Refresh the state and check again.
         self.inner.gate.refresh(begun, Duration::ZERO).await?;
         self.inner.gate.user_of_account(account).ok_or_else(|| {
             let why = format!("no active user is bound to the service account {account}");
@@ -111,8 +112,8 @@ impl<E: MasterEnv> MasterNode<E> {
         self.authenticate_account(account).await
     }
 
-    /// Checks that a user who was authenticated earlier still has the session or service account, and at least the same
-    /// rights.
+    /// Checks that a caller who was authenticated earlier is still valid: the session or service account still exists,
+    /// and has lost no rights.
     ///
     /// # Errors
     /// Same as [`MasterNode::authenticate`].
@@ -156,7 +157,7 @@ impl<E: MasterEnv> MasterNode<E> {
 }
 
 impl<E: MasterEnv> Inner<E> {
-    /// The current time: the later of this machine's clock and the cluster's time.
+    /// The current time: the later of this machine's clock and the highest timestamp in the replicated log.
     pub(super) fn time_ms(&self) -> u64 {
         let state_ms = self.log.read_stale(|replica| replica.state.now_ms());
         self.env.wall_ms().max(state_ms)

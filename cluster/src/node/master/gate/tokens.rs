@@ -1,7 +1,7 @@
-//! Finds the user who owns a token, in the state of this master.
+//! Looks up the user who owns a token, in this master's copy of the state.
 //!
-//! Each signature is verified once, and the claims are cached by the token's digest. Session, user and key can change,
-//! so they are looked up each time.
+//! Each signature is verified once, and the claims are cached by the token's digest. The session, the user and the
+//! signing key can change, so they are looked up on every call.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -15,15 +15,15 @@ use crate::control::rights::Principal;
 use crate::control::state::State;
 use gristmill_engine::knob;
 
-/// Maximum number of verified tokens in each of two generations.
+/// Maximum number of tokens in each of the cache's two generations.
 const MAX_TOKENS: usize = 20_000;
 
 /// Why a token is rejected.
 #[derive(Debug)]
 pub(crate) enum Rejection {
-    /// A master with a newer state may accept it.
+    /// This master's state may be out of date, so a master with a newer state might accept the token.
     MayBeOutdated(String),
-    /// No master accepts it.
+    /// Every master would reject the token.
     Final(String),
 }
 
@@ -72,8 +72,8 @@ impl Tokens {
             return access.machine(session, &digest, now_ms).map_err(ended);
         }
         let claims = self.claims(state, bearer, now_ms)?;
-        // The clock of the master that just signed the token may be far ahead. This master's time catches up once it
-        // has applied the command that created the session.
+        // A token may look not yet valid because the signing master's clock is ahead. Treat that as possibly outdated:
+        // this master's time catches up once it applies the command that created the session.
         claims.holds(now_ms / 1000).map_err(|why| match why {
             Refusal::Early => Rejection::MayBeOutdated(why.to_string()),
             _ => Rejection::Final(why.to_string()),
@@ -93,7 +93,7 @@ impl Tokens {
         let cache = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let cached = cache().get(&digest);
         if let Some(Verified { kid, claims }) = cached {
-            // When a key is withdrawn, the tokens that it signed become invalid.
+            // The cached verification holds only as long as the signing key is still valid.
             return match state.access().public_key(&kid, now_ms) {
                 Some(_) => Ok(claims),
                 None => Err(Rejection::MayBeOutdated(Refusal::Key.to_string())),

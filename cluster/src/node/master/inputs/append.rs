@@ -1,8 +1,8 @@
 //! Prepares a job that appends to a table. Before the job's inputs are listed, the leader reads the table's version and
 //! columns, and determines which input objects are new.
 //!
-//! The leader stores the result in the job's scratch folder, so that all passes and the commit use the same one. If two
-//! masters store it, the first write wins.
+//! The leader stores the result in the job's scratch folder, so that all passes and the commit see the same table
+//! version and inputs. If two masters store a result, the first write wins.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ pub(in crate::node::master) struct Begun {
     pub(super) new: BTreeMap<String, Vec<(Name, Meta)>>,
 }
 
-/// Converts a store error on a job's table. A permanent error fails the job.
+/// Converts a store error that occurred while accessing a job's table. A permanent error fails the job.
 pub(in crate::node::master) fn table_failed(table: &str) -> impl Fn(store::Error) -> EffectError {
     move |e| match e.kind {
         Kind::Retryable => EffectError::Later(e.text),
@@ -89,20 +89,22 @@ impl<E: MasterEnv> Operations<E> {
         Ok(begun)
     }
 
-    /// The name and version under which a table records an input object. For objects in a bucket, they match those that
-    /// a local run records.
+    /// The name and version under which a table's manifest records an input object. For an object in a bucket, both are
+    /// the same as in a local run.
     fn identity(&self, name: &Name, meta: &Meta) -> (String, String) {
         let store = self.env.store();
         let url = store.url().filter(|_| Name::scheme(name.as_str()).is_empty());
         let known_as = url.map_or_else(|| name.to_string(), |url| format!("{}/{name}", url.trim_end_matches('/')));
-        // For files, use the modification time: their version includes the inode, which changes if the store is copied.
+        // In a folder store, use the modification time. The store's own version of a file includes the inode, which
+        // changes if the folder is copied.
         match store.publish_at(name.as_str()) {
             Publish::Rename => (known_as, meta.modified_ms.to_string()),
             Publish::Copy => (known_as, meta.version.0.clone()),
         }
     }
 
-    /// Stores the table's columns as an object. The last pass of `parent` reads it, so that new parts get these columns.
+    /// Writes the table's schema to an object in the store. The last pass of `parent` reads this object, so that the
+    /// new parts get the table's columns.
     pub(super) async fn kept_columns(&self, parent: &Job) -> Result<Option<wire::PlannedObject>, EffectError> {
         let Some(begun) = self.begin_append(parent).await?.filter(|begun| !begun.append.schema().is_empty()) else {
             return Ok(None);

@@ -24,7 +24,7 @@ use crate::control::{commit, ids};
 use crate::node::objects;
 use crate::store::{self, Kind, Meta, Name, Store as _};
 
-/// Maximum objects in a plan. A job with more input objects must merge them first.
+/// Maximum number of input objects in a plan. With more, the user must merge objects first.
 const MAX_OBJECTS: usize = 1_000_000;
 
 type Listed = Result<Vec<wire::PlannedObject>, EffectError>;
@@ -39,11 +39,13 @@ impl<E: MasterEnv> Operations<E> {
         let parent = state.job(parent).ok_or_else(|| EffectError::Later("the job of this pass has ended".into()))?;
         let steps = Steps::of(&parent.spec).map_err(|e| never(Reason::Arguments, e, ""))?;
         let inputs = Vec::from_iter(steps.iter().flat_map(|steps| steps.input_names().zip(steps.inputs())));
-        // Prefer the pass's own source, because two inputs with the same patterns may differ in the file names that
-        // they hide, or in whether they read only new objects.
+        // Find the job input that this pass reads. If several inputs have the same patterns, prefer the one that the
+        // pass names as its source: the inputs may differ in which file names they hide, or in whether they read only
+        // new objects.
         let source = steps.as_ref().and_then(|steps| steps.source_of(&job.spec));
         let own = (0..inputs.len()).filter(|n| inputs[*n].1 == patterns).min_by_key(|n| source != Some(inputs[*n].0));
-        // A pass that reads no input of the job reads datasets, which never change.
+        // If the pass reads none of the job's inputs, it reads datasets. These never change, so they need no stored
+        // list.
         let Some(own) = own else {
             let converts = job.is_last_pass() && steps.as_ref().is_some_and(Steps::converts);
             let kept = if converts { self.kept_columns(parent).await? } else { None };
@@ -104,7 +106,7 @@ impl<E: MasterEnv> Operations<E> {
                 return Err(never(Reason::Input, message, "select fewer objects, or merge small ones"));
             }
         }
-        // Local runs number their inputs in the same order, whatever the order of the patterns.
+        // Sort by name, regardless of the order of the patterns, so that inputs get the same numbers as in a local run.
         all.sort_by(|a, b| a.0.cmp(&b.0));
         Ok(all)
     }
@@ -116,8 +118,9 @@ fn planned(found: Vec<(Name, Meta)>) -> Vec<wire::PlannedObject> {
     found.into_iter().map(object).collect()
 }
 
-/// Fails if a job would read its own earlier results and then change them, so that each run would differ. As in a local
-/// run, this is allowed for the output if one of `patterns` explicitly lies within it.
+/// Fails if the inputs include objects that the job itself will change (its output or its kept steps), because each run
+/// would then give a different result. As in a local run, reading the output is allowed if one of `patterns` explicitly
+/// points into it.
 fn check_apart(spec: &JobSpec, patterns: &[String], listed: &[wire::PlannedObject]) -> Result<(), EffectError> {
     let within = |folder: &str| listed.iter().find(|object| is_within(&object.name, folder));
     if Steps::of(spec).unwrap_or_default().iter().flat_map(Steps::kept).any(|kept| within(&kept).is_some()) {

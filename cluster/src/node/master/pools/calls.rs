@@ -17,9 +17,9 @@ use crate::node::env::Note;
 use crate::node::objects;
 use crate::node::pods::{Event, Pods, Refusal};
 
-/// Maximum bytes that are stored from the end of a failed pod's output.
+/// Maximum number of bytes that are saved from the end of a failed pod's output.
 const MAX_OUTPUT_BYTES: u32 = 64 << 10;
-/// Maximum lines that are stored from the end of a failed pod's output.
+/// Maximum number of lines that are saved from the end of a failed pod's output.
 const MAX_OUTPUT_LINES: usize = 200;
 /// Maximum length of the last line that is quoted from a failed pod's output, in bytes.
 const MAX_LINE_BYTES: usize = 256;
@@ -39,7 +39,7 @@ pub(super) enum Done {
         pod: String,
         line: String,
     },
-    /// The pod of this name still exists.
+    /// Deleting the pod with this name failed.
     NotDeleted {
         pod: String,
         refusal: Refusal,
@@ -64,8 +64,8 @@ impl<E: MasterEnv> Calls<'_, E> {
         leads && self.node.has_quorum() && self.node.log.leadership().term == self.term
     }
 
-    /// Creates or deletes a pod. Calls may have waited in a queue, so first checks again that this node leads, and
-    /// that a worker to be removed as unused is still not in use.
+    /// Creates or deletes a pod. The call may have waited in a queue, so first checks that this node still leads.
+    /// Before deleting a pod as unused, also checks that no worker has registered from it meanwhile.
     pub(super) async fn call(&self, action: Action) -> Done {
         if !self.leads() {
             return Done::Nothing;
@@ -95,8 +95,9 @@ impl<E: MasterEnv> Calls<'_, E> {
         leading.as_ref().is_some_and(|l| l.master.pod_workers().any(|worker| worker.uid == uid && !worker.draining))
     }
 
-    /// Stores the last output of a failed pod, and publishes an event about the failure. Returns the last line. The
-    /// output is lost once the pod is deleted: if somebody else deletes the pod, its output is not stored.
+    /// Saves the last output of a failed pod, and publishes an event about the failure. Returns the last line of the
+    /// output. A pod's output is lost when the pod is deleted, so nothing is saved if somebody else deletes the pod
+    /// first.
     async fn handle_failed_pod(&self, name: &str, uid: &str, why: String) -> Option<String> {
         let output = self.pods.last_output(name, uid, knob!(MAX_OUTPUT_BYTES, 8, 64)).await;
         if let Some((jobs, why)) = self.lost.get(uid) {
@@ -130,7 +131,7 @@ impl<E: MasterEnv> Calls<'_, E> {
         let file = Arc::new(wire::LogFile { lines: lines.collect() }.encode_to_vec());
         let state = self.node.state();
         for job in jobs {
-            // A pass logs under its parent job.
+            // The logs of a pass are stored under its parent job.
             let job = state.job(*job).and_then(|job| job.parent()).unwrap_or(*job);
             let name = commit::log_of_pod(state.cluster(), job, uid);
             if let Err(e) = objects::put(&self.node.env, &name, file.clone()).await {

@@ -1,6 +1,6 @@
-//! Manages the pools of workers while this node leads, in rounds: `round` observes the pods, passes them to
-//! `control::pools::decide`, and carries out its decisions through [`Pods`], with `calls`. Also serves the clients'
-//! requests about pools.
+//! Manages the worker pools while this node leads. The work is done in rounds: `round` observes the pods and passes
+//! them to `control::pools::decide`, and `calls` carries out the resulting actions through [`Pods`]. This module also
+//! serves the clients' requests about pools.
 
 mod calls;
 mod round;
@@ -29,7 +29,7 @@ const MAX_INTERVAL: Duration = Duration::from_millis(500);
 /// Minimum time between two rounds, so that one round handles a burst of changes.
 const MIN_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The state of the pools while this node leads, for clients.
+/// The latest status of the pools, for serving clients. Maintained only while this node leads.
 #[derive(Debug, Default)]
 pub(super) struct PublishedPools {
     pub(super) statuses: Vec<PoolStatus>,
@@ -43,7 +43,8 @@ impl<E: MasterEnv> Inner<E> {
         let (mut stop, mut changed) = (self.stop.listen(), self.changed.listen());
         let mut kept: Option<RoundState> = None;
         while self.log.ended().is_none() {
-            // Pods carry the cluster's id, which a new cluster gets only after its first election.
+            // Pods are labelled with the cluster's id. A new cluster gets its id only after its first election, so wait
+            // until then.
             let cluster = self.state().cluster();
             let term = self.leading().as_ref().map(|leading| leading.master.term()).filter(|_| cluster != 0);
             if kept.as_ref().map(|kept| kept.term) != term {
@@ -90,7 +91,7 @@ impl<E: MasterEnv> MasterNode<E> {
             .collect())
     }
 
-    /// A pool with its newest limits, which the last round may not have seen.
+    /// Updates `pool` with the current limits, which may have changed since the last round.
     fn with_new_limits(&self, pool: api::Pool) -> api::Pool {
         let files = self.inner.options.pods.as_ref().and_then(|pods| pods.pools().ok()).unwrap_or_default();
         let Some(file) = files.iter().find(|file| file.name == pool.name) else { return pool };
@@ -120,7 +121,8 @@ impl<E: MasterEnv> MasterNode<E> {
             max: set.max.or(before.1),
             idle_ms: set.idle_ms.or(before.2),
         };
-        // Limits that were never set come from the pool's file.
+        // If the maximum is not overridden, it comes from the pool's file, which `apply` cannot see. So check the
+        // minimum against it here.
         if let (Some(min), None) = (record.min, record.max)
             && min > now.max
             && !set.reset

@@ -45,7 +45,8 @@ pub(super) struct RoundState {
     notices: Option<Vec<Notices>>,
     /// The last reported failure to delete a pod.
     refused: String,
-    /// Reported reasons why workers will leave, by incarnation.
+    /// The reason that was last passed to the leader for each departing worker, by incarnation. Avoids passing it again
+    /// in every round.
     leaving: BTreeMap<u64, Reason>,
     lost: Lost,
 }
@@ -68,8 +69,8 @@ struct Observation {
     /// Workers that run in pods.
     workers: Vec<PodWorker>,
     demand: Vec<Demand>,
-    /// Workers that left for a reason that is not known yet, by pod UID: the incarnation, and whether a signal ended
-    /// it. See `Master::unexplained`.
+    /// Workers that left for a reason that is not known yet, by pod UID. The value is the worker's incarnation, and
+    /// whether a signal stopped the worker. See `Master::unexplained`.
     unexplained: BTreeMap<String, (u64, bool)>,
     /// Monotonic time.
     now: Duration,
@@ -163,7 +164,8 @@ impl<E: MasterEnv> Round<'_, E> {
             now: observed.now,
         };
         let (mut actions, statuses) = decide(view, &mut self.kept.memory);
-        // Do not delete a pod that is still ending for an unknown reason, because the deletion would hide that reason.
+        // If a worker has left for an unknown reason and its pod is still terminating, do not delete the pod yet. Its
+        // final status, which gives the reason, would be lost.
         let is_ending = |pod: &&Pod| pod.phase != Phase::Ended && observed.unexplained.contains_key(&pod.uid);
         let ending = BTreeSet::from_iter(observed.pods.iter().filter(is_ending).map(|pod| &pod.uid));
         actions.retain(|action| !matches!(action, Action::Delete { uid, failed: false, .. } if ending.contains(uid)));
@@ -276,9 +278,10 @@ impl<E: MasterEnv> Round<'_, E> {
         if let Some(info) = worker.and_then(|worker| observed.state.worker(worker.incarnation)?.info.as_ref()) {
             return info.apps.clone();
         }
-        // If no worker has registered since the pool's file changed, assume that new workers offer the same apps as the
-        // previous workers. If the previous workers offered the same app names as this master, assume this master's
-        // current apps: workers usually run the masters' image, and are upgraded with it.
+        // The pool has no worker of the current generation, so guess. By default, assume that new workers offer the
+        // same apps as the previous ones. But if the pool's file has changed and the previous workers offered the same
+        // app names as this master, use this master's current apps: workers usually run the masters' image and are
+        // upgraded together with them. Also use this master's apps if nothing is known about the pool.
         let own = self.node.env.apps().offers();
         let names = |apps: &[wire::AppOffer]| {
             BTreeSet::from_iter(apps.iter().map(|app| app.name.clone()).filter(|name| !is_program(name)))
@@ -293,7 +296,8 @@ impl<E: MasterEnv> Round<'_, E> {
         apps
     }
 
-    /// Publishes the state of the pools to clients, and reports each new error once, to the log and to waiting jobs.
+    /// Makes the status of the pools available to clients. Logs each new error once, and passes it on for display in
+    /// the status of waiting jobs.
     fn publish(&mut self, statuses: Option<Vec<PoolStatus>>, trouble: Option<String>) {
         let what = trouble.clone().unwrap_or_default();
         if self.kept.reported_trouble != what {
@@ -307,7 +311,7 @@ impl<E: MasterEnv> Round<'_, E> {
             lines: vec![format!("pools: {what}")],
             ..Notices::default()
         });
-        // Show jobs the problems of a pool only while it has fewer workers than it needs.
+        // Show a pool's problems in the status of jobs only while the pool has fewer workers than it needs.
         let own = statuses.iter().flatten().filter(|status| !status.notices.is_empty() && status.wanted > status.ready);
         let own = own.map(|status| Notices {
             general: false,

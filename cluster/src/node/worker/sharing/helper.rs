@@ -1,4 +1,5 @@
-//! The helping side of sharing. Each free slot runs a helper, which computes pieces until a task needs the slot.
+//! The helper's side of work sharing. Each free slot runs a helper, which computes pieces of another attempt's work
+//! until a task needs the slot.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -22,7 +23,7 @@ use crate::node::paths;
 use crate::node::rpc::{Method, Net as _};
 use crate::node::worker::Inner;
 
-/// Maximum number of calls for help that a worker queues.
+/// Maximum number of help requests that a worker queues.
 const MAX_CALLS: usize = 64;
 
 /// The helpers of a worker.
@@ -36,7 +37,7 @@ impl Helpers {
         roster.calls.len() + roster.running as usize + roster.stops.len()
     }
 
-    /// Stops all helpers, even in the middle of a piece. The owners then compute those pieces themselves.
+    /// Stops all helpers, even in the middle of a piece. The attempts that own those pieces then compute them.
     pub(crate) fn dismiss(&self) {
         let mut roster = lock(&self.0);
         roster.calls.clear();
@@ -46,7 +47,7 @@ impl Helpers {
 
 #[derive(Default)]
 struct Roster {
-    /// The calls of owners that have asked for help. Helpers serve them round-robin.
+    /// Queued help requests. Helpers serve them round-robin.
     calls: VecDeque<wire::HelpCall>,
     running: u32,
     /// The stop flag of each helper, by helper number.
@@ -66,7 +67,7 @@ struct Helper<E: Env> {
 }
 
 impl<E: Env> Inner<E> {
-    /// Queues calls for help, and starts a helper for each free slot.
+    /// Queues help requests, and starts a helper for each free slot.
     pub(in crate::node::worker) fn follow_calls(self: &Arc<Self>, incarnation: u64, calls: Vec<wire::HelpCall>) {
         let (free, mut roster) = (self.free_slots(), lock(&self.helpers.0));
         for call in calls {

@@ -1,5 +1,5 @@
-//! The owning side of sharing. A worker whose attempts offer pieces asks for helpers, hands out the pieces, and
-//! reclaims a piece when its helper's lease expires.
+//! The owner's side of work sharing. A worker whose attempts have pieces of work to share requests helpers, hands out
+//! the pieces, and takes a piece back when its helper's lease expires.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -22,9 +22,10 @@ use crate::node::worker::Inner;
 
 /// Interval at which an attempt checks its helpers, and asks for more.
 const TICK: Duration = Duration::from_millis(250);
-/// Interval at which a waiting request polls for a piece, because the engine's threads cannot wake it.
+/// Interval at which a helper's pending request checks for a new piece. Polling is needed because the engine's threads
+/// cannot wake an async task.
 const LOOK: Duration = Duration::from_millis(5);
-/// Maximum helpers for the attempts of one job on this worker. The attempts could not keep more helpers busy.
+/// Maximum number of helpers for all attempts of one job on this worker. The attempts could not keep more helpers busy.
 const MAX_HELPERS: usize = 1024;
 
 /// The jobs whose attempts run here and may offer pieces.
@@ -190,7 +191,7 @@ mod tests {
             leases.serve(&offers, &request, 2).map(|piece| piece.ticket)
         };
         assert_eq!(send(&mut leases, 1, State::Asks, 0, ""), Some(1));
-        // The answer was lost.
+        // The helper asks again, as if the answer had been lost, and gets the same piece.
         assert_eq!(send(&mut leases, 1, State::Asks, 0, ""), Some(1));
         leases.tick(&offers, LEASE);
         assert_eq!(send(&mut leases, 1, State::Computes, 1, ""), Some(0));

@@ -68,7 +68,7 @@ fn served(file: &[u8], part: u32, size: usize) -> Option<Vec<u8>> {
     received(std::iter::from_fn(|| (!pieces.is_over()).then(|| pieces.next(size)))).into_iter().next()?
 }
 
-/// The segments that a reducer accepts from these pieces, if it has requested eight segments.
+/// Feeds `pieces` to a reducer that has requested eight segments, and returns the segments that it accepts.
 fn received(pieces: impl Iterator<Item = wire::SegmentPiece>) -> Vec<Option<Vec<u8>>> {
     let (mut receiver, mut lane) = (Receiver::new(0, 0, 8), Vec::new());
     pieces.take_while(|piece| receiver.take(piece).is_some()).for_each(|piece| lane.extend(piece.content));

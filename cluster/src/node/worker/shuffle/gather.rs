@@ -31,20 +31,20 @@ use crate::node::worker::Inner;
 use crate::node::worker::attempt::{failure, of_scratch};
 use crate::node::worker::attempt_table::{Controls, Source};
 
-/// Maximum segments fetched from the store in one request.
+/// Maximum number of segments fetched from the store in one request.
 const MAX_STORED_SEGMENTS: usize = 64;
-/// Maximum concurrent requests of a reducer, to workers and to the store.
+/// Maximum number of concurrent requests of a reducer, to workers and to the store combined.
 const MAX_REQUESTS: usize = 4;
-/// Fetched segments may take 1/8 of a task's memory.
+/// Fetched segments may use up to `1 / IN_MEMORY` of a task's memory. The rest spills to disk.
 const IN_MEMORY: u64 = 8;
 /// Maximum time without data from a worker before the fetch fails.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Failed requests to a worker after which its segments are reported as missing.
+/// Number of failed requests to a worker after which its segments are reported as missing.
 const MAX_FAILURES: u32 = 3;
 /// Interval at which a reducer checks for more segments if no signal wakes it.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The location of a segment that matches its digest.
+/// Where a fetched segment is held, after it has passed its digest check.
 pub(super) enum Kept {
     Copied {
         lane: usize,
@@ -56,7 +56,7 @@ pub(super) enum Kept {
 }
 
 impl Kept {
-    /// The bytes of a lane from `offset` on.
+    /// A segment that spans from `offset` to the current end of `lane`.
     pub(super) fn since(lane: &Lane, offset: u64) -> Self {
         Self::Copied { lane: lane.number, offset, len: lane.len() - offset }
     }
@@ -65,7 +65,7 @@ impl Kept {
 /// Result of one fetch.
 #[derive(Default)]
 pub(super) struct Fetched {
-    /// Results for a prefix of the requested segments, in order. `None` marks a missing or damaged segment.
+    /// Results for the first `segments.len()` requested segments, in order. `None` marks a missing or damaged segment.
     pub(super) segments: Vec<Option<Kept>>,
     /// Why the remaining segments were not fetched.
     pub(super) trouble: Option<String>,

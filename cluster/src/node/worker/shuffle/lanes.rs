@@ -1,8 +1,8 @@
-//! Buffers for the segments that a reducer has fetched. They stay in memory while there is room, and spill to scratch
-//! otherwise.
+//! Append-only buffers, called lanes, for the segments that a reducer has fetched. A lane stays in memory while there
+//! is room, and spills to a scratch file otherwise.
 //!
-//! There is one lane for each concurrent fetch, not for each segment or request, to limit how many files are mapped at
-//! the end.
+//! There is one lane per concurrent fetch, rather than one per segment or request. This limits the number of files that
+//! must be memory-mapped once all segments are fetched.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};

@@ -1,13 +1,15 @@
 //! The output files of the finished maps on this worker. Each file is memory-mapped once, for all reducers.
 //!
 //! A file contains the segments of all parts, followed by their index. The index has a fixed-size entry for each part,
-//! the last part first, so that a lookup reads only one entry. All integers are little-endian.
+//! in reverse order of the parts. So an entry is at a known distance from the end of the file, and a lookup reads only
+//! that entry. All integers are little-endian.
 //!
 //! ```text
 //! entry: offset u64 | length u64 | digest [u8; 16] | part u32
 //! ```
 //!
-//! The digest check of the segment also detects a damaged entry. The `part` field detects a file that has lost whole entries.
+//! A damaged entry is detected when its segment fails the digest check. The `part` field detects a file that has lost
+//! whole entries.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -26,10 +28,11 @@ use crate::node::worker::attempt_table::{Id, id};
 
 /// Length of an entry of the index, in bytes.
 const ENTRY: usize = 36;
-/// Maximum files that stay mapped. Linux allows a process 65,530 mappings. Segments of further files are copied.
+/// Maximum number of files that stay memory-mapped, since Linux allows 65,530 mappings per process. Beyond this limit,
+/// a file is mapped only briefly, and the requested segment is copied out.
 const MAX_MAPPED: usize = 32_768;
-/// Minimum size of a segment whose pages are released after use, in bytes. A smaller segment shares its pages with its
-/// neighbours, which the next reducers read.
+/// The pages of a segment are released after use only if it has at least this many bytes. A smaller segment shares
+/// pages with neighbouring segments, which other reducers will soon read.
 const RELEASED: u64 = 64 << 10;
 
 /// Appends the index to the file of a map.
@@ -111,7 +114,8 @@ impl MapFiles {
         Some((Slice::new(own, 0, len)?, digest))
     }
 
-    /// All segments of a map and their slots, if they still match their digests.
+    /// Returns all segments of a map and their index entries; `None` if the file is missing or any segment fails its
+    /// digest check.
     pub(super) fn intact(&self, job: u64, of: wire::FinishedMap) -> Option<(Slice, Vec<wire::SegmentSlot>)> {
         let (file, mut slots, mut end) = (self.map(job, of)?, Vec::new(), 0);
         while end + (slots.len() * ENTRY) as u64 != file.bytes().len() as u64 {
@@ -127,7 +131,8 @@ impl MapFiles {
         Some((Slice::new(file, 0, end)?, slots)).filter(|_| end > 0)
     }
 
-    /// Unmaps the selected files, by job and attempt, which frees their space. Call it after removing them.
+    /// Unmaps the files that `selects` accepts, given the job and the attempt. Call it after deleting the files: their
+    /// disk space is not freed until they are unmapped.
     pub(in crate::node::worker) fn forget(&self, selects: impl Fn(u64, Id) -> bool) {
         let forgotten = Vec::from_iter(lock(&self.mapped).extract_if(.., |(job, attempt), _| selects(*job, *attempt)));
         drop(forgotten);

@@ -3,10 +3,11 @@
 //! `map_files` reads the segments on this worker's disk, and `serve` sends them. A reducer (`gather`) collects its
 //! segments in `lanes`, from workers (`receiver`) and from the store (`stored`).
 //!
-//! A job has one segment for each pair of a map and a part, often millions. So the shuffle batches them: requests, system calls
-//! and thread switches occur per pair of a worker and a part, and per megabyte, never per segment. Only segments in the store
-//! cost one call each. Riffle (EuroSys 2018) and Magnet (VLDB 2020) merge map outputs for the same purpose. Merging would write
-//! all data again, and a merged file would tie the recovery of one map to that of others.
+//! A job has one segment for each (map, part) pair, often millions in total, so the shuffle batches them. The number of
+//! requests, system calls and thread switches grows with the number of (worker, part) pairs and with the data volume,
+//! but not with the number of segments. The exception is segments in the store, which cost one call each. Riffle
+//! (EuroSys 2018) and Magnet (VLDB 2020) reach the same goal by merging map outputs. That is not done here, because
+//! merging would write all data again, and a merged file would tie the recovery of one map to that of others.
 
 #[cfg(feature = "fuzz")]
 pub(super) mod fuzz;

@@ -1,4 +1,4 @@
-//! Splits the pieces that `serve` sends back into segments, and checks each segment against its digest.
+//! Reassembles segments from the stream of pieces that `serve` sends, and checks each segment against its digest.
 
 use std::collections::VecDeque;
 
@@ -10,12 +10,12 @@ use super::gather::Kept;
 /// Decoder state for the answer to one fetch request.
 pub(super) struct Receiver {
     lane: usize,
-    /// Offset in the lane of the segment that is not complete yet.
+    /// Offset in the lane at which the current, incomplete segment starts.
     offset: u64,
     requested: usize,
     /// The segments received so far. `None` marks a missing or damaged segment.
     pub(super) segments: Vec<Option<Kept>>,
-    /// Length and digest of the segments that were announced and are not complete.
+    /// Length and digest of each segment that the sender has announced, but whose bytes have not all arrived yet.
     announced: VecDeque<(u64, Digest)>,
     /// The running digest of the first announced segment, if it began in an earlier piece.
     begun: Option<Digester>,

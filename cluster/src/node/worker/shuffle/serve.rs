@@ -14,7 +14,8 @@ use super::MapFiles;
 use crate::node::env::Env;
 use crate::node::rpc::CallError;
 
-/// Maximum segments in one request. This exceeds the number of maps even of a job with large inputs.
+/// Maximum number of segments in one request. Even a job with large inputs usually has fewer maps, so one request per
+/// worker is enough.
 pub(super) const MAX_SEGMENTS: usize = 32_768;
 
 /// Answers a request for segments. `registration` is the worker's cluster and incarnation.

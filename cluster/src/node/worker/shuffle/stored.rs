@@ -27,11 +27,12 @@ use crate::node::worker::attempt_table::Controls;
 use crate::node::{index, objects};
 use crate::store::{self, Name, READ, Store as _};
 
-/// Maximum segments of one request that are read at the same time.
+/// Maximum number of segments of one request that are read at the same time.
 const MAX_READS: usize = 16;
 /// Maximum size of a segment's first read, in bytes. Only first reads run concurrently.
 const FIRST_READ: u64 = READ / MAX_READS as u64;
-/// Maximum index entries that a worker caches per job, at 32 bytes each. Beyond that, each reducer reads the index itself.
+/// Maximum number of index entries that a worker caches per job, at 32 bytes each. Indexes that do not fit are read
+/// again by each reducer.
 const MAX_SLOTS: usize = 1 << 20;
 
 /// The byte range of a segment in its object, and the segment's digest.
@@ -155,7 +156,7 @@ impl<E: Env> Inner<E> {
         while let Some(begun) = begun.next().await {
             let (map, (object, slot)) = (named.len(), &slots[named.len()]);
             let name = format!("segment {} of map {map} in {object} at byte {}", task.partition, slot.offset);
-            // A retry would read the same bytes.
+            // Fail the job instead of retrying the task: a retry would read the same bad bytes.
             let changed = |what| failure(Cause::InputChanged, format!("{what}; run the `--phase map` job again"));
             let kept = self.finish_stored(begun, (&lanes, &mut lane)).await.map_err(|why| match why {
                 NotRead::Short(at) => changed(format!("{object} ends at byte {at} instead of {}", slot.end)),
@@ -172,7 +173,8 @@ impl<E: Env> Inner<E> {
         self.segments(lanes, named.into_iter()).await
     }
 
-    /// Reads the first bytes of a segment. [`MAX_READS`] such reads together take as much memory as one large read.
+    /// Reads the first bytes of a segment. The size is chosen so that [`MAX_READS`] concurrent first reads use as much
+    /// memory as one full-size read.
     async fn begin_stored(&self, name: &str, slot: Slot) -> Result<Begun, NotRead> {
         let name = Name::new(name).map_err(NotRead::Store)?;
         let first = self.read_stored(&name, slot.offset..slot.end, knob!(FIRST_READ, 16, 256)).await?;
@@ -208,8 +210,9 @@ impl<E: Env> Inner<E> {
 
 /// Runs reads in groups, and returns their results in order.
 ///
-/// A group finishes before its results are returned. With `buffered`, a pending read would not be polled while the caller
-/// handles a result. If that read held the lock on the store's credentials, the caller's next read would deadlock.
+/// All reads of a group finish before any of their results is returned. `buffered` must not be used here: a pending
+/// read would not be polled while the caller handles a result. If that read held the lock on the store's credentials,
+/// the caller's next read would deadlock.
 fn at_once<F: Future>(reads: impl Iterator<Item = F>) -> impl Stream<Item = F::Output> + Unpin {
     let groups = stream::iter(Vec::from_iter(reads)).chunks(knob!(MAX_READS, 1, 2));
     Box::pin(groups.then(join_all).flat_map(stream::iter))
