@@ -1,7 +1,8 @@
 //! Turns inputs into chunks of UTF-8 text or raw bytes, for local jobs and for the tasks of a cluster.
 //!
 //! The first bytes of an input decide whether it is decompressed, converted from UTF-16, or read unchanged. The file
-//! extension decides only for formats without a magic number. A known but unsupported format is an error that names it.
+//! extension decides only for formats without a magic number. If the format is recognised but not supported, the error
+//! names the format.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
@@ -29,7 +30,8 @@ use crate::value::Stable;
 /// Number of bytes at the start of each chunk that are checked to be UTF-8. Checking whole chunks would slow down fast
 /// apps.
 const CHECKED: usize = 8 << 10;
-/// Budget of additional bytes that a job or task checks, so that small inputs are checked completely.
+/// Number of bytes that a job or task checks in addition to `CHECKED` per chunk, so that small inputs are checked
+/// completely.
 const CHECKED_FIRST: usize = 4 << 20;
 /// Sentinel for "no input".
 const NONE: u32 = u32::MAX;
@@ -50,7 +52,7 @@ pub(crate) struct ReadOptions {
     binary: bool,
     /// Whether files are never decompressed, whatever their extension.
     pub(crate) is_raw: bool,
-    /// Whether user code reads the input. For it, a CR without an LF ends a line.
+    /// Whether user code reads the input. User code treats a CR without an LF as a line end.
     pub(super) is_for_code: bool,
     /// The columns of Parquet files to read, and whether the job writes rows.
     pub(super) rows: Rows,
@@ -65,26 +67,27 @@ pub(crate) struct ReadOptions {
     pub(super) text_partitions: OnceLock<BTreeSet<String>>,
     /// Whether a damaged file is a bad record, not an error.
     pub(crate) skips: bool,
-    /// The memory budget for the windows of decompressors.
+    /// The memory budget for the sliding windows of decompressors.
     windows: Windows,
     /// The job's memory in bytes, and the scratch space for wide row groups that exceed their share of that memory.
     pub(super) memory: u64,
     pub(super) scratch: Option<Arc<dyn Scratch>>,
     pub(super) warnings: Arc<InputWarnings>,
-    /// The part of [`CHECKED_FIRST`] that is left.
+    /// Remaining bytes of the [`CHECKED_FIRST`] budget.
     unchecked: Arc<AtomicUsize>,
-    /// Number of the first input with bytes that its encoding does not define, or `NONE`.
+    /// Number of the first input that contains bytes which are invalid in its encoding, or `NONE`.
     malformed: Arc<AtomicU32>,
 }
 
-/// The last range of records that a thread cut: its input, its nominal end, and the first record from there on.
+/// Caches where a thread's previous chunk ended: the input's number, the chunk's nominal end, and the offset of the
+/// first record at or after that end.
 pub(crate) type LastCut = Option<(u32, usize, usize)>;
 
 /// An input's number, and its name in messages.
 pub(crate) type Named<'n> = (u32, &'n str);
 
 impl ReadOptions {
-    /// For jobs of an `App`. User code needs `ReadOptions::for_code`.
+    /// Creates the settings for a job that runs an `App`. Jobs that run user code need `ReadOptions::for_code`.
     pub(crate) fn new(format: Format, options: &Options) -> Self {
         Self {
             format,
@@ -110,7 +113,7 @@ impl ReadOptions {
         }
     }
 
-    /// For jobs of user code, which reads `Format::Whole` as raw bytes.
+    /// Creates the settings for a job that runs user code. Such a job reads `Format::Whole` as raw bytes.
     pub(crate) fn for_code(format: Format, options: &Options) -> Self {
         let new = Self::new(format, options);
         Self { binary: new.binary || format == Format::Whole, is_for_code: true, ..new }
@@ -120,7 +123,8 @@ impl ReadOptions {
         Self { rows: rows.clone(), ..self }
     }
 
-    /// Replaces the scratch space. A worker has its own, and does not use the folder in its options.
+    /// Replaces the scratch space, which by default is the folder in the job's options. For example, a map task can
+    /// pass its worker's scratch space.
     pub(crate) fn with_scratch(self, scratch: Option<Arc<dyn Scratch>>) -> Self {
         Self { scratch, ..self }
     }
@@ -161,7 +165,7 @@ impl ReadOptions {
         }
         match detect(Path::new(name), head) {
             Ok(kind) => Ok(kind.map(Packing::Codec)),
-            // Earlier releases gave code the raw bytes of such files.
+            // Stay compatible with earlier releases, which passed such files to user code as raw bytes.
             Err(_) if self.takes_any() => Ok(None),
             Err(XZ) => Ok(Some(Packing::Xz)),
             Err(foreign) => Err(refused(name, foreign)),
@@ -174,7 +178,7 @@ impl ReadOptions {
             return None;
         }
         let head = &head[..head.len().min(HEAD)];
-        // Records of one character, separated by NULs, look like UTF-16.
+        // Do not guess for `Format::Nul`: one-character records that are separated by NULs would look like UTF-16.
         let guessed = || Encoding::guessed(head).filter(|_| !self.takes_any() && self.format != Format::Nul);
         let encoding = Encoding::marked(head).or(self.encoding).or_else(guessed);
         encoding.filter(|encoding| !encoding.is_utf8())
@@ -269,8 +273,8 @@ impl ReadOptions {
         Ok(chunks.finish(self, named.0))
     }
 
-    /// The records of an input whose first byte lies in `start..end`, as a range of bytes. `last` remembers where the
-    /// next chunk begins.
+    /// The byte range of the records that begin within `start..end`. `last` caches the end of that range, which is
+    /// where the next chunk begins.
     pub(crate) fn cut(
         &self,
         input: u32,
@@ -284,8 +288,8 @@ impl ReadOptions {
         range
     }
 
-    /// Passes whole records, which begin at `offset` of the input, to `visit` as one chunk. `start` is the start of the
-    /// input, at least as much as [`Csv::start`](crate::format::csv::Csv::start) returns.
+    /// Passes whole records, which begin at `offset` of the input, to `visit` as one chunk. `start` holds the first
+    /// bytes of the input, at least as many as [`Csv::start`](crate::format::csv::Csv::start) returns.
     pub(crate) fn give(
         &self,
         named: Named<'_>,
@@ -313,7 +317,7 @@ impl ReadOptions {
         visit(&Loaded { chunk, stable, content: Content::Records })
     }
 
-    /// Warns if an input is an image or another media file, or if the user has selected columns although it is not
+    /// Warns if an input is an image or another media file, or if the user has selected columns but the input is not
     /// Parquet.
     fn check_start(&self, chunk: &Chunk<'_>) {
         if !chunk.begins_input() || self.takes_any() {
@@ -333,7 +337,7 @@ impl ReadOptions {
             return;
         }
         let bytes = chunk.bytes();
-        // Threads that race here check a little more.
+        // The load and the store are separate steps, but a race only makes threads check a few more bytes.
         let more = self.unchecked.load(Ordering::Relaxed);
         if more > 0 {
             self.unchecked.store(more.saturating_sub(bytes.len()), Ordering::Relaxed);
@@ -343,7 +347,8 @@ impl ReadOptions {
             return;
         }
         let error = std::str::from_utf8(start).err();
-        // A character may be cut at the end of the checked bytes, but not at the end of the chunk.
+        // An incomplete last character is fine if the check stopped in the middle of the chunk, but is invalid at the
+        // end of the chunk.
         if error.is_some_and(|error| error.error_len().is_some() || start.len() == bytes.len()) {
             chunk.raise(InputWarning::NotUtf8);
         }
@@ -381,7 +386,7 @@ pub(crate) struct Chunks {
     start: Arc<[u8]>,
     /// Bytes of all chunks so far.
     offset: u64,
-    /// Whether the format uses marks, and no begin mark has been seen so far.
+    /// Whether records are delimited by begin and end marks, and no begin mark has been seen so far.
     lacks_marks: bool,
 }
 
@@ -424,7 +429,7 @@ impl Chunks {
     }
 }
 
-/// Rejects a quote that opens an invalid cell, because that cell would swallow the rows after it.
+/// Fails if a quoted CSV cell is malformed, because such a cell would swallow the rows after it.
 fn check_quotes(chunk: &Chunk<'_>) -> Result<(), Error> {
     let Format::Csv(csv) = chunk.format() else { return Ok(()) };
     let Some((at, fault)) = csv.bad_quote(chunk.bytes()) else { return Ok(()) };
@@ -440,7 +445,8 @@ fn check_quotes(chunk: &Chunk<'_>) -> Result<(), Error> {
     Err(Error::Read { name, offset, source: io::Error::new(io::ErrorKind::InvalidData, what) })
 }
 
-/// How an input is compressed. xz is separate, because a new variant of [`Compression`] would break its users.
+/// How an input is compressed. xz is listed separately, because adding a variant to the public enum [`Compression`]
+/// would be a breaking change.
 #[derive(Clone, Copy)]
 enum Packing {
     Codec(Compression),

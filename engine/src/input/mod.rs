@@ -1,8 +1,10 @@
 //! Turns the inputs that the user names into chunks of records.
 //!
-//! [`list()`] finds the files. `load` opens, cuts and decompresses them with the help of `decode`, as the `source` of a
-//! pipeline. `spans` divides them among threads, and `sample` serves sorting jobs. `parquet` reads rows, to which
-//! `partitions` adds columns, and `table_logs` refuses tables that cannot be read as plain files.
+//! [`list()`] finds the files. `load` opens them, decompresses them with `decode`, and cuts them into chunks. It
+//! implements the trait in `source`, through which a pipeline reads its input. `spans` assigns units of input to
+//! threads. `sample` samples records, from which a sorting job chooses its key ranges. `parquet` reads the rows of
+//! Parquet files, and `partitions` adds columns from folder names to them. `table_logs` rejects tables that cannot be
+//! read as plain files.
 
 pub(crate) mod decode;
 mod list;

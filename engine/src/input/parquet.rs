@@ -30,7 +30,7 @@ const MAX_PAGES: u64 = 256 << 20;
 /// A Parquet input whose footer was read.
 pub(crate) enum Opened {
     File(Box<Reader>),
-    /// The partition values in its folder names fail the filter.
+    /// The file is skipped, because the partition values in its folder names fail the filter.
     Excluded,
     Damaged(io::Error),
 }
@@ -79,8 +79,9 @@ impl ReadOptions {
         self.named.as_ref().map(|named| partitions::columns(&names[input as usize], texts, named)).unwrap_or_default()
     }
 
-    /// Whether the values in an input's folder names fail the filter. Such an input is still opened as Parquet: it may store a
-    /// column of the same name, whose values take precedence. False for the first input, which supplies the schema.
+    /// Whether the partition values in an input's folder names fail the filter. The input's footer must still be read,
+    /// because the file may store a column of the same name, whose values take precedence. Always `false` for the first
+    /// input, which supplies the schema.
     pub(crate) fn excludes_folders(&self, input: u32, names: &[String]) -> bool {
         input > 0 && !self.scan.filter.is_empty() && self.scan.excludes(&self.folders(input, names))
     }
@@ -101,8 +102,8 @@ impl ReadOptions {
                 }
                 let selected = file.select((&self.rows.columns, &self.scan), folders);
                 selected.map_err(|e| Error::Usage(format!("{name} {e}")))?;
-                // A job that skips bad records must skip a whole row group, whichever column is damaged. So it neither
-                // slices groups nor leaves columns undecoded.
+                // A job that skips bad records must skip a whole row group if any of its columns is damaged. Such a job
+                // therefore reads row groups whole, and decodes all columns.
                 if self.takes_batches && !self.skips {
                     file.slice(names.len());
                     self.decoded.iter().for_each(|names| file.decode_only(names));
@@ -132,9 +133,9 @@ impl ReadOptions {
         if let Some(batch) = (self.scan.keeps_empty && range.start == 0).then(|| file.only_columns()).flatten() {
             visit(&Loaded { chunk: self.chunk(named, &[]), stable: Stable::NONE, content: Content::Batch(&batch) })?;
         }
-        // Merge the slices of a row group: each slice decompresses its first pages again, and DuckDB writes a whole
-        // column of a group as one page. For user code, each range is a task, so merging gives the same batches
-        // everywhere.
+        // Rejoin adjacent slices of a row group, because each slice would decompress the pages at its start again, and
+        // DuckDB writes a group's whole column as a single page. This is done only for user code, where a range is a
+        // whole task, so that the batches are the same wherever the job runs.
         let mut groups = file.groups(range.clone());
         groups.dedup_by(|next, last| self.is_for_code && last.absorb(next));
         for group in groups {
@@ -191,7 +192,7 @@ impl ReadOptions {
         written.map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))
     }
 
-    /// The first rows of some row groups that begin in a range, as lines.
+    /// Samples the row groups that begin in a range. Returns the first rows of each sampled group, as lines.
     pub(crate) fn sample_parquet(&self, input: u32, file: &Opened, range: Range<u64>, of: Extent) -> Vec<Records> {
         let Opened::File(file) = file else { return Vec::new() };
         let groups = file.groups(range);

@@ -1,11 +1,11 @@
-//! Partitions as Hive names them: a folder `column=value` adds a column to the Parquet files below it.
+//! Hive-style partitions: a folder named `column=value` adds a column to the Parquet files below it.
 
 use std::collections::BTreeSet;
 
 use crate::row::{FolderColumn, NO_VALUE, Value};
 
-/// Columns whose numbers are padded with zeros so that they sort. In any other column, leading zeros mark a code, such
-/// as a ZIP code, which stays text.
+/// Names of columns whose numbers are commonly zero-padded so that they sort, as in `month=01`. In any other column, a
+/// leading zero indicates a code, such as a ZIP code, so the value stays text.
 const PADDED: [&str; 9] = ["month", "mm", "week", "day", "dd", "hour", "hh", "hr", "minute"];
 
 /// The partition columns whose type is text. As in pyarrow, a column is numeric if its value is an integer for all
@@ -19,8 +19,8 @@ pub(super) fn texts(names: &[String]) -> BTreeSet<String> {
     })
 }
 
-/// The partition columns from an input's folder names, outermost first. `named` has the files, folders and globs by
-/// which the user named the inputs.
+/// The partition columns from an input's folder names, outermost first. `named` holds the files, folders and globs that
+/// the user gave as inputs.
 pub(super) fn columns(name: &str, texts: &BTreeSet<String>, named: &[String]) -> Vec<FolderColumn> {
     let column = |(column, value): (&str, &str)| {
         let is_number = !texts.contains(column);

@@ -1,4 +1,4 @@
-//! Samples records from all inputs. The parts and key ranges of a sorting job are fitted to the sample.
+//! Samples records from all inputs. A sorting job chooses its part boundaries and key ranges from the sample.
 //!
 //! The sample depends only on the lengths and bytes of the inputs, so that the parts are the same on every machine and
 //! in every run. It reads several records at each of a few offsets, the *places*, because each request to a bucket has
@@ -23,17 +23,17 @@ use crate::sync::lock;
 pub(crate) const STREAM_HEAD: u64 = 256 << 10;
 /// Bytes of a stream that are read at a time.
 pub(crate) const STREAM_READ: usize = 64 << 10;
-/// Maximum number of places that are read each time a local input is opened.
+/// Maximum number of places that are read from a local input per opening of the file.
 const ROW: usize = 64;
 
-/// The extent of a sample.
+/// The size of a sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Extent {
     /// Number of places, which are spread evenly over all inputs.
     pub(crate) places: usize,
     /// Bytes that are read at each place. Records that do not fit are skipped.
     pub(crate) bytes: usize,
-    /// Maximum number of records of each place.
+    /// Maximum number of records that are taken at each place.
     pub(crate) records: usize,
 }
 
@@ -55,10 +55,10 @@ pub(crate) struct Records {
     pub(crate) bytes: Vec<u8>,
 }
 
-/// Reads bytes at an offset. Returns their number, 0 at the end of the input.
+/// A function that reads at an offset. It returns the number of bytes read, or 0 at the end of the input.
 pub(crate) type ReadSome<'r> = Box<dyn Fn(&mut [u8], u64) -> io::Result<usize> + Send + 'r>;
 
-/// An input that is read from its start.
+/// Adapts positioned reads to `Read`, starting at offset 0.
 pub(crate) struct Sequential<'r> {
     read: ReadSome<'r>,
     at: u64,
@@ -94,8 +94,8 @@ pub(crate) trait Sampled: Sync {
     fn stream(&self, input: u32) -> Result<Option<Box<dyn Read + '_>>, Error>;
 }
 
-/// Samples records from places all over the stretches. If a place falls into a stream, samples the complete records at
-/// the start of that stream instead.
+/// Samples records at places that are spread evenly over `stretches`. If a place falls into a stream, samples the
+/// complete records at the start of that stream instead.
 pub(crate) fn sample(
     stretches: &[Stretch],
     reading: &ReadOptions,
@@ -141,7 +141,7 @@ fn access(
     reading.access(inputs.name(input), &head)
 }
 
-/// Some of the places of a stretch.
+/// A batch of places within one stretch, which one thread reads.
 struct Row<'r> {
     stretch: Stretch,
     access: Access,
@@ -149,7 +149,7 @@ struct Row<'r> {
 }
 
 impl Row<'_> {
-    /// `gap` is the distance between places.
+    /// Reads the sample records at these places. `gap` is the distance between places, in bytes.
     fn take(&self, reading: &ReadOptions, of: Extent, gap: u64, inputs: &dyn Sampled) -> Result<Vec<Records>, Error> {
         let Stretch { input, start, end, .. } = self.stretch;
         match self.access {
@@ -176,7 +176,8 @@ impl Row<'_> {
 }
 
 /// Calls `take(0)` to `take(n - 1)` on up to `threads` threads. Returns all results in this order, or the first error.
-/// It makes all calls even after an error, so that a worker learns at once of all bytes that it must fetch.
+/// It makes all calls even after an error, because on a worker a read fails if its bytes have not been fetched yet, and
+/// the worker should learn of all missing ranges in one round.
 fn each<T: Send>(n: usize, threads: usize, take: &(dyn Fn(usize) -> Result<T, Error> + Sync)) -> Result<Vec<T>, Error> {
     let (next, taken) = (AtomicUsize::new(0), Mutex::new(BTreeMap::new()));
     let work = || {
@@ -206,7 +207,7 @@ fn first_records(input: u32, format: Format, inputs: &dyn Sampled) -> Result<Opt
 }
 
 /// Reads the first record at or after the start of `place`, and the following records that begin within `place`.
-/// Returns their offset and bytes, or `None` if the first record does not fit into the extent.
+/// Returns their offset and bytes, or `None` if the first record does not fit into `of.bytes` bytes.
 fn sample_at(format: Format, read: &ReadSome<'_>, place: Range<u64>, of: Extent) -> io::Result<Option<(u64, Vec<u8>)>> {
     let (at, size) = match format {
         Format::Fixed(n) => (place.start / n as u64 * n as u64, n * (of.bytes / n).clamp(1, of.records)),

@@ -1,5 +1,5 @@
-//! The interface through which a map reads its inputs, laid out in numbered units. `load` implements it for the files
-//! of a local job, `task::input` for the object ranges of one task in a cluster.
+//! The interface through which the map phase reads its inputs, as numbered units. `load` implements it for the files of
+//! a local job, and `task::input` for the object ranges of a task in a cluster.
 
 use std::sync::atomic::AtomicBool;
 
@@ -36,7 +36,7 @@ pub(crate) trait InputSource: Sync {
         Ok(Vec::new())
     }
 
-    /// Whether each place of a sample takes a request over a network.
+    /// Whether sampling needs a network request for each offset that it reads.
     fn samples_remotely(&self) -> bool {
         false
     }
@@ -56,8 +56,8 @@ pub(crate) trait InputSource: Sync {
         Vec::new()
     }
 
-    /// Fails if an input that stays mapped has shrunk: its records are read again after the map phase. A task in a
-    /// cluster checks its inputs itself.
+    /// Fails if an input that stays mapped has shrunk. This matters because its records are read again after the map
+    /// phase. A task in a cluster checks its inputs itself.
     fn check_pinned(&self) -> Result<(), Error> {
         Ok(())
     }

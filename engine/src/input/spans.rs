@@ -1,8 +1,8 @@
 //! Assigns units of input to threads. Each thread works through a span of consecutive units; a thread that is done
 //! steals the second half of the longest span left.
 //!
-//! Spans are disjoint, and the units of a span are in input order. The results of all spans, sorted by their first
-//! unit, are therefore in input order without a recorded position for each value.
+//! Spans are disjoint, and the units of a span are in input order. Sorting the spans' results by their first unit
+//! therefore restores input order, so no value needs to store its position.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -33,8 +33,8 @@ impl Spans {
         Self { left: Mutex::new(left), units, claimed: AtomicU64::new(0) }
     }
 
-    /// The next unit for a thread; `None` when all are taken. `first` marks the thread's first claim, which begins a
-    /// new span as a steal does.
+    /// The next unit for a thread; `None` when all are taken. Set `first` on the thread's first call. A new span begins
+    /// with that call, and whenever the thread steals units.
     pub(crate) fn claim(&self, thread: usize, first: bool) -> Option<Claim> {
         let mut left = lock(&self.left);
         let mut fresh = first;

@@ -1,5 +1,5 @@
-//! Tables whose log says which of their files are current: Delta Lake, Iceberg and Hudi. Their folders also hold files
-//! with deleted and replaced rows, so reading all of them would give a wrong result.
+//! Detects Delta Lake, Iceberg and Hudi tables. In these formats, a log records which files are current. The table's
+//! folder also holds files with deleted and replaced rows, so reading all files would give a wrong result.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -26,7 +26,7 @@ pub fn table_of_log(name: &str) -> Option<(&str, &'static str)> {
         .find_map(|(log, format)| Some((before(log)?, format)))
 }
 
-/// The error message for an input that is such a table.
+/// The error message for an input that is a Delta Lake, Iceberg or Hudi table.
 pub fn table_refusal(folder: &str, format: &str) -> String {
     let folder = if folder.is_empty() { "." } else { folder.trim_end_matches('/') };
     let by_library = format!("let a library for {format} list the current files, and name each of them as an input");
@@ -42,7 +42,7 @@ pub fn table_refusal(folder: &str, format: &str) -> String {
     format!("{folder} is a table of {format}, whose files may hold deleted and outdated rows; {advice}")
 }
 
-/// Rejects local Parquet files inside such a table, unless `specs` name them one by one.
+/// Rejects local Parquet files inside a Delta Lake, Iceberg or Hudi table, unless `specs` name each file explicitly.
 ///
 /// # Errors
 /// [`Error::Usage`] names the first table.

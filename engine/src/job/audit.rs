@@ -1,6 +1,6 @@
-//! Finds functions of an app that break the rules of [`App`]. The audit runs the app several times as plain code in
-//! memory. Each run varies one thing that the engine may vary too. The first run with a different result identifies the
-//! faulty function.
+//! Finds functions of an app that break the rules of [`App`]. The audit calls the app's functions directly, in memory,
+//! several times. Each run changes one thing that may also differ in a real job, such as the chunk size or the order of
+//! combining. The first run with a different result identifies the faulty function.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -16,7 +16,7 @@ use crate::pipeline::MapChunk;
 use crate::report::Context;
 use crate::scratch::Memory;
 
-/// Sizes of chunks in bytes: whole files, single records, and a few records.
+/// Chunk sizes in bytes. `WHOLE` gives whole files, and `CUTS` gives single records and a few records per chunk.
 const WHOLE: usize = 1 << 30;
 const CUTS: [usize; 2] = [1, 100];
 
@@ -32,14 +32,14 @@ pub struct Mistake {
     pub function: String,
     /// What is wrong with it, such as `is not associative`.
     pub what: &'static str,
-    /// The two results of the function's step, as text.
+    /// The two differing outputs of the step that uses the function, as text.
     pub results: [String; 2],
-    /// False if the job may still be deterministic: a later step may add up the partial sums that a map computes per
-    /// chunk, or the values may always arrive in input order.
+    /// Whether the job is certainly nondeterministic. If not, the difference may be harmless: a later step may add up
+    /// the partial sums that a map computes per chunk, or the values may always arrive in input order.
     pub is_certain: bool,
 }
 
-/// The mistake of `function`, if the results differ.
+/// Returns a `Mistake` that blames `function` if the two results differ.
 fn differs(function: &str, what: &'static str, results: [&[u8]; 2]) -> Option<Mistake> {
     let results = results.map(|result| String::from_utf8_lossy(result).into_owned());
     (!are_same(&results[0], &results[1])).then(|| Mistake {
@@ -151,7 +151,7 @@ fn each_key(groups: &Groups, change: &dyn Fn(&Encoded) -> Encoded) -> Groups {
     changed
 }
 
-/// The functions of an app over encoded values, so that the audit is compiled only once.
+/// An app's functions with their value type erased: they take encoded values, so that the audit is compiled only once.
 pub(super) trait Audited {
     fn folds(&self) -> bool;
     fn map(&self, chunk: &Chunk<'_>, groups: &mut Groups);
@@ -179,7 +179,7 @@ impl<A: App> Audited for A {
     }
 }
 
-/// Not inlined: a map has many calls of `emit`.
+/// Adds a pair to `groups`. Not inlined, to keep the code small: a map function may call `emit` in many places.
 #[inline(never)]
 fn add(groups: &mut Groups, key: &[u8], value: &[u8]) {
     groups.entry(key.into()).or_default().push(value.into());

@@ -1,7 +1,7 @@
 //! Items that earlier releases had in this module, kept for the programs that use them.
 //!
 //! In earlier releases, the methods of [`Tasks`] belonged to `Job`. `Job` keeps them as hidden methods that forward to
-//! `Tasks`. Nodes call the methods of `Job`, so that a job which overrides them still runs on a cluster.
+//! `Tasks`. Masters and workers call the methods of `Job`, so that a job which overrides them still runs on a cluster.
 
 use super::tasks::Tasks;
 use super::{LiveCounters, Options};

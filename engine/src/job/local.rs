@@ -61,8 +61,8 @@ pub(crate) fn describe(
     }
 }
 
-/// Rejects apps with extra files if the output is a stream: it can only hold the parts, and dropping files silently
-/// would lose data.
+/// Rejects apps with extra files if the output is a stream: a stream can hold only the parts, and silently dropping the
+/// other files would lose data.
 fn refuse_extra_files(app: &dyn AnyApp, inputs: &[String]) -> Result<(), Error> {
     match app.extra_files(inputs).first() {
         None => Ok(()),
@@ -124,8 +124,8 @@ enum Place {
 }
 
 impl<'o> Output<'o> {
-    /// Begins to write the output. In a stream, parts that must wait for earlier ones are buffered: in memory up to
-    /// `most` bytes each, larger ones in scratch.
+    /// Begins to write the output. If it is a stream, parts that must wait for earlier parts are buffered. Each is kept
+    /// in memory up to `most` bytes, and moves to scratch beyond that.
     pub(crate) fn begin(
         target: Target,
         options: &'o Options,
@@ -242,7 +242,8 @@ impl Store for Output<'_> {
     }
 }
 
-/// Minimum number of files that a job has open in addition to its parts: inputs, spilled runs, and files opened before.
+/// Number of file descriptors to reserve for files other than parts: inputs, spilled runs, and files that are already
+/// open.
 const OTHER_FILES: u64 = 64;
 
 /// Checks that all parts can be open at once, before any work is done.

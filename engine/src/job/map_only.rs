@@ -1,5 +1,5 @@
-//! A job of native code that only maps: each chunk is written to a part, in input order, without a shuffle. Passes of
-//! chains use it.
+//! A map-only job of native code. The output for each chunk is written to a part, in input order, without a shuffle.
+//! Chains use it for their map-only passes.
 
 use std::sync::Arc;
 
@@ -20,7 +20,8 @@ use crate::task::{self, MapTask, Object, Objects, PartOutput, TaskInput, TaskPla
 
 /// Maximum number of parts on one machine.
 const MAX_LOCAL_PARTS: u64 = 256;
-/// Minimum number of parts of an intermediate dataset, if the input has that many units and threads cannot share parts.
+/// Minimum number of parts of an intermediate dataset, so that several threads have work. Applies only if threads
+/// cannot share a part, and the input has at least this many units.
 const MIN_HIDDEN_PARTS: u64 = 8;
 /// Number of chunks that a small input is cut into, and their minimum size in bytes.
 const SMALL_CHUNKS: u64 = 16;
@@ -30,8 +31,8 @@ pub(crate) struct MapJob {
     /// Format of the input's records, unless the options set one.
     pub(crate) format: Format,
     pub(crate) map: Box<MapChunk>,
-    /// Whether the parts are intermediate results that users never see, so that even a small input may be divided among
-    /// threads.
+    /// Whether the parts are intermediate results that users never see, so that even a small input may be divided into
+    /// several parts, for parallelism.
     pub(crate) is_hidden: bool,
     /// See [`App::takes_batches`](crate::app::App::takes_batches).
     pub(crate) takes_batches: bool,
@@ -65,8 +66,8 @@ pub(crate) fn even_chunk(input_bytes: u64) -> usize {
     (input_bytes / SMALL_CHUNKS).max(MIN_CHUNK).min(Options::default().chunk as u64) as usize
 }
 
-/// Whether several threads may work on one part. A chunk's output then waits for the chunks before it, so the input must
-/// be small.
+/// Whether several threads may work on one part. Each chunk's output is then buffered until the chunks before it are
+/// written, so this is allowed only for small inputs.
 fn shares_parts(sources: &Sources) -> bool {
     sources.reading.chunk < Options::default().chunk && !sources.access.iter().any(|how| *how != Access::Ranges)
 }

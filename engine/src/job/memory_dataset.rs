@@ -1,5 +1,5 @@
-//! A dataset that stays in memory on one machine. For a small dataset, creating files would cost more than the pass
-//! that writes them. For a large one, the OS would write the files to disk, however soon they are deleted.
+//! A dataset that stays in memory on one machine. Files would be slower: for a small dataset, creating them takes
+//! longer than the pass itself. For a large dataset, the OS would write them to disk even though they are soon deleted.
 //!
 //! Its parts have the names and bytes that they would have in a folder. A part that does not fit is written to that
 //! folder as a file.

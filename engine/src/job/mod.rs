@@ -1,6 +1,6 @@
-//! Jobs as callers run them: the trait [`Job`], which hides the type of the app. [`tasks`] has the interface that a
-//! cluster needs. `local` runs an app on this machine, and `map_only` is the job of native code without a shuffle.
-//! `audit` finds mistakes in the functions of an app, and `results` compares two outputs.
+//! The interface for running jobs: the trait [`Job`], which erases the type of the app. [`tasks`] has the interface
+//! that a cluster needs. `local` runs an app on this machine, and `map_only` is the job of native code without a
+//! shuffle. `audit` finds mistakes in the functions of an app, and `results` compares two outputs.
 
 pub(crate) mod audit;
 mod compat;
@@ -42,13 +42,13 @@ pub enum Target {
         /// Whether to replace an existing output at this path.
         overwrite: bool,
     },
-    /// All parts one after the other, in order.
+    /// A stream that receives all parts, concatenated in order.
     Writer(Box<dyn Write + Send>),
     /// Parts for a later pass, in memory. Only for jobs that [write only parts](crate::job::Job::writes_only_parts).
     Memory(Arc<MemoryDataset>),
 }
 
-/// Builds the job of a pass, or says what is wrong with it.
+/// Builds the job that runs a pass, or returns an error message if the pass is invalid.
 pub type PassJob = Box<dyn Fn(&Pass) -> Result<Box<dyn Job>, String> + Sync>;
 
 /// The steps of a job, and the jobs of their passes.
@@ -57,7 +57,8 @@ pub struct Steps {
     pub graph: Graph,
     /// Builds the job of a pass on this machine.
     pub job: PassJob,
-    /// Flags with which the app builds the same job on a cluster, besides its own and [`Pass::flag`].
+    /// Extra flags that a cluster passes to the app, so that it builds the same job there. They are added to the app's
+    /// own flags and [`Pass::flag`].
     pub flags: Vec<String>,
 }
 
@@ -69,7 +70,7 @@ pub trait Job: Send + Sync {
     /// Returns the errors that [`Job::run`] reports before it does any work.
     fn plan(&self, inputs: &[Input], options: &Options, threads: usize) -> Result<Plan, Error>;
 
-    /// Runs the job to its end. The manifest names it `app`.
+    /// Runs the job to completion. `app` is the app's name for the manifest.
     ///
     /// # Errors
     /// Returns the first error. A target folder is then unchanged: no output of the job is visible in it.
@@ -92,7 +93,7 @@ pub trait Job: Send + Sync {
         Ok(Vec::new())
     }
 
-    /// How the job runs on a cluster. `None` for a job with steps, whose passes have the tasks.
+    /// How the job runs on a cluster. `None` for a job with steps, because only its passes have tasks.
     fn tasks(&self) -> Option<&dyn Tasks> {
         None
     }
@@ -105,8 +106,8 @@ pub trait Job: Send + Sync {
         Ok(None)
     }
 
-    /// The file to read in place of an input, if the job's code writes that input itself when it is loaded. The file
-    /// exists as long as the job does. May run user code.
+    /// If the job's code creates this input file itself when it is loaded, returns the path of the created file, to be
+    /// read instead. The file exists until the job is dropped. May run user code.
     ///
     /// # Errors
     /// Fails if the code cannot be loaded.

@@ -1,12 +1,13 @@
-//! Compares the outputs of two runs. Ignores what a correct job may change: the order of lines, the order of the fields of
-//! JSON objects, and the last digits of floats.
+//! Compares the outputs of two runs. Ignores the differences that two runs of a correct job may have: the order of
+//! lines, the order of the fields of JSON objects, and the last digits of floats.
 
 use std::collections::{BTreeMap, VecDeque};
 
-/// Relative tolerance for comparing floats. Below a magnitude of 1 it is absolute, because a sum near zero keeps the
-/// rounding errors of its terms.
+/// Relative tolerance for comparing floats. For magnitudes below 1 it is used as an absolute tolerance, because a sum
+/// near zero still has the rounding errors of its larger terms.
 const TOLERANCE: f64 = 1e-9;
-/// A float of at least this many digits may have been rounded up or down in its last digit.
+/// Floats with at least this many digits may differ by one in their last digit, because they may have been rounded
+/// differently.
 const ROUNDED_DIGITS: usize = 3;
 
 /// Whether two outputs have the same lines.
@@ -20,7 +21,7 @@ pub fn only_in<'o>(own: &'o str, other: &str) -> impl Iterator<Item = &'o str> +
     other.lines().for_each(|line| *counts.entry(line).or_default() += 1);
     let mut is_matched = |line: &str| counts.get_mut(line).filter(|n| **n > 0).map(|n| *n -= 1).is_some();
     let mut left: Vec<&str> = own.lines().filter(|line| !is_matched(line)).collect();
-    // Both sides are sorted, so a counterpart is usually the first candidate.
+    // Sort these lines like the candidates, so that the matching candidate is usually the first one tried.
     left.sort_unstable();
     let mut candidates = BTreeMap::<Vec<String>, VecDeque<Vec<Number>>>::new();
     for line in counts.into_iter().flat_map(|(line, n)| std::iter::repeat_n(line, n)) {

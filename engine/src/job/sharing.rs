@@ -13,19 +13,20 @@ use std::time::Duration;
 use crate::report::Context;
 use crate::sync::lock;
 
-/// Longest wait of an attempt for a result, after which it checks whether it was stopped.
+/// How long an attempt waits for a result before it checks whether it was stopped.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// User code whose attempts share their work. A piece can be computed wherever the same job was built.
+/// User code whose attempts share their work. Any process that has built the same job can compute a piece.
 pub trait Sharing: Sync {
-    /// The pieces of the job's attempts in this process.
+    /// The queue of pieces that the job's attempts in this process have offered.
     fn offers(&self) -> &Offers;
 
     /// Sets up everything that [`Sharing::compute`] needs, so that no piece waits for the setup. Returns whether it
     /// succeeded. It may use `folder` as [`Runner::prepare`](crate::runner::Runner::prepare) does.
     fn prepare_helper(&self, folder: &Path, context: &Context<'_>) -> bool;
 
-    /// Computes a piece. Returns an empty result if the code fails; the attempt then reproduces the error itself.
+    /// Computes a piece. Returns an empty result if the code fails; the attempt then runs the piece itself, and so gets
+    /// the error.
     fn compute(&self, piece: &[u8], context: &Context<'_>) -> Vec<u8>;
 }
 
@@ -49,11 +50,11 @@ struct State {
 /// What an attempt should do about its pieces.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Pass on this result, which belongs to the oldest piece.
+    /// The result of the oldest piece is ready. The attempt should output it.
     Result(Vec<u8>),
-    /// Compute a piece locally: the piece whose ticket was at this position.
+    /// The attempt must compute a piece itself. The number is the index that the piece's ticket had in `tickets`.
     Own(usize),
-    /// Offer more, or ask again.
+    /// There is nothing to do yet. The attempt can offer more pieces, or call `next` again.
     Nothing,
 }
 
@@ -100,7 +101,7 @@ impl Offers {
         lock(&self.state).waiting.remove(&ticket).is_some()
     }
 
-    /// Forgets the pieces of an attempt that has ended.
+    /// Discards the pieces and results of an attempt that has ended.
     pub fn withdraw(&self, tickets: &VecDeque<u64>) {
         let State { waiting, taken, done, .. } = &mut *lock(&self.state);
         for ticket in tickets {
@@ -152,8 +153,9 @@ impl Offers {
     }
 }
 
-/// Runs a local job, with one helper thread fewer than the job has threads. Helper threads only wait for user code.
-/// Only as many are active as [`Offers::set_helpers`] allows: one for each thread that has no task.
+/// Runs a local job alongside helper threads, one fewer than the job's own threads. Helper threads do no computation:
+/// they only wait for user code. [`Offers::set_helpers`] limits how many are active, to one for each of the job's
+/// threads that has no task.
 pub(crate) fn with_helpers<T>(code: &dyn Sharing, folder: &Path, context: &Context<'_>, run: impl FnOnce() -> T) -> T {
     /// Stops the helpers when dropped, even after a panic.
     struct End<'e>(&'e Offers, &'e AtomicBool);

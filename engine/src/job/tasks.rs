@@ -1,4 +1,4 @@
-//! The part of a job that a cluster needs: [`Tasks`] divides it into tasks and runs them one by one.
+//! The interface that a cluster needs from a job: [`Tasks`] divides the job into tasks, and runs individual tasks.
 
 use std::sync::Arc;
 
@@ -35,8 +35,8 @@ pub trait Tasks {
         false
     }
 
-    /// Samples the input of a sorting job to find the first key of each part except the first. On one machine the job
-    /// uses the same keys.
+    /// Samples the input of a sorting job to find the first key of each part except the first. A local run of the job
+    /// chooses the same keys.
     ///
     /// # Errors
     /// Fails if the sample cannot be read.
@@ -83,7 +83,7 @@ pub trait Tasks {
     /// Runs one reduce task. Its file is left on scratch only if it succeeds.
     ///
     /// # Errors
-    /// Returns the first error. For a damaged segment it gives the segment's name and the place in it.
+    /// Returns the first error. For a damaged segment the error has the segment's name and the offset of the damage.
     fn reduce_task(
         &self,
         task: ReduceTask<'_>,

@@ -1,16 +1,17 @@
 //! A bump arena for bytes that tables refer to: long keys, and values of type `Bytes`.
 //!
-//! Blocks never move, so that a pointer into one is valid until the arena is dropped. Single values are never freed.
+//! Blocks never move, so that a pointer into one is valid until the arena is dropped. Values cannot be freed
+//! individually.
 
 use super::huge_pages::Pages;
 
 const FIRST_BLOCK: usize = 64 << 10;
 const LARGEST_BLOCK: usize = 8 << 20;
-/// Size of the length before a very long key, in bytes.
+/// Size in bytes of the length prefix that is stored before a very long key.
 const KEY_HEAD: usize = size_of::<u32>();
 
-/// Address and length of bytes in an arena or in pinned input, at most 1 GiB. Packed, because tables and lists hold one
-/// for each value.
+/// Address and length of bytes in an arena or in pinned input, at most 1 GiB. The struct is packed to save memory,
+/// because tables and lists store a span for every value.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 #[repr(C, packed(4))]
@@ -53,7 +54,7 @@ impl Span {
 #[derive(Default)]
 pub struct Arena {
     blocks: Vec<Pages<u8>>,
-    /// Memory for the next block, taken over from another owner.
+    /// A reused allocation from `take_over`, which becomes the next block.
     spare: Option<Pages<u8>>,
     next: usize,
     end: usize,
@@ -66,7 +67,8 @@ pub struct Arena {
 pub(crate) struct KeyPtr(pub(crate) u64);
 
 impl KeyPtr {
-    /// The stored length of all keys of this length or more. Such a key is in an arena, preceded by its real length.
+    /// Keys of at least this length store this value in their length bits. Such a key is always in an arena, preceded
+    /// by its real length.
     pub(crate) const VERY_LONG: usize = 255;
 
     /// Points to a key without copying it. `None` if the key is very long.
@@ -168,7 +170,7 @@ impl Arena {
         }
     }
 
-    /// Begins a block of at least `len` bytes.
+    /// Starts a new block of at least `len` bytes.
     #[cold]
     fn add_block(&mut self, len: usize) {
         let block = self.spare.take_if(|spare| len <= spare.bytes()).unwrap_or_else(|| {

@@ -1,6 +1,7 @@
 //! The digest that verifies copies of data: XXH3 with 128 bits.
 //!
-//! It detects accidental changes, not forgery: access control decides who may write to the store or act as a worker.
+//! It detects accidental corruption, not deliberate tampering. Tampering is prevented by access control, which decides
+//! who may write to the store or act as a worker.
 
 use std::fmt;
 use std::io::{self, Write};
@@ -56,7 +57,7 @@ impl<'de> serde::Deserialize<'de> for Digest {
     }
 }
 
-/// Computes a digest step by step.
+/// Computes a digest incrementally.
 #[derive(Clone)]
 pub struct Digester {
     hasher: Hasher,
@@ -87,7 +88,7 @@ impl Digester {
     }
 }
 
-/// A writer that computes the digest of the bytes that it passes on.
+/// A writer that forwards bytes to `inner` and computes their digest.
 pub(crate) struct Digesting<W> {
     pub(crate) inner: W,
     pub(crate) digester: Digester,

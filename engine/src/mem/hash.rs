@@ -1,13 +1,13 @@
 //! The stable hash of keys, and how it divides them among partitions.
 //!
 //! Version 1 never changes: the same key goes to the same part in every process and release. The hash multiplies and
-//! folds 16-byte blocks, like wyhash's `mum`. It is fast but not secret: a table under attack by chosen keys switches
-//! to a random `Seed`, and uses the stable hash only to partition.
+//! folds 16-byte blocks, like wyhash's `mum`. It is fast, but an attacker can craft keys that collide. A hash table
+//! that gets such keys switches to a random `Seed`, and then uses the stable hash only to choose the partition.
 
 /// Version of the stable hash, as written to manifests. Any change of the function needs a new version.
 pub const HASH_VERSION: u32 = 1;
 
-/// The two words that the key's halves are mixed with.
+/// A hash seed: two words, which are mixed into the two halves of a key's block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Seed(pub(crate) u64, pub(crate) u64);
 
@@ -19,7 +19,7 @@ impl Seed {
         Self::of(std::hash::BuildHasher::hash_one(&std::collections::hash_map::RandomState::new(), ()))
     }
 
-    /// Derives a seed from a number, the same in every process.
+    /// Derives a seed from a number. The result is the same in every process.
     pub(crate) fn of(number: u64) -> Self {
         let a = fold(number ^ Self::STABLE.0, Self::STABLE.1);
         Self(a | 1, fold(a, number ^ Self::STABLE.1) | 1)
@@ -66,7 +66,8 @@ fn words(block: &[u8; 16]) -> [u64; 2] {
 /// Longest key that is packed into two words and kept inline, in bytes.
 pub(crate) const INLINE: usize = 16;
 
-/// Packs a key of at most 16 bytes into two little-endian words, padded with zeros. Loads stay within the key.
+/// Packs a key of at most 16 bytes into two little-endian words, padded with zeros. Never reads beyond the end of the
+/// key.
 #[inline(always)]
 pub(crate) fn pack(key: &[u8]) -> [u64; 2] {
     let n = key.len();
@@ -96,10 +97,10 @@ pub(crate) fn seeded_hash(key: &[u8], seed: Seed) -> u64 {
     if key.len() <= 16 { hash_short(pack(key), seed) } else { hash_long(key, seed) }
 }
 
-/// Bits of the hash that tables keep and partitions use.
+/// Number of hash bits that tables store and that determine the partition.
 pub(crate) const HASH_BITS: u32 = 56;
 
-/// The partition of a hash. Partitions are `partitions` equal ranges of the hash, in order.
+/// The partition of a hash. The hash space is divided into `partitions` equal ranges, numbered in ascending order.
 #[inline(always)]
 pub(crate) fn partition_of(hash: u64, partitions: u32) -> u32 {
     ((u128::from(hash >> (64 - HASH_BITS)) * u128::from(partitions)) >> HASH_BITS) as u32
@@ -116,8 +117,9 @@ pub(crate) fn hash_range(part: usize, parts: usize) -> (u64, u64) {
     (range_start(part, parts), range_start(part + 1, parts))
 }
 
-/// Maps hashes into the hash range of the part that the app chose for a key, so that a partition is a range of every
-/// table, as without custom partitioning. Keys of one part keep the order of their own hashes.
+/// Supports apps with a custom partitioner, by scaling a key's hash into the hash range of the part that the app chose.
+/// Each partition then occupies a contiguous range of every table, just as with the default partitioner. Scaling
+/// preserves the hash order of the keys within a part.
 pub(crate) struct Placing {
     /// The start of each part's range, and the end of the last.
     starts: Vec<u64>,
@@ -144,7 +146,7 @@ mod tests {
 
     #[test]
     fn hash_version_1_never_changes() {
-        // Computed from the description above by a program in another language.
+        // The expected values come from an independent implementation of the description above, in another language.
         let vectors: &[(&[u8], u64)] = &[
             (b"", 0xc9d8_74ca_57d9_e055),
             (b"a", 0x8952_ed58_5372_fb36),

@@ -1,8 +1,8 @@
 //! Memory in huge pages, for tables, sort buffers and arenas.
 //!
-//! Random probes into gigabytes miss the TLB with 4 KiB pages: huge pages make the word count of 1.2 GB faster by a
-//! factor of 1.3 to 1.6. Memory is mapped straight from the system, so that a large table costs nothing until it is
-//! touched and is freed at once when dropped. Small or short-lived blocks come from the heap instead.
+//! With 4 KiB pages, random accesses to gigabytes of memory miss the TLB. Huge pages make a word count over 1.2 GB of
+//! input 1.3 to 1.6 times faster. Memory is mapped straight from the system, so that a large table costs nothing until
+//! it is touched and is freed at once when dropped. Small or short-lived blocks come from the heap instead.
 
 use std::alloc::{Layout, alloc, alloc_zeroed, dealloc, handle_alloc_error};
 use std::marker::PhantomData;
@@ -18,8 +18,8 @@ pub(crate) fn prefer_huge_pages(bytes: &mut Vec<u8>) {
     if cfg!(miri) || bytes.capacity() < 4 * HUGE {
         return;
     }
-    // Advise from the start of the page. Advice for only a part of the allocator's mapping would split it, and `mremap`
-    // could then not grow it.
+    // Round the start down to a page boundary. If `madvise` covered only part of the allocator's mapping, the kernel
+    // would split the mapping, and `mremap` could then not grow it.
     let before = bytes.as_ptr().addr() % super::pages::size();
     #[cfg(target_os = "linux")]
     // SAFETY: the advice changes no contents, and the kernel checks the range. If it is ignored, only speed suffers.
@@ -34,8 +34,8 @@ enum Ground {
     Allocated(*mut u8, Layout),
 }
 
-/// `len` values of `T`. They are `MaybeUninit` even if cleared, because only the caller knows whether zero bytes are a valid
-/// `T`.
+/// An allocation of `len` values of `T`. The values are `MaybeUninit` even if the memory is zeroed, because only the
+/// caller knows whether zero bytes are a valid `T`.
 pub(crate) struct Pages<T> {
     start: *mut T,
     len: usize,
@@ -56,7 +56,7 @@ impl<T> Pages<T> {
         if layout.size() < HUGE + LINE || cfg!(miri) {
             return Self::from_heap(len, alloc_zeroed);
         }
-        // One page more than needed, so that the start can be moved to a boundary of huge pages.
+        // Map one extra huge page, so that the start can be rounded up to a huge page boundary.
         let Ok(mut map) = memmap2::MmapOptions::new().len(layout.size() - LINE + HUGE).map_anon() else {
             handle_alloc_error(layout)
         };
@@ -69,8 +69,7 @@ impl<T> Pages<T> {
         Self { start: start.cast(), len, ground: Ground::Mapped(map), owns: PhantomData }
     }
 
-    /// Allocates `len` values from the heap, and does not clear them. For memory that may be used only briefly, and
-    /// only partly.
+    /// Allocates `len` uninitialised values on the heap. Meant for memory that may be short-lived and only partly used.
     pub(crate) fn uncleared(len: usize) -> Self {
         Self::from_heap(len, alloc)
     }
@@ -88,13 +87,14 @@ impl<T> Pages<T> {
 
     fn layout(len: usize) -> Layout {
         const { assert!(align_of::<T>() <= LINE, "huge pages are aligned, small ones to a cache line") };
-        // Aligned by hand: glibc 2.36 does not reuse freed blocks for requests with such an alignment, so the heap would grow
-        // with each spill.
+        // Allocate an extra cache line, and let `from_heap` align the start. glibc 2.36 does not reuse freed blocks for
+        // requests with cache-line alignment, so the heap would grow with each spill.
         Layout::from_size_align(len * size_of::<T>() + LINE, 1).unwrap_or(Layout::new::<[u8; LINE]>())
     }
 
-    /// Writes to every huge page, for callers that read all pages before they write. Otherwise the kernel would first
-    /// map a shared page of zeros, replace it at the first write, and interrupt all threads for that.
+    /// Faults in every huge page by writing to it. This helps callers that read all pages before they write: on a read,
+    /// the kernel maps a shared page of zeros, and it must interrupt all threads to replace that page at the first
+    /// write.
     pub(crate) fn touch(&mut self) {
         if let Ground::Mapped(_) = self.ground {
             for at in (0..self.bytes()).step_by(HUGE) {
@@ -113,7 +113,7 @@ impl<T> Pages<T> {
         self.len * size_of::<T>()
     }
 
-    /// The same memory as bytes, not cleared.
+    /// Reinterprets the allocation as bytes, without zeroing it.
     pub(crate) fn into_bytes(self) -> Pages<u8> {
         let whole = std::mem::ManuallyDrop::new(self);
         // SAFETY: `whole` is not dropped, so the allocation keeps a single owner.

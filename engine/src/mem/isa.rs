@@ -1,6 +1,6 @@
-//! Detects the instruction sets of this machine. Maps are compiled once for each.
+//! Detects the instruction sets of this machine. Map functions are compiled once for each instruction set.
 
-/// The instruction set that a map runs with.
+/// The instruction set that a map function is compiled for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Isa {
     /// Only the baseline instructions of the target.
@@ -9,13 +9,13 @@ pub enum Isa {
     Sse2,
     /// AVX2 with BMI1, BMI2, LZCNT and POPCNT.
     Avx2,
-    /// AVX-512 F, BW, VL, VBMI and VBMI2, and the above.
+    /// AVX-512 F, BW, VL, VBMI and VBMI2, in addition to the features of `Avx2`.
     Avx512,
 }
 
 impl Isa {
     /// The best instruction set of this machine. `GRISTMILL_ISA` (portable, sse2, avx2, avx512) selects a less capable
-    /// one, for comparisons.
+    /// one, so that results or speed can be compared.
     pub fn best() -> Self {
         let all = Self::available();
         let best = all.last().copied().unwrap_or(Self::Portable);
@@ -23,7 +23,7 @@ impl Isa {
         all.into_iter().find(|isa| format!("{isa:?}").eq_ignore_ascii_case(&asked)).unwrap_or(best)
     }
 
-    /// All instruction sets of this machine, from the least to the best.
+    /// All instruction sets of this machine, from the least to the most capable.
     pub fn available() -> Vec<Self> {
         #[allow(unused_mut)]
         let mut all = vec![Self::Portable];

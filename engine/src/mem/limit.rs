@@ -1,5 +1,4 @@
-//! The memory that this process may use, and its peak use. Both are read from the files of `/proc` and of the control
-//! groups.
+//! Reads this process's memory limit and peak memory use from the files of `/proc` and of the control groups.
 
 #![expect(clippy::disallowed_methods, reason = "the kernel reports memory in files")]
 
@@ -31,9 +30,9 @@ fn limit(root: &Path) -> Option<u64> {
     groups(root).iter().filter_map(number).chain(machine).min()
 }
 
-/// The files with the limits of this process's control group and all groups above it, for both versions of control
-/// groups. In a container, the group's path may be the one on the host, which does not exist inside the container; the
-/// limit is then in the topmost folder.
+/// Paths of the memory limit files of this process's control group and all its ancestors, for both cgroup v1 and v2. In
+/// a container, the group's path may be the one on the host, which does not exist inside the container; the limit is
+/// then in the topmost folder.
 fn groups(root: &Path) -> Vec<PathBuf> {
     let base = root.join("sys/fs/cgroup");
     let mut all = vec![base.join("memory.max"), base.join("memory/memory.limit_in_bytes")];

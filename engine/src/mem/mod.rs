@@ -1,4 +1,4 @@
-//! Memory and processor: allocation, prefetching, instruction sets and hashes. Nothing here knows records or jobs.
+//! Memory and processor: allocation, prefetching, instruction sets and hashes. Nothing here depends on records or jobs.
 
 pub(crate) mod arena;
 pub mod digest;

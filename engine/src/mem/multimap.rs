@@ -5,12 +5,12 @@ use super::hash::{Seed, seeded_hash};
 use super::prefetch::{TOUCHED, touch};
 use super::prefixed;
 
-/// The end of a bucket's list.
+/// Marks the end of a bucket's list.
 const NONE: u32 = u32::MAX;
 
 /// A map in which a key may have several values. The total size of all pairs is less than 4 GiB.
 pub struct Multimap {
-    /// The pairs: each key with its length before it, and then its value.
+    /// The pairs, each stored as a length-prefixed key followed by its value.
     bytes: Vec<u8>,
     entries: Vec<Entry>,
     /// The first entry of each bucket. The number of buckets is a power of two, or 0.
@@ -19,10 +19,10 @@ pub struct Multimap {
 }
 
 struct Entry {
-    /// Offset of the pair. It ends where the next begins.
+    /// Offset of the pair in `bytes`. The pair ends where the next pair begins.
     start: u32,
     hash: u32,
-    /// The next entry of its bucket.
+    /// Index of the next entry in the same bucket.
     next: u32,
 }
 
@@ -47,7 +47,7 @@ impl Builder {
         Some(())
     }
 
-    /// Indexes the pairs.
+    /// Builds the hash index over the pairs, and returns the map.
     pub fn finish(mut self) -> Multimap {
         let mut buckets = vec![NONE; self.0.entries.len().next_power_of_two()];
         let mask = buckets.len() - 1;
@@ -69,7 +69,8 @@ impl Multimap {
         pairs.saturating_mul((size_of::<Entry>() + 2 * size_of::<u32>()) as u64).saturating_add(bytes)
     }
 
-    /// The values of a key. The iterator is inlined: a call would make the caller's loop keep its floats in memory.
+    /// Iterates over the values of a key. The iterator is inlined, because a function call would force the caller's
+    /// loop to spill its floating-point registers.
     #[inline(always)]
     pub fn all(&self, key: &[u8]) -> impl Iterator<Item = &[u8]> {
         let hash = seeded_hash(key, self.seed) as u32;
@@ -90,7 +91,8 @@ impl Multimap {
         )
     }
 
-    /// Loads the entries of the first 128 keys into the cache. Here their cache misses overlap; in lookups they do not.
+    /// Loads the entries of the first 128 keys into the cache. This is faster than letting each lookup miss the cache,
+    /// because the misses of this batch overlap.
     pub fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
         let (mut numbers, mask) = ([NONE; TOUCHED], self.buckets.len().wrapping_sub(1));
         numbers.iter_mut().zip(keys).for_each(|(n, key)| *n = (seeded_hash(key, self.seed) as usize & mask) as u32);

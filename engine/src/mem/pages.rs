@@ -1,10 +1,10 @@
-//! The system's memory pages. They have 4 KiB on x86-64, and 4, 16 or 64 KiB on arm64, depending on the kernel.
+//! The system's memory pages. Their size is 4 KiB on x86-64, and 4, 16 or 64 KiB on arm64, depending on the kernel.
 
 use std::ops::Range;
 
 use memmap2::{Mmap, UncheckedAdvice};
 
-/// Bytes of a page.
+/// The page size in bytes.
 pub(crate) fn size() -> usize {
     rustix::param::page_size()
 }
@@ -14,7 +14,7 @@ pub(crate) fn size() -> usize {
 ///
 /// # Safety
 ///
-/// `map` must be backed by a file throughout, so that the kernel reads the same bytes again.
+/// `map` must be backed by a file throughout, so that the kernel can reload the same bytes on the next access.
 pub(crate) unsafe fn release(map: &Mmap, range: Range<usize>) {
     let pages = aligned(range.start..range.end.min(map.len()), size());
     if !pages.is_empty() {

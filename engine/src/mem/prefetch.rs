@@ -1,13 +1,14 @@
 //! Brings memory into the cache before it is needed.
 //!
-//! Random addresses in a large table or input also miss the TLB, and an access stalls the instructions after it until
-//! its address is translated. So the latencies add up if there is other work between the accesses, but overlap in a
-//! tight loop. If nearly all accesses miss the cache, the loop uses [`touch`], because a processor may drop a
-//! [`prefetch`] when all its buffers for misses are in use.
+//! Random accesses to a large table or input miss the TLB as well as the cache, and each access stalls the following
+//! instructions until its address is translated. These latencies add up if other work separates the accesses, but they
+//! overlap if the accesses are made in a tight loop. If nearly all accesses miss the cache, such a loop uses [`touch`],
+//! because the processor may drop a [`prefetch`] when too many misses are outstanding.
 
 /// Bytes in a cache line.
 pub(crate) const LINE: usize = 64;
-/// Distance in bytes at which a scan prefetches. The hardware's own prefetcher stops at the end of a page.
+/// How far ahead a sequential scan prefetches, in bytes. Needed because the hardware prefetcher stops at the end of a
+/// page.
 pub(crate) const AHEAD: usize = 2048;
 /// Number of items that are touched in one loop. Their cache lines fit the L1 cache.
 pub(crate) const TOUCHED: usize = 128;
@@ -25,7 +26,7 @@ pub(crate) fn prefetch(address: usize) {
     let _ = address;
 }
 
-/// Loads a value without using it.
+/// Loads a value and discards it, which brings its cache line into the cache.
 #[inline(always)]
 pub(crate) fn touch<T: Copy>(value: &T) {
     // SAFETY: a reference is valid for reads.
@@ -67,7 +68,8 @@ pub(crate) struct Untouched {
 }
 
 impl Untouched {
-    /// The items to touch before the item `at` is read; usually `None`.
+    /// The next batch of items to touch before the item at index `at` is read. `None` if that item was already touched,
+    /// which is the usual case.
     #[inline(always)]
     pub(crate) fn at<'i, T>(&mut self, items: &'i [T], at: usize) -> Option<&'i [T]> {
         if at < self.from {

@@ -1,9 +1,9 @@
-//! Length-prefixed byte strings. A length below 255 takes one byte. Any other is written as the byte 255, followed by
-//! the length in 32 bits, little-endian.
+//! Length-prefixed byte strings. A length below 255 takes one byte. A longer length is written as the byte 255,
+//! followed by the length in 32 bits, little-endian.
 
 use super::hash::pack;
 
-/// The first byte of the prefix for this length and all greater ones.
+/// Marker byte for lengths of 255 or more. The 32-bit length follows it.
 pub(crate) const LONG: u8 = u8::MAX;
 
 /// Appends a string of less than 4 GiB.
@@ -18,7 +18,7 @@ pub(crate) fn put(bytes: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-/// Appends bytes without their length. A few bytes take two stores instead of a call of `memcpy`.
+/// Appends bytes without their length. Up to 16 bytes are copied with two stores, which avoids calling `memcpy`.
 #[inline(always)]
 pub(crate) fn append(bytes: &[u8], out: &mut Vec<u8>) {
     if bytes.len() > 16 {
@@ -48,7 +48,7 @@ fn insert_length(out: &mut Vec<u8>, start: usize) {
     out.splice(start..start, (len as u32).to_le_bytes());
 }
 
-/// The string at the start of `bytes`, and the rest. `None` if it is cut short.
+/// Splits `bytes` into its first length-prefixed string and the rest. `None` if that string is truncated.
 #[inline(always)]
 pub(crate) fn split(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     match bytes.split_first()? {

@@ -8,7 +8,8 @@
 use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Once, OnceLock};
 
-/// Number of mappings that one block of the table guards. The system's limit on mappings bounds the number of blocks.
+/// Number of mappings that can be registered in one block of `TABLE`. The system's limit on mappings bounds the number
+/// of blocks.
 const SLOTS: usize = 256;
 
 struct Slot {
@@ -18,7 +19,8 @@ struct Slot {
     hit: AtomicBool,
 }
 
-/// A part of the table. Blocks are never freed, so that the signal handler can read them without a lock.
+/// A node of the linked list `TABLE`, which holds the registered mappings. Blocks are never freed, so that the signal
+/// handler can read them without a lock.
 struct Block {
     slots: [Slot; SLOTS],
     next: OnceLock<Box<Block>>,
@@ -105,7 +107,7 @@ extern "C" fn on_bus(_: libc::c_int, info: *mut libc::siginfo_t, _: *mut libc::c
                 let size = libc::sysconf(libc::_SC_PAGESIZE) as usize;
                 let page = std::ptr::with_exposed_provenance_mut(address & !(size - 1));
                 let flags = libc::MAP_FIXED | libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
-                // Set first: another thread may read the zeros as soon as they are mapped.
+                // Set the flag before replacing the page: another thread may read the zeros as soon as they are mapped.
                 slot.hit.store(true, SeqCst);
                 if libc::mmap(page, size, libc::PROT_READ, flags, -1, 0) != libc::MAP_FAILED {
                     return;

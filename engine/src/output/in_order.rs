@@ -1,7 +1,8 @@
-//! Writes parts that are produced concurrently to one writer, in order: to standard output, or to the file of a task.
+//! Concatenates parts that are produced concurrently, in part order. The destination is standard output, or the output
+//! file of a task.
 //!
-//! The first unfinished part is written directly. Later parts are buffered in memory, and beyond a limit in unnamed
-//! files.
+//! The first unfinished part is written directly. Later parts are buffered in memory, and spill to unnamed files if
+//! they exceed a limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};

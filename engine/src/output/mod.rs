@@ -1,6 +1,6 @@
-//! The output of reducers ([`Output`]), and the selection of the records with the highest scores. `part` assembles
-//! parts from it, and [`commit`] publishes them together with the [`side_files`] of user code. A [`table`] is an
-//! output that later jobs add to.
+//! The output of reducers ([`Output`]), and the selection of the records with the highest scores. `part` assembles the
+//! reducers' output into parts, and [`commit`] publishes them together with the [`side_files`] of user code. A
+//! [`table`] is an output that later jobs can append to.
 
 #![warn(missing_docs)]
 
@@ -26,7 +26,7 @@ use crate::stats::heavy::Heaviest;
 /// written.
 const FLUSH: usize = 512 << 10;
 
-/// Takes the bytes of a full buffer and leaves it empty.
+/// A callback that consumes the bytes of a full buffer and leaves it empty.
 type Flush<'f> = dyn FnMut(&mut Vec<u8>) + 'f;
 
 /// Whether a buffer of whole records is due to be flushed.
@@ -35,8 +35,8 @@ pub(crate) fn is_full(buf: &[u8]) -> bool {
     buf.len() >= FLUSH / 2
 }
 
-/// Where [`crate::app::App::reduce`] writes. [`Output::put`] appends to the current record and [`Output::end`] ends it;
-/// [`Output::pair`], [`Output::line`] and [`Output::record`] do both.
+/// The destination that [`crate::app::App::reduce`] writes its records to. [`Output::put`] appends to the current
+/// record and [`Output::end`] ends it; [`Output::pair`], [`Output::line`] and [`Output::record`] do both.
 pub struct Output<'o> {
     pub(crate) buf: Vec<u8>,
     pub(crate) records: u64,
@@ -55,7 +55,7 @@ pub struct Output<'o> {
     pub(crate) buffers: Vec<Vec<u8>>,
     /// Spill space for the values of a key that do not fit into `buffers`.
     pub(crate) scratch: &'o dyn Scratch,
-    /// Set if the app must write rows.
+    /// Set if the app must write typed rows instead of lines, for `--output-format`.
     pub(crate) columns: Option<Box<rows::Columns>>,
 }
 
@@ -71,8 +71,8 @@ impl<'o> Output<'o> {
         Self { buf, records: 0, names, separator, flush: None, top, heaviest, tally, failed, buffers, scratch, columns }
     }
 
-    /// Passes full buffers to `flush` instead of growing them. Ignored if records are ranked, because ranked records
-    /// are kept to the end.
+    /// Passes full buffers to `flush` instead of growing them. Has no effect if the app keeps only its top records,
+    /// because those stay in memory until the end.
     pub(crate) fn flushing(mut self, flush: &'o mut Flush<'o>) -> Self {
         self.flush = self.top.is_none().then_some(flush);
         self.buf.reserve(FLUSH);
@@ -199,7 +199,8 @@ impl<'o> Output<'o> {
         });
     }
 
-    /// Writes the record that `write` appends. A flushed buffer holds only whole records.
+    /// Writes one record, whose bytes `write` appends to the buffer. Flushes only between records, so a flushed buffer
+    /// never ends with a partial record.
     #[inline(always)]
     pub(crate) fn whole_record(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         if let Some(flush) = &mut self.flush
@@ -211,7 +212,8 @@ impl<'o> Output<'o> {
         self.records += 1;
     }
 
-    /// Passes on whole records from a buffer that was taken out of this output.
+    /// Passes `buf` to the flush callback. `buf` is a buffer that was taken out of this output, and holds only whole
+    /// records.
     pub(crate) fn flush(&mut self, buf: &mut Vec<u8>) {
         self.flush.iter_mut().for_each(|flush| flush(buf));
     }
@@ -283,9 +285,9 @@ pub(crate) struct Ranked {
 pub(crate) struct Top {
     most: usize,
     score: u64,
-    /// The records picked so far and all records added since, in order of arrival.
+    /// The candidates, in order of arrival: the records that the last `pick` kept, and all records added since.
     best: Vec<Ranked>,
-    /// Lowest score among the picked records. A later record must exceed it.
+    /// The lowest score that the last `pick` kept. A later record needs a higher score to become a candidate.
     bar: Option<u64>,
 }
 
@@ -306,7 +308,7 @@ impl Top {
     pub(crate) fn add(&mut self, ranked: Ranked) {
         if self.admits(ranked.score) {
             self.best.push(ranked);
-            // Pick rarely, so that each record is compared only a few times.
+            // Prune the candidates only occasionally, so that each record is compared only a few times.
             if self.best.len() >= self.most.saturating_mul(2).max(64) {
                 self.pick();
             }
@@ -317,7 +319,7 @@ impl Top {
         self.most > 0 && self.bar.is_none_or(|bar| score > bar)
     }
 
-    /// Drops all records but the best.
+    /// Drops all candidates except the `most` with the highest scores.
     fn pick(&mut self) {
         if self.best.len() <= self.most {
             return;

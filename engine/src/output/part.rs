@@ -1,4 +1,4 @@
-//! Parts assembled from pieces that finish out of order, and their sequential destinations ([`Sink`]).
+//! Assembles parts from pieces that finish out of order, and writes them to a file or to a [`Sink`].
 //!
 //! Several threads reduce pieces of one part at once. A piece is written as soon as all pieces before it are written;
 //! until then it waits in memory. The bytes of a part therefore do not depend on the number of threads.
@@ -24,13 +24,13 @@ const ROOM_FROM: u64 = 1 << 20;
 /// Maximum number of bytes that are preallocated at a time.
 const MAX_ROOM: u64 = 16 << 20;
 
-/// Sequential writer of a part that needs `close()`.
+/// A sequential writer for a part. It must be closed after the last write.
 pub(crate) trait Sink: Write + Send {
     /// Called once, after the last write. `given` summarises the bytes written to this sink. Returns the summary of the
     /// stored part, which differs if user code transformed them.
     fn close(self: Box<Self>, given: PartSummary) -> io::Result<PartSummary>;
 
-    /// Whether `given` must have the checksum of the bytes.
+    /// Whether the summary passed to `close` must include the checksum of the bytes.
     fn needs_checksum(&self) -> bool {
         true
     }
@@ -76,7 +76,8 @@ impl Spare {
 
 /// A part under construction. Pieces are numbered from 0 and may be submitted in any order.
 pub(crate) struct Part<'p> {
-    /// A plain file, to which threads write pieces at the same time, each at its offset. Other parts have a sink.
+    /// Set if the part is a plain file. Threads then write their pieces concurrently, each at its own offset. All other
+    /// parts are written through a sink.
     file: Option<Arc<File>>,
     behind: Option<&'p WriteBehind>,
     state: Mutex<State<'p>>,
@@ -91,7 +92,7 @@ struct State<'p> {
     /// Pieces that are not yet completely written, by number.
     early: BTreeMap<usize, Piece>,
     written: PartSummary,
-    /// Offset up to which space is preallocated; `u64::MAX` once that has failed.
+    /// Offset up to which space is preallocated; `u64::MAX` after preallocation has failed.
     room: u64,
 }
 
@@ -119,7 +120,8 @@ impl<'p> Part<'p> {
         Self { file, behind: None, state: Mutex::new(state) }
     }
 
-    /// Adds bytes to piece `number`. Pass `records` with its last bytes. Buffers that were written go to `spare`.
+    /// Appends bytes to piece `number`. On the last call for a piece, set `records` to the piece's number of records.
+    /// Buffers are returned to `spare` once they are written.
     pub(crate) fn submit(&self, number: usize, bytes: Vec<u8>, records: Option<u64>, spare: &Spare) -> io::Result<()> {
         let mut state = lock(&self.state);
         let piece = state.early.entry(number).or_default();

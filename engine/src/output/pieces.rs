@@ -1,5 +1,5 @@
-//! Assigns the pieces of parts to threads. The pieces of a part are started in order. Threads work on different parts
-//! while there are enough, because two writers of one file block each other in the kernel.
+//! Assigns the pieces of parts to threads. The pieces of a part are started in order. As long as enough parts are
+//! unfinished, each thread works on a different part, because two writers of one file block each other in the kernel.
 
 use std::sync::Mutex;
 
@@ -7,7 +7,7 @@ use crate::sync::lock;
 
 /// The pieces of all parts. A piece is the output of one group; groups are numbered consecutively across all parts.
 pub(crate) struct Pieces {
-    /// The parts, and the number of the first that may have groups left.
+    /// The state of each part, and the index of the first part that may still have groups to start.
     parts: Mutex<(Vec<Left>, usize)>,
 }
 
@@ -28,8 +28,8 @@ impl Pieces {
         Self { parts: Mutex::new((parts.collect(), 0)) }
     }
 
-    /// The next part and group for a thread. `own` is the part that the thread worked on before. The thread stays there
-    /// while groups are left, then moves to the part with the fewest threads.
+    /// The next part and group for a thread. `own` is the part that the thread worked on before. The thread stays with
+    /// that part while it has groups left, then moves to the part with the fewest threads.
     pub(crate) fn claim(&self, own: Option<usize>) -> Option<(usize, usize)> {
         let (parts, first) = &mut *lock(&self.parts);
         let part = match own {

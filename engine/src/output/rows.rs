@@ -20,7 +20,7 @@ impl Columns {
 }
 
 impl Output<'_> {
-    /// Whether the app must write rows.
+    /// Whether the app must write typed rows instead of lines.
     #[inline(always)]
     pub(crate) fn wants_rows(&self) -> bool {
         self.columns.is_some()
@@ -33,7 +33,7 @@ impl Output<'_> {
         self.store(&Value::Struct(names.zip(cells).collect()));
     }
 
-    /// Writes a record of the input as a row. JSON and CSV records bring their own columns. The app must already have
+    /// Writes a record of the input as a row. JSON and CSV records supply their own columns. The app must already have
     /// encoded a CSV record as a row.
     #[cold]
     pub(super) fn record_as_row(&mut self, record: &[u8]) {

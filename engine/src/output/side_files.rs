@@ -34,11 +34,11 @@ pub struct SideFile {
     pub bytes: u64,
     /// Its digest.
     pub digest: Digest,
-    /// Its summary, if it is a part. Such parts take the place of the task's own part, which is then empty.
+    /// Its summary, if it is a part. A task that writes its parts as side files leaves its regular part empty.
     pub part: Option<PartSummary>,
 }
 
-/// The error of a job in which two tasks left a file of the same name.
+/// The error for two tasks that wrote side files with the same name.
 pub fn left_twice(name: &str) -> Error {
     Error::Usage(format!(
         "a task left the file {name} for the output, as another task did; add $mapreduce_task_partition, the task's \
@@ -51,7 +51,7 @@ pub fn too_many() -> Error {
     Error::Usage(format!("the output would have more than {MAX_FILES} files; write fewer, or use fewer tasks"))
 }
 
-/// The side files of one task, on scratch.
+/// Stores the side files of one task in scratch space.
 pub(crate) struct OnScratch<'s> {
     scratch: &'s Arc<dyn Scratch>,
     /// Name of the task's own file, which is the prefix of the side files' names.
@@ -60,7 +60,7 @@ pub(crate) struct OnScratch<'s> {
 }
 
 impl<'s> OnScratch<'s> {
-    /// Runs a task, and returns its result and its side files. They are removed if it fails.
+    /// Runs a task, and returns its result and its side files. If the task fails, its side files are removed.
     pub(crate) fn during<T>(
         scratch: &'s Arc<dyn Scratch>,
         prefix: &'s str,

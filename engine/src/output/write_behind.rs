@@ -1,9 +1,9 @@
-//! Keeps a very large output out of the page cache. There it would evict the input that the job still reads, and take
-//! fresh memory for every byte, which is slow in virtual machines.
+//! Keeps a very large output out of the page cache. Cached output would evict input that the job still has to read. It
+//! would also need fresh memory for every byte, which is slow in virtual machines.
 //!
-//! On Linux, `POSIX_FADV_DONTNEED` starts to write dirty pages and drops those that are clean (`mm/fadvise.c`). So each
-//! round drops the pages that earlier rounds have written back. The call waits for the disk, so it runs on a separate
-//! thread.
+//! On Linux, `POSIX_FADV_DONTNEED` starts to write dirty pages and drops those that are clean (`mm/fadvise.c`). The
+//! call is repeated periodically, so each round drops the pages whose write-back an earlier round started. The call
+//! waits for the disk, so it runs on a separate thread.
 
 #![expect(clippy::disallowed_types, reason = "parts are written here")]
 
@@ -19,7 +19,7 @@ use crate::sync::lock;
 /// Bytes of output between two rounds.
 const ROUND: u64 = 128 << 20;
 
-/// The files of an output. Dropping it ends the thread.
+/// Evicts the files of an output from the page cache. Dropping this value ends the background thread.
 pub(crate) struct WriteBehind {
     files: Arc<Mutex<Vec<Arc<File>>>>,
     /// Bytes that were written to all files.
@@ -35,7 +35,7 @@ impl WriteBehind {
         let advise = move || {
             for () in rounds {
                 let files = lock(&all).clone();
-                // Only speed depends on the advice.
+                // Ignore errors: the advice only affects speed.
                 files.iter().for_each(|file| _ = fadvise(file, 0, None, Advice::DontNeed));
             }
         };
@@ -47,7 +47,7 @@ impl WriteBehind {
         lock(&self.files).push(file);
     }
 
-    /// Counts bytes that were written to one of the files.
+    /// Records that `bytes` were written to one of the files, and wakes the thread if a round is due.
     pub(crate) fn wrote(&self, bytes: u64) {
         if self.written.fetch_add(bytes, Ordering::Relaxed) % ROUND + bytes >= ROUND {
             // If the channel is full, a round is already pending.

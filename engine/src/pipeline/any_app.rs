@@ -1,5 +1,6 @@
 //! Type-erased apps. Only the loops over records and keys are compiled for each app; the code that plans a job and
-//! drives these loops is compiled once. These traits are never called for a single record, so their calls cost little.
+//! drives these loops is compiled once. The methods of these traits are never called per record, so dynamic dispatch
+//! costs little.
 
 use super::Pipeline;
 use super::outputs::Outputs;
@@ -26,13 +27,13 @@ pub(crate) trait AnyApp: Sync {
     /// Whether the shuffle is [`Shuffle::Fold`] and [`App::has_few_keys`] is true.
     fn folds_to_few_keys(&self) -> bool;
     fn takes_batches(&self) -> bool;
-    /// Whether its values may refer to the input.
+    /// Whether the app's values may point into the input.
     fn values_refer(&self) -> bool;
     /// The app, if its shuffle is [`Shuffle::Sort`].
     fn sorting(&self) -> Option<&dyn SortingApp>;
     /// Maps all input of the pipeline, and reduces it into the outputs.
     fn run(&self, pipeline: &Pipeline<'_>, outputs: &Outputs<'_>) -> Result<(), Error>;
-    /// Reduces all keys of a merge, or only combines their values.
+    /// Reduces all keys of a merge. With `combines_only`, combines their values and writes them as pairs instead.
     fn reduce_merge(
         &self,
         combines_only: bool,
@@ -42,16 +43,16 @@ pub(crate) trait AnyApp: Sync {
     ) -> Result<(), Error>;
 }
 
-/// The loops of an app that sorts.
+/// The type-erased map and reduce loops of an app that sorts.
 pub(crate) trait SortingApp: Sync {
     fn is_identity(&self) -> bool;
     /// Maps a chunk into a sort buffer.
     fn map_log(&self, log: &mut SortBuffer, tally: &mut Tally, ranges: &Ranges, shapes: &Shapes, loaded: &Loaded<'_>);
-    /// Reduces sorted entries of sort buffers, or only writes them as pairs.
+    /// Reduces sorted entries of sort buffers. With `combines_only`, writes them as pairs instead.
     fn reduce_entries(&self, combines_only: bool, entries: &[Entry], known: &ShapeTable, out: &mut Output<'_>);
 }
 
-// The conditions are `const`, so that only the app's own shuffle is compiled for it.
+// The branches on the shuffle are `const`, so that each app compiles only the code for its own kind of shuffle.
 impl<A: App> AnyApp for A {
     fn shuffle(&self) -> Shuffle {
         A::SHUFFLE

@@ -1,8 +1,8 @@
 //! Bad records: decides which are skipped, and which record fails the job.
 //!
 //! A job that may skip `n` bad records fails at bad record `n + 1` in input order, no matter in which order threads
-//! find them. So once `n + 1` are found, input before the last of them is still mapped, because it may hold earlier
-//! ones. Input after it is skipped.
+//! find them. Once `n + 1` bad records are known, the input after the last of them is skipped. The input before it is
+//! still mapped, because it may contain earlier bad records.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -13,7 +13,7 @@ use crate::error::{Error, excerpt};
 use crate::stats::Bad;
 use crate::sync::lock;
 
-/// A position in the input, for comparisons: unit, input, offset, and number within its chunk.
+/// The sort key of a bad record: its unit, its input, its offset, and its index among the bad records of its chunk.
 type Place = (u64, u32, u64, usize);
 
 /// A bad record.
@@ -41,8 +41,8 @@ pub(super) struct BadRecords {
     first: Mutex<BTreeSet<BadRecord>>,
     /// Unit of record `most + 1`, or `u64::MAX` if there is none.
     last_unit: AtomicU64,
-    /// Whether record `most + 1` fails the run. It does not fail a task of a cluster: the job decides, as it knows the
-    /// bad records of all tasks.
+    /// Whether record `most + 1` fails the run. False for a task of a cluster, because the limit applies to the bad
+    /// records of all tasks together, and is checked for the whole job.
     fails: bool,
 }
 
@@ -51,7 +51,8 @@ impl BadRecords {
         Self { most, first: Mutex::default(), last_unit: AtomicU64::new(u64::MAX), fails: true }
     }
 
-    /// For a task of a cluster: never fails the task, as the job decides.
+    /// Makes too many bad records not an error. For the tasks of a cluster, where the limit is checked for the whole
+    /// job.
     pub(super) fn of_task(self) -> Self {
         Self { fails: false, ..self }
     }
@@ -123,8 +124,8 @@ struct Line {
     record: String,
 }
 
-/// The error for record `number`, counted from 0, of a file of bad records; `None` if the file has fewer records or is
-/// invalid.
+/// Parses line `number`, counted from 0, of a file of bad records, and returns that record's error. `None` if the file
+/// has fewer lines or is invalid.
 pub(crate) fn error_of(lines: &[u8], number: usize) -> Option<Error> {
     let line = lines.split(|byte| *byte == b'\n').nth(number)?;
     let Line { input: name, offset, reason, record } = serde_json::from_slice(line).ok()?;

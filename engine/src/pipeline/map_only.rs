@@ -1,4 +1,5 @@
-//! Runs native code that only maps. Each part is a run of consecutive units, and is written in pieces, each by one thread.
+//! Runs map-only jobs of native code. Each part holds the output of consecutive input units. It is written in pieces,
+//! and each piece is written by one thread.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -20,7 +21,7 @@ use crate::sync::lock;
 /// Appends bytes to a piece. The last call passes the piece's number of records.
 type WritePiece<'w> = dyn FnMut(Vec<u8>, Option<u64>) -> Result<(), Error> + 'w;
 
-/// Writes the records for a chunk.
+/// A map function that writes the output records for one chunk of input.
 pub(crate) type MapChunk = dyn Fn(&Chunk<'_>, &mut Output<'_>) + Send + Sync;
 
 impl Shared<'_> {

@@ -12,7 +12,8 @@
 //!
 //! Each thread maps spans of the input into its own table or sort buffer, and spills it when memory is short. If
 //! nothing was spilled, keys are grouped in memory; else the remaining tables are spilled too and all runs are merged.
-//! `map_only` is the driver for native code without a shuffle. `any_app` hides the type of the app from all this.
+//! `map_only` is the driver for native code without a shuffle. `any_app` erases the app's type, so that the drivers are
+//! compiled only once.
 
 mod any_app;
 mod bad;
@@ -44,13 +45,14 @@ pub(crate) use outputs::{Store, write_error};
 pub(crate) use shared::Shared;
 pub(crate) use survey::splitters;
 
-/// Bytes of input per part, if the user sets no number of parts. The number of threads has no influence, so that the
-/// parts are the same on every machine.
+/// Bytes of input per part, if the user sets no number of parts. It does not depend on the number of threads, so that
+/// the parts are the same on every machine.
 const PART_BYTES: u64 = 128 << 20;
-/// Bytes above which data is spilled even if memory is left: grouping in memory numbers items in 32 bits, and the
-/// smallest item takes 16 bytes.
+/// Data beyond this many bytes is spilled even if memory is available. In-memory grouping indexes items with 32 bits,
+/// and the smallest item takes 16 bytes, so the limit must stay below 64 GiB.
 const MAX_IN_MEMORY: u64 = 60 << 30;
-/// Once a job has this many parts, they grow up to [`LARGE_PART_BYTES`] before more are added.
+/// Beyond this many parts, a larger input makes the parts larger instead of adding parts, until each has
+/// [`LARGE_PART_BYTES`] of input.
 const MANY_PARTS: u64 = 256;
 const LARGE_PART_BYTES: u64 = 256 << 20;
 /// Upper limit for the number of parts that the engine chooses itself. A local job keeps all parts open, and some
@@ -68,7 +70,7 @@ pub(crate) struct Pipeline<'r> {
 /// The result of a run whose parts are complete.
 pub(crate) struct Finished {
     pub(crate) report: Report,
-    /// The skipped bad records, a line each, in input order.
+    /// The skipped bad records, one per line, in input order.
     pub(crate) bad: Vec<u8>,
 }
 
@@ -106,9 +108,9 @@ pub(crate) fn parts_by_size(bytes: u64, each: u64) -> u32 {
 
 /// Whether memory-mapped input is released after use, and whether it stays mapped.
 pub(crate) struct MappingPolicy {
-    /// Give its pages back to the system once they are read.
+    /// Whether to return the input's pages to the system once they have been read.
     pub(crate) release: bool,
-    /// Keep it mapped, so that references into it stay valid.
+    /// Whether to keep the input mapped, so that references into it stay valid.
     pub(crate) pin: bool,
 }
 
@@ -132,8 +134,9 @@ impl<'r> Pipeline<'r> {
         Self { app, combines_only: false, shared: Shared::new(options, context, source, parts, app.top(), scratch) }
     }
 
-    /// Turns this into a map task of a cluster's job. `splitters` replace the sample that divides the keys of a sorting
-    /// app, keys are written without reducing them, and the job enforces the limit on bad records.
+    /// Configures the pipeline as a map task of a cluster's job. Pairs are combined but not reduced, and the limit on
+    /// bad records is left to the job. A sorting app divides its keys among parts by `splitters`, instead of by its own
+    /// sample.
     pub(crate) fn of_map_task(mut self, splitters: &'r [Vec<u8>]) -> Self {
         self.combines_only = true;
         self.shared.splitters = Some(splitters);
@@ -163,7 +166,7 @@ impl<'r> Pipeline<'r> {
         self.shared.finished(parts)
     }
 
-    /// Makes a part of each unit of the source, for jobs that only map. `write` writes a part.
+    /// Writes one part for each unit of the source, for map-only jobs. `write(n)` writes the part of unit `n`.
     pub(crate) fn run_units(
         &self,
         write: &(dyn Fn(usize) -> Result<PartSummary, Error> + Sync),

@@ -7,8 +7,8 @@ use crate::error::Error;
 use crate::output::PartSummary;
 use crate::output::part::{Part, Spare};
 
-/// The destination of parts. A folder and standard output are in [`crate::job::local`], the files of tasks in
-/// [`crate::task`]. A reducer in user code is a store that wraps another store (`runner::code`).
+/// The destination of parts. [`crate::job::local`] implements it for folders and standard output, and [`crate::task`]
+/// for the files of tasks. A reducer in user code is a store that wraps another store (`runner::code`).
 pub(crate) trait Store: Sync {
     /// Opens a part. Each is opened once.
     fn open(&self, part: usize) -> Result<Part<'_>, Error>;
@@ -22,8 +22,8 @@ pub(crate) trait Store: Sync {
         false
     }
 
-    /// Whether to close parts only after all are reduced and the pipeline's memory is free, because closing runs user
-    /// code.
+    /// Whether parts should be closed only after all of them are written and the pipeline has freed its memory. For
+    /// stores that run user code when a part is closed.
     fn closes_late(&self) -> bool {
         false
     }
@@ -45,7 +45,8 @@ impl<'o> Outputs<'o> {
         self.check(part, self.parts[part].expect(pieces))
     }
 
-    /// Adds bytes to a piece of a part. `records` comes with the last bytes of the piece.
+    /// Appends bytes to a piece of a part. On the last call for a piece, set `records` to the piece's number of
+    /// records.
     pub(super) fn submit(
         &self,
         (part, piece): (usize, usize),
@@ -60,7 +61,7 @@ impl<'o> Outputs<'o> {
         self.check(part, self.parts[part].append(bytes))
     }
 
-    /// Ends a part that was written by appending.
+    /// Ends a part that was written with `append`, and sets its number of records.
     pub(super) fn count(&self, part: usize, records: u64) -> Result<(), Error> {
         self.check(part, self.parts[part].count(records))
     }

@@ -1,4 +1,5 @@
-//! The reduce phase: turns groups of keys in memory into pieces of parts, or merged runs into whole parts.
+//! The reduce phase. If the data is in memory, each group of keys is reduced into a piece of a part. If it was spilled,
+//! the runs are merged and reduced one whole part at a time.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -16,7 +17,7 @@ use crate::sort::scatter::Group;
 use crate::spill::runs::Merged;
 use crate::sync::lock;
 
-/// The best records of each piece, for apps that keep only the best.
+/// The highest-scoring records of each piece, keyed by part and piece. Only for apps that keep just their top records.
 pub(super) type Best = Mutex<BTreeMap<(usize, usize), Vec<Ranked>>>;
 
 impl Pipeline<'_> {
@@ -56,7 +57,8 @@ impl Shared<'_> {
         })
     }
 
-    /// Runs numbered tasks on all threads; `counts` is the number of tasks for each part. Each thread has its own `L`.
+    /// Runs numbered tasks on all threads; `counts` is the number of tasks for each part. Each thread has its own state
+    /// of type `L`, which it reuses from task to task.
     pub(super) fn each_task<L: Default>(
         &self,
         counts: &[usize],
@@ -82,8 +84,8 @@ impl Shared<'_> {
         self.outcome()
     }
 
-    /// Reduces into a piece of a part. Pieces that finish out of order wait in memory. Their size is bounded, as all
-    /// mapped data is in memory.
+    /// Reduces into a piece of a part. Pieces that finish out of order wait in memory. That is affordable, because
+    /// pieces are used only if the whole map output fits in memory.
     pub(super) fn piece(
         &self,
         at: (usize, usize),
@@ -111,13 +113,13 @@ impl Shared<'_> {
         outputs.submit(at, bytes, Some(records), &self.spare)
     }
 
-    /// Writes the best records of all pieces, if the app keeps only the best.
+    /// If the app keeps only its top records, selects them from the candidates of all pieces and writes them.
     pub(super) fn write_best(&self, best: Best, outputs: &Outputs<'_>) -> Result<(), Error> {
         let best = best.into_inner().unwrap_or_else(PoisonError::into_inner);
         self.write_top(best.into_values().flatten().collect(), outputs)
     }
 
-    /// Writes the best of the ranked records, if the app keeps only the best.
+    /// If the app keeps only its top records, selects them from `ranked` and writes them.
     fn write_top(&self, ranked: Vec<Ranked>, outputs: &Outputs<'_>) -> Result<(), Error> {
         let Some(most) = self.top else { return Ok(()) };
         let mut top = Top::new(most);

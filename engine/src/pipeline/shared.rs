@@ -92,7 +92,8 @@ impl<'r> Shared<'r> {
     }
 
     fn fail(&self, error: Error) {
-        // Store the error before `stop` is set: other threads then fail as interrupted, which must not replace it.
+        // Store the error before setting `stop`. Once `stop` is set, other threads fail with `Interrupted`, and that
+        // error must not be stored first.
         lock(&self.failed).get_or_insert(error);
         self.stop.store(true, Ordering::Relaxed);
     }
@@ -119,15 +120,16 @@ impl<'r> Shared<'r> {
     ) {
         match catch_unwind(AssertUnwindSafe(work)) {
             Ok(Ok(())) => {}
-            // User code was stopped because other user code failed, whose error is about to be stored.
+            // This thread's user code was interrupted because another thread's user code failed. Ignore it: that thread
+            // is about to store the real error.
             Ok(Err(Error::Interrupted)) if !self.stopped() => {}
             Ok(Err(e)) => self.fail(e),
             Err(panic) => self.fail(Error::Panic { phase, place: place(), message: panic_message(&*panic) }),
         }
     }
 
-    /// Runs `work(0)` to `work(n - 1)` on the threads of `exec`, started in this order, until one fails. `place` names
-    /// the work for errors.
+    /// Runs `work(0)` to `work(n - 1)` on the threads of `exec`, started in this order, until one fails. `place(i)`
+    /// describes item `i` in error messages.
     pub(super) fn each(
         &self,
         (exec, n): (&dyn Exec, usize),
@@ -143,7 +145,7 @@ impl<'r> Shared<'r> {
         self.outcome()
     }
 
-    /// Completes `n` parts on all threads. `complete` completes one.
+    /// Calls `complete` for each of `n` parts, on all threads. Returns the summaries of the parts.
     pub(super) fn complete(
         &self,
         n: usize,
@@ -159,7 +161,7 @@ impl<'r> Shared<'r> {
         Ok(parts.into_inner().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Loads a unit and maps its chunks. A panic of the app becomes an error that names the place.
+    /// Loads a unit and maps its chunks. If the app panics, returns an error that names the input and the offset.
     pub(super) fn map_unit(
         &self,
         unit: u64,
@@ -220,7 +222,8 @@ impl<'r> Shared<'r> {
         }
     }
 
-    /// Takes the heaviest keys and the counters that a reducer left for a part or a piece of it, and its error.
+    /// Adds the heaviest keys and the counters in a reducer's `out` to the job's totals. Returns the reducer's error,
+    /// if it set one.
     pub(super) fn collect(&self, part: usize, out: &mut Output<'_>) -> Result<(), Error> {
         if !out.heaviest.is_empty() {
             std::mem::take(&mut out.heaviest).add_to(part as u32, &mut lock(&self.heaviest));

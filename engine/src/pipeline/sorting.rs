@@ -49,7 +49,7 @@ impl Pipeline<'_> {
         self.reduce_tasks(app, division.tasks(&survey.ranges, &survey.splitters), &survey.splitters, &known, outputs)
     }
 
-    /// Sorts and reduces tasks on all threads, each into a piece of every part that its keys may belong to.
+    /// Sorts and reduces the tasks on all threads. A task writes one piece to each part that its keys may belong to.
     fn reduce_tasks<'t>(
         &self,
         app: &dyn SortingApp,
@@ -60,8 +60,8 @@ impl Pipeline<'_> {
     ) -> Result<(), Error> {
         let (mut counts, mut pieces) = (vec![0; self.shared.parts as usize], vec![0; self.shared.parts as usize]);
         let number = |task: Task<'t>| {
-            // A task that spans several parts is counted for the last of them and runs first there, so that earlier
-            // parts do not wait long for its pieces.
+            // Schedule a task that spans several parts as the first task of the last of these parts. It then starts
+            // early, so the earlier parts do not wait long for their final pieces.
             counts[*task.parts.end()] += 1;
             let first = pieces[*task.parts.start()];
             task.parts.clone().for_each(|part| pieces[part] += 1);
@@ -80,7 +80,8 @@ impl Pipeline<'_> {
                 let ours = |e: &Entry| splitters.get(part).is_none_or(|s| unsafe { known.key(e) } < s.as_slice());
                 let n = if part == *task.parts.end() { rest.len() } else { near_partition_point(rest, ours) };
                 let (now, later) = rest.split_at(n);
-                // Pieces of earlier tasks can precede this task's piece only in its first part.
+                // In every part but its first, this task writes piece 0, because no earlier task has keys in those
+                // parts.
                 let piece = if part == *task.parts.start() { *first } else { 0 };
                 self.shared.piece((part, piece), outputs, &best, &mut |out| {
                     // SAFETY: as above.
@@ -110,8 +111,8 @@ impl Pipeline<'_> {
     ) -> Result<(), Error> {
         let mut loader = Loader::default();
         let mut current: Option<(u64, SortBuffer)> = None;
-        // Bytes of input that this thread's sort buffers refer to, bytes of its finished buffers, and how often the
-        // current buffer was spilled.
+        // `referred`: bytes of input that this thread's sort buffers point into. `held`: bytes charged for its finished
+        // buffers. `spills`: how often the current buffer was spilled.
         let (mut referred, mut held, mut spills) = (0, 0, 0);
         let is_cached = self.shared.is_cached();
         while !self.shared.stopped()
@@ -132,10 +133,10 @@ impl Pipeline<'_> {
                 app.map_log(log, &mut tally, &survey.ranges, shapes, loaded);
                 referred += if is_cached { 0 } else { loaded.chunk.bytes().len() };
                 let budget = self.shared.share().saturating_sub(held).max(self.shared.share() / 4);
-                // Counted twice, because sorting a heavy range copies its entries.
+                // The buffer's size is doubled, because sorting a very large range copies its entries.
                 if 2 * log.bytes() + referred > budget {
-                    // Once a run exists, all buffers are spilled after the map phase anyway. So a small buffer can
-                    // wait: releasing the input frees enough memory.
+                    // If a run already exists, every buffer will be spilled after the map phase anyway. So do not spill
+                    // a small buffer yet: releasing the input's pages frees enough memory.
                     if self.shared.runs.is_empty() || 2 * log.bytes() > budget / 4 {
                         self.spill_log(log, survey, &shapes.known(), (*start, spills))?;
                         spills += 1;
@@ -152,8 +153,8 @@ impl Pipeline<'_> {
     }
 }
 
-/// Like `partition_point`, for a point near the start. Each key that a search reads misses the cache, but those near the
-/// start are written next anyway.
+/// Like `partition_point`, but uses an exponential search, because the point is usually near the start. Each key that
+/// the search reads is a cache miss, but keys near the start are about to be read for output anyway.
 fn near_partition_point(entries: &[Entry], is_before: impl Fn(&Entry) -> bool) -> usize {
     let mut end = 16;
     while entries.get(end).is_some_and(&is_before) {

@@ -1,4 +1,5 @@
-//! Samples the input of a sorting job, to find where its parts begin and the ranges to sort in.
+//! Samples the input of a sorting job, to choose the boundaries of its parts, and the key ranges that are sorted
+//! separately.
 //!
 //! The parts must depend on the input alone. Ranges only affect speed, and how much a thread holds before it spills.
 
@@ -27,24 +28,25 @@ const RANGE_BYTES: u64 = 2 << 20;
 const RANGE_ENTRIES: u64 = 20_000;
 /// Maximum number of ranges. A sort buffer writes to all of them at once, and each takes at least 4 KiB.
 const MAX_RANGES: u64 = 4096;
-/// Number of records to sample: the minimum for dividing a job into parts, and the maximum for fitting its ranges.
+/// Number of records to sample. It is a minimum when part boundaries are chosen, and a maximum when key ranges are
+/// chosen.
 const SAMPLED_RECORDS: usize = 4096;
-/// Number of places to sample per part, and the minimum number of places in total.
+/// Number of places (input offsets) to sample per part, and the minimum number of places in total.
 const PART_PLACES: usize = 8;
 const MIN_PLACES: usize = 128;
 /// Minimum number of records to sample at each place.
 const PLACE_RECORDS: usize = 16;
-/// Minimum number of sampled keys per part. A sample with fewer, because records are long or few keys are emitted, is
-/// taken again at more places.
+/// Minimum number of sampled keys per part. A sample can have fewer if records are long or the app emits few keys. It
+/// is then repeated with more places.
 const MIN_PART_KEYS: usize = 32;
 /// Number of records to sample for each [`RANGE_BYTES`].
 const RANGE_SAMPLE: u64 = 16;
 
-/// Initial size, in bytes, of the pieces of input that are searched for records to sample.
+/// Initial number of bytes that are read at each place of the sample. These bytes are called a piece.
 const PIECE: usize = 4 << 10;
-/// Largest size of a piece in bytes, for apps that emit nothing from smaller ones.
+/// Maximum size of a piece, in bytes. Pieces are enlarged if the app emits no keys from smaller pieces.
 const MAX_PIECE: usize = 16 << 20;
-/// Maximum total bytes of all enlarged pieces, as an app may emit nothing at all.
+/// Maximum total bytes of the enlarged pieces of one sample. Needed because an app may emit nothing at all.
 const LARGER_PIECES: usize = 64 << 20;
 
 /// The division of a job's keys into parts and ranges.
@@ -98,14 +100,14 @@ pub(crate) fn splitters(
 
 #[derive(Default)]
 struct Sample {
-    /// Sorted.
+    /// The sampled keys, in ascending order.
     keys: Vec<Vec<u8>>,
     /// Bytes of the sampled records.
     bytes: u64,
 }
 
 impl Sample {
-    /// The sample that divides the keys into this many parts.
+    /// Takes a sample that is large enough to choose the boundaries of `parts` parts.
     fn for_parts(app: &dyn SortingApp, feed: &dyn InputSource, isa: Isa, parts: u32) -> Result<Self, Error> {
         let places = MIN_PLACES.max(PART_PLACES * parts as usize);
         let extent = Extent { places, bytes: PIECE, records: PLACE_RECORDS.max(SAMPLED_RECORDS / places) };
@@ -116,7 +118,7 @@ impl Sample {
         }
     }
 
-    /// Like [`Sample::of_pieces`], but enlarges the pieces while they give no keys.
+    /// Like [`Sample::of_pieces`], but retries with larger pieces as long as the sample has no keys.
     fn take(app: &dyn SortingApp, feed: &dyn InputSource, isa: Isa, mut extent: Extent) -> Result<Self, Error> {
         let mut sample = Self::default();
         while extent.places > 0 && sample.keys.is_empty() && extent.bytes <= MAX_PIECE {
@@ -212,8 +214,8 @@ mod tests {
         fn release_pinned(&self) {}
     }
 
-    /// Without a limit, `grep --lines` for a pattern without a match samples 64 GiB with two reducers, even of a small
-    /// file.
+    /// Without a limit, `grep --lines` with two reducers and a pattern that never matches would sample 64 GiB, even
+    /// from a small file.
     #[test]
     fn sampling_is_bounded_for_an_app_that_emits_nothing() {
         let feed = Endless::default();

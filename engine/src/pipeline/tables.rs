@@ -83,7 +83,7 @@ impl Pipeline<'_> {
         }
         self.shared.begin_reduce(outputs, &pieces, total)?;
         let best = Best::default();
-        // Each batch has a part for every thread, so that threads write to different files.
+        // Each batch has at least as many parts as there are threads, so that threads write to different files.
         let batches = scatter.batches(exec.threads(), knob!(BATCH_KEYS, 1, 256));
         let mut room = scatter.room(&batches);
         for parts in batches {
@@ -106,7 +106,8 @@ impl Pipeline<'_> {
         let mut loader = Loader::default();
         let mut current: Option<(u64, Mapper<'j, A, M>)> = None;
         let (mut held, is_cached) = (0, self.shared.is_cached());
-        // Once all units are claimed, threads help with the shared ones. Each thread starts at a different unit.
+        // Once all units are claimed, idle threads help with the units that several threads can load at once
+        // (compressed files). Each thread starts with a different one.
         let mut shared = self.shared.source.shared_units();
         let first = shared.len() * thread / self.shared.context.exec.threads();
         shared.rotate_left(first);
@@ -135,7 +136,8 @@ impl Pipeline<'_> {
                 )
             });
             mapper.done = self.shared.spans.done();
-            // Pin the input if most keys are new: copies of these keys would take nearly as much memory as the input.
+            // If most keys are distinct, keep the input mapped, so that keys can point into it. Copies of the keys
+            // would take nearly as much memory as the input.
             loader.pin = is_cached && mapper.drained.len() > 0;
             self.shared.map_unit(claim.unit, &mut loader, &mut |loaded| {
                 mapper.map(&loaded.chunk, loaded.stable);

@@ -56,7 +56,7 @@ impl Columns {
         !self.has_rows && !self.fields.all.is_empty()
     }
 
-    /// The declared type of field `n`, if the field keeps one.
+    /// The declared type of field `n`; `None` if it has none, or if its batches and rows disagree on the type.
     pub(crate) fn declared(&self, n: usize) -> Option<&Declared> {
         self.declared.get(n)?.as_ref()
     }
@@ -108,7 +108,7 @@ impl Columns {
         self.fields.all.iter().enumerate().all(|(n, (_, of))| self.declared(n).is_some() || of.is_read_back())
     }
 
-    /// Serialises the columns as a value. For columns inferred from plain rows, this is just an example row.
+    /// Serialises the columns as a `Value`. For columns inferred from plain rows, this is just an example row.
     pub(crate) fn to_value(&self) -> Value<'static> {
         if self.declared.iter().all(Option::is_none) && !self.are_of_empty_batch() && self.metadata.is_empty() {
             return self.fields.example();

@@ -1,4 +1,4 @@
-//! Tables for a terminal.
+//! Formats rows as tables, for display in a terminal.
 
 use unicode_width::UnicodeWidthStr as _;
 

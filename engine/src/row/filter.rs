@@ -12,12 +12,13 @@ pub(crate) type FolderColumn = (String, Value<'static>, bool);
 /// How a job of user code reads its Parquet inputs. Columns are selected separately.
 #[derive(Clone, Debug, Default)]
 pub struct Scan {
-    /// A row is read if it meets all conditions of one of these lists, or if there is no list.
+    /// The filter, as an OR of ANDs: a row is read if it meets all conditions of at least one inner list. If the filter
+    /// is empty, all rows are read.
     pub filter: Vec<Vec<Condition>>,
     /// Whether only the number of rows is needed. Batches then have no columns.
     pub only_counts: bool,
-    /// Requested rows per batch; large rows give fewer. If `None`, batches are sized by bytes. With 0, no rows are
-    /// read.
+    /// Requested number of rows per batch. Batches have fewer if the rows are large. If `None`, batches are sized by
+    /// bytes. With 0, no rows are read.
     pub batch_rows: Option<u64>,
     /// Whether batches without rows are passed on, so that an empty input has columns.
     pub keeps_empty: bool,
@@ -112,13 +113,13 @@ impl Condition {
         })
     }
 
-    /// The least value that is not below `bound`.
+    /// The smallest of the condition's values that is at least `bound`.
     fn first_from(&self, bound: &Value<'_>) -> Option<&Value<'static>> {
         self.values.get(self.values.partition_point(|value| compare(value, bound) == Some(Ordering::Less)))
     }
 
-    /// Whether any cell between `least` and `most`, a null or a NaN might meet the condition. A null or NaN bound is
-    /// treated as unknown.
+    /// Whether the condition might hold for a column whose cells lie between `least` and `most`, or are null or NaN. A
+    /// null or NaN bound is treated as unknown.
     #[cfg_attr(not(feature = "parquet"), expect(dead_code, reason = "only Parquet has statistics"))]
     pub(crate) fn may_hold(&self, least: &Value<'_>, most: &Value<'_>) -> bool {
         let holds = |bound: &Value<'_>| *bound == Value::Null || is_nan(bound) || self.holds(bound) != Ok(false);
@@ -191,7 +192,7 @@ fn compare_digits(a: &str, b: &str) -> Ordering {
 }
 
 impl Scan {
-    /// Whether most of a file may stay unread.
+    /// Whether the scan may be able to skip most of a file.
     pub(crate) fn is_selective(&self) -> bool {
         self.only_counts || self.batch_rows == Some(0) || !self.filter.is_empty()
     }

@@ -30,7 +30,7 @@ pub use parquet::{Batch, Unpacker};
 
 /// Deepest nesting of lists and structs.
 pub const MAX_DEPTH: usize = 64;
-/// The value in the name of the partition folder for nulls, as in Hive and Spark.
+/// Represents null in the name of a partition folder, as in Hive and Spark.
 pub(crate) const NO_VALUE: &str = "__HIVE_DEFAULT_PARTITION__";
 /// Nanoseconds per day.
 const DAY: i128 = 86_400 * SECOND;
@@ -52,7 +52,7 @@ pub enum Value<'v> {
     Float(f64),
     /// A decimal number without an exponent, such as `-1.10`.
     Decimal(Cow<'v, str>),
-    /// Text. It should be UTF-8; writers reject what their format cannot hold.
+    /// Text. It should be UTF-8; a writer fails if its format cannot represent the bytes.
     Text(Text<'v>),
     /// Raw bytes.
     Bytes(Text<'v>),
@@ -161,9 +161,10 @@ pub(crate) type ReadAt = Arc<dyn Fn(&mut [u8], u64) -> io::Result<()> + Send + S
 #[cfg_attr(not(feature = "parquet"), expect(dead_code, reason = "only the reader of Parquet has row groups"))]
 pub(crate) struct Group {
     number: usize,
-    /// Rows of the group before the slice.
+    /// Number of rows in the group before this slice.
     skipped: u64,
-    /// Offset of its first byte. Slices divide the bytes of their group evenly.
+    /// File offset of its first byte. For a slice the offset is nominal: the group's bytes are divided evenly among its
+    /// slices.
     pub(crate) offset: u64,
     /// Index of its first row in the file, and its row count.
     pub(crate) first_row: u64,
@@ -194,7 +195,7 @@ pub struct Rows {
     pub writes: bool,
 }
 
-/// The settings of a job without flags about rows.
+/// The default settings: read all columns, and write text.
 pub(crate) static NO_ROWS: Rows = Rows { columns: Vec::new(), writes: false };
 
 #[cfg(test)]

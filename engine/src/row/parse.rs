@@ -16,7 +16,7 @@ impl Value<'_> {
     }
 }
 
-/// Parses a value at this depth.
+/// A deserialiser for one value, which tracks the nesting depth in order to limit it.
 #[derive(Clone, Copy)]
 struct Depth(usize);
 

@@ -1,8 +1,8 @@
 //! Infers the type of each column of an output from all of its rows.
 //!
 //! A type widens to hold each value that is added to it. If it cannot, it stays unchanged, and the writer later rejects
-//! the value and reports its row. Types are exchanged as [example values](Type::example), so adding an example merges
-//! two types.
+//! the value and reports its row. A type is serialised as an [example value](Type::example), so two types are merged by
+//! adding the example of one to the other.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ pub(crate) enum Type {
     Bool,
     Int,
     Float,
-    /// Has this many digits after the point. Integers beyond 64 bits have this type too.
+    /// A decimal with this many digits after the point. Integers beyond 64 bits have this type too.
     Decimal(usize),
     Text,
     Bytes,
@@ -39,7 +39,7 @@ pub(crate) enum Type {
     Struct(Fields),
 }
 
-/// A time unit, in nanoseconds: microseconds, unless a value needs nanosecond precision.
+/// The precision of a time type, in nanoseconds: 1,000 (microseconds), or 1 if some value needs nanoseconds.
 pub(crate) type Unit = i128;
 pub(crate) const MICRO: Unit = 1000;
 
@@ -182,7 +182,7 @@ impl Type {
         }
     }
 
-    /// The number of arrays that hold such values in a batch.
+    /// The number of Arrow arrays, including nested ones, that a column of this type needs.
     #[cfg(feature = "parquet")]
     pub(crate) fn arrays(&self) -> usize {
         1 + match self {

@@ -1,6 +1,7 @@
 //! The binary encoding of rows and batches between passes. Each row or batch is one record of a dataset.
 //!
-//! A value is a letter for its type, then its content. Numbers and lengths are LEB128, signed ones after zigzag encoding.
+//! A value is encoded as a one-byte type tag, followed by its content. Numbers and lengths are LEB128, signed ones
+//! after zigzag encoding.
 
 use super::{Batch, MAX_DEPTH, Value};
 use crate::format::chunk::TypedRows;
@@ -99,7 +100,8 @@ impl TypedRows for Batch {
 
 /// First byte of a stored batch. The rest is in Arrow's IPC format.
 const BATCH: u8 = b'A';
-/// Tag of a struct, and so the first byte of every row. Text does not begin with this control character.
+/// Tag of a struct, and so the first byte of every row. It is a control character, so that a row is not mistaken for
+/// text.
 const STRUCT: u8 = 1;
 
 fn tagged(tag: u8, n: u128, out: &mut Vec<u8>) {

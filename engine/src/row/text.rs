@@ -1,5 +1,5 @@
-//! Writes values as JSON (RFC 8259) and as cells of CSV (RFC 4180). Types that these formats lack become the same text in
-//! both.
+//! Writes values as JSON (RFC 8259) and as cells of CSV (RFC 4180). Types that neither format has, such as dates, are
+//! written as the same text in both.
 
 use std::io::Write as _;
 
@@ -83,8 +83,8 @@ impl Value<'_> {
         out.extend(is_formula.then_some(b'\''));
         self.plain(out)?;
         let text = str::from_utf8(&out[start..]).map_err(|_| format!("it has {NOT_UTF8}"))?;
-        // Readers that guess the separator may pick any of these characters. Some also trim spaces or skip comment
-        // lines.
+        // Quote cells that contain any common separator, because some readers guess the separator. Also quote cells
+        // that begin with a space or `#`, because some readers trim spaces or skip comment lines.
         let has_marks = text.bytes().any(|byte| matches!(byte, b',' | b';' | b'\t' | b'"' | b'\n' | b'\r'));
         let is_odd = text.is_empty() || text.starts_with([' ', '#', '\u{feff}']);
         if has_marks || is_formula || (is_odd && *self != Self::Null) {
@@ -105,7 +105,8 @@ impl Value<'_> {
     }
 }
 
-/// Whether a spreadsheet may evaluate a text. The characters are those of OWASP's page "CSV Injection".
+/// Whether a spreadsheet may evaluate this text as a formula. The list of leading characters is from OWASP's page "CSV
+/// Injection".
 fn is_formula(text: &[u8]) -> bool {
     let first = text.utf8_chunks().next().and_then(|chunk| chunk.valid().trim_start_matches(' ').chars().next());
     first.is_some_and(|first| "=+-@\t\r\n＝＋－＠".contains(first))

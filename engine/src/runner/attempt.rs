@@ -1,5 +1,5 @@
-//! Attempts at a task: sends the input, passes on the output, retries after a failure, and builds the error after the
-//! last one.
+//! Runs the attempts of a task: sends input to the user code, forwards its output, and retries after a failure. If the
+//! last attempt fails too, builds the job's error.
 
 use std::io::Write;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -43,7 +43,7 @@ pub(crate) struct Work<'w> {
     halt: &'w AtomicBool,
     /// Receives the total number of input bytes sent to the code so far.
     progress: &'w dyn Fn(u64),
-    /// Set if the code opens files.
+    /// Serves the code's requests for byte ranges. Set only if the code opens its input files.
     pub(super) files: Option<&'w ReadWanted<'w>>,
     out: Vec<u8>,
     /// Length of the unfinished last line, in bytes; `None` for packed records.
@@ -184,9 +184,10 @@ impl<'w> Work<'w> {
     }
 }
 
-/// Retries a task until an attempt succeeds or `most` of them have failed. `once` runs one attempt, and on failure sets
-/// its second argument to the position in the input, for the message. `input` writes the attempt's input again, to save
-/// it. `most` is `None` if the input can be read only once.
+/// Retries a task until an attempt succeeds or `most` attempts have failed. `most` is `None` if the input can be read
+/// only once, which rules out retries. `once` runs one attempt. On failure, it describes the position in the input in
+/// its second argument, for the error message. `input` replays the attempt's input, so that it can be saved for
+/// debugging.
 pub(crate) fn until_done<'r, T>(
     runner: &'r dyn Runner,
     (mut attempt, most): (Attempt<'r>, Option<u32>),

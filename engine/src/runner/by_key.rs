@@ -95,7 +95,7 @@ impl<'k> ByKey<'k> {
         Ok(())
     }
 
-    /// Writes a file with the name of this part into the folder of each key.
+    /// Writes each key's lines to a file in that key's folder. All of these files are named after `part`.
     pub(super) fn write(&self, part: u32, compress: Option<Compression>, files: &dyn SideFiles) -> Result<(), Error> {
         let part = part_name(part as usize, compress);
         self.keys.iter().try_for_each(|(key, values)| {
@@ -130,8 +130,8 @@ impl<'k> ByKey<'k> {
     }
 }
 
-/// The path of a key's folder. Different keys have different folders, which lie within the output, are valid in every
-/// store, and are not hidden from jobs that read it.
+/// The path of a key's folder. Different keys get different paths. Every path stays inside the output, is valid in
+/// every store, and is not skipped as hidden by jobs that read the output.
 fn folder_of(key: &[u8]) -> String {
     let names: Vec<String> = key.split(|byte| *byte == b'/').map(escaped).collect();
     names.join("/")

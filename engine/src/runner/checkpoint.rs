@@ -3,8 +3,8 @@
 //!
 //! A task's file holds a [`Head`] as a line of JSON, the output, and the digest of both. It is reused only if the
 //! code's fingerprint and the input's digest are unchanged. Files are not synced, because the digest detects a write
-//! torn by a power cut like any other damage. The output is saved before it is sorted, so that it stays valid when more
-//! input means more parts.
+//! torn by a power cut like any other damage. A mapper's output is saved before it is sorted, so that it can still be
+//! reused if the input grows and the job gets more parts.
 
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "this module reads and writes checkpoints")]
 
@@ -31,18 +31,18 @@ const TASK: &str = ".task";
 const TASK_BYTES: &str = "task-bytes";
 /// The file that stores the dependencies last passed to [`Checkpoint::compare`].
 const DEPENDENCIES: &str = "dependencies.json";
-/// Maximum dependencies that a note names.
+/// Maximum number of changed dependencies that the note to the user lists.
 const NAMED: usize = 5;
 /// The stored task size is reused until the size for the current input differs from it by more than this factor.
 const DRIFT: u64 = 4;
 /// Bytes that are read at a time.
 const BLOCK: usize = 256 << 10;
 
-/// The folder that keeps the tasks of a job, or of one of its passes.
+/// The folder that stores the saved tasks of a job, or of one of its passes.
 #[derive(Clone, Debug)]
 pub struct Checkpoint {
     folder: PathBuf,
-    /// Whether this is the job's last pass of user code, which reports the tally.
+    /// Whether this is the job's last pass of user code, after which the numbers of reused tasks are reported.
     is_last: bool,
     /// Whether to reuse the previous run's task size, even if the input has grown.
     keeps_task_size: bool,
@@ -52,11 +52,12 @@ pub struct Checkpoint {
 /// Counts of reused and damaged tasks, over all passes of a job.
 #[derive(Debug, Default)]
 struct Tally {
-    /// Numbers of map tasks and of other tasks.
+    /// Number of map tasks, and number of reduce tasks.
     all: [u64; 2],
     reused: [u64; 2],
     damaged: u64,
-    /// Numbers of saved tasks that were stale because their code changed, and because their input changed.
+    /// Number of saved tasks that were stale because their code had changed. `other_input` counts those whose input had
+    /// changed.
     other_code: u64,
     other_input: u64,
     is_compared: bool,
@@ -120,7 +121,7 @@ impl Checkpoint {
     }
 }
 
-/// The tasks in a checkpoint, while their job runs.
+/// A checkpoint that is open and locked while its job runs.
 pub(super) struct Kept<'k> {
     checkpoint: &'k Checkpoint,
     /// The files of this run's tasks.
@@ -129,8 +130,8 @@ pub(super) struct Kept<'k> {
 }
 
 impl Kept<'_> {
-    /// Bytes of input per map task. Reuses the previous run's size if it is close to `wanted`, so that a new file does
-    /// not invalidate other tasks.
+    /// Bytes of input per map task. Reuses the previous run's size if it is close to `wanted`, so that adding an input
+    /// file does not move the boundaries of other tasks and invalidate them.
     pub(super) fn task_bytes(&self, wanted: u64) -> Result<u64, Error> {
         let path = self.checkpoint.folder.join(TASK_BYTES);
         let before = fs::read_to_string(&path).ok().filter(|_| self.checkpoint.keeps_task_size);
@@ -152,7 +153,7 @@ impl Kept<'_> {
         KeptTask { tally: &self.checkpoint.tally, kind, path, code }
     }
 
-    /// Removes the tasks that the job no longer has. After its last pass, reports what was reused.
+    /// Removes the saved tasks that this run did not have. After the job's last pass, reports what was reused.
     pub(super) fn finish(self, observer: &dyn Observer) {
         let (Checkpoint { folder, is_last, tally, .. }, used) = (self.checkpoint, lock(&self.used));
         for path in fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()) {
@@ -196,7 +197,7 @@ struct Head {
     outcome: Outcome,
 }
 
-/// The file of a task.
+/// The checkpoint file of one task.
 pub(super) struct KeptTask<'t> {
     tally: &'t Mutex<Tally>,
     /// Index into the tally's arrays: 0 for a map task, 1 for a reduce task.

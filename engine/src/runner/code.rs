@@ -1,7 +1,7 @@
-//! The user code of a running job or task, which is the source and the sink of the pipeline.
+//! Connects user code to the pipeline while a job or task runs.
 //!
-//! Mappers are in front of the pipeline ([`Mapped`]). Reducers are behind it: [`PerPart`] is a store that passes each
-//! part to them when it is complete.
+//! Mappers are the pipeline's input source ([`Mapped`]). Reducers are its destination: [`PerPart`] is a store that
+//! passes each part to a reducer once the part is complete.
 
 use std::io::{self, Read, Write};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -39,7 +39,7 @@ pub(crate) struct UserCodeRun<'c> {
     pub(super) scratch: &'c Arc<dyn Scratch>,
     pub(super) options: &'c Options,
     pub(super) context: &'c Context<'c>,
-    /// The job's name and its numbers of map tasks and parts; on a cluster, also the number of the task.
+    /// The job's name, and how many map tasks and parts it has; on a cluster, also the number of the task.
     pub(super) which: TaskInfo<'c>,
     /// Whether this is a task of a cluster. The leader retries it, so this process makes only one attempt.
     pub(super) is_task: bool,
@@ -58,9 +58,9 @@ pub(crate) struct UserCodeRun<'c> {
     pub(super) orders_ties: bool,
     /// Whether user code reports the progress of the current phase, instead of the pipeline.
     advances: AtomicBool,
-    /// Numbers of map tasks and of reduce tasks that have not ended.
+    /// Number of unfinished map tasks, and number of unfinished reduce tasks.
     unfinished: Mutex<[i64; 2]>,
-    /// The tasks of the job's checkpoint.
+    /// The job's open checkpoint, if it has one.
     pub(super) kept: Option<&'c Kept<'c>>,
     /// Receives the files that the code adds to the output.
     pub(super) files: &'c dyn SideFiles,
@@ -105,13 +105,13 @@ impl<'c> UserCodeRun<'c> {
         let run = Pipeline::new(&app, &options, &context, &source, parts, self.scratch.clone());
         let run = if self.is_task && !self.which.keep { run.of_task() } else { run };
         let mut done = match self.job.reduces {
-            // The user is debugging a task with several small files. Its first unit writes the output of all files as
-            // one part.
+            // The user is rerunning the mappers of a task with several small files, for debugging. Each file is a unit,
+            // but the task has only one part, so unit 0 writes the output of all files.
             _ if self.which.reduces == 0 && self.is_task && input.count() > 1 => run.run_units(&|n| match n {
                 0 => self.write_all_mapped(&source, input.count(), store),
                 _ => Ok(PartSummary::default()),
             }),
-            // The job only maps, or the mappers of another job run alone for debugging.
+            // Either the job is map-only, or the user is rerunning just the mappers of a job, for debugging.
             _ if self.which.reduces == 0 => run.run_units(&|n| {
                 let written = source.map(n as u32, &mut Loader::default());
                 self.halting(written.and_then(|written| self.write(&written, Some(Stage::Map), store, n)))
@@ -134,7 +134,8 @@ impl<'c> UserCodeRun<'c> {
         Ok(report)
     }
 
-    /// Calls `run` with a store of `parts` parts whose pairs go through reducers, if any, and then to `store`.
+    /// Calls `run` with a store for `parts` parts. That store passes each part's pairs through the reducer, if there is
+    /// one, and writes the result to `store`.
     fn reducing<T>(
         &self,
         parts: u32,
@@ -187,7 +188,8 @@ impl<'c> UserCodeRun<'c> {
         Some(self.kept?.task(attempt.stage, name, self.job.runner.fingerprint(attempt)?))
     }
 
-    /// The pipeline's context, in which the code reports its own progress.
+    /// The context for the pipeline. Its observer is `self`, which suppresses the pipeline's progress in phases where
+    /// the user code reports progress.
     fn context(&self) -> Context<'_> {
         Context { observer: self, ..*self.context }
     }
@@ -257,7 +259,8 @@ impl<'c> UserCodeRun<'c> {
         self.files.add(name, &mut |file| io::copy(content, file).map(|_| None))
     }
 
-    /// Whether each key gets a folder. A task that is repeated for debugging writes its part whole.
+    /// Whether the output is split into a folder per key. A task that is rerun for debugging writes an ordinary part
+    /// instead.
     fn splits_by_key(&self) -> bool {
         self.job.splits_by_key && !(self.is_task && self.which.keep)
     }
@@ -277,7 +280,8 @@ impl<'c> UserCodeRun<'c> {
             let files = &mut |name: &str, content: &mut dyn Read| self.add_file(attempt, name, content);
             let done = settled(fed, failed).and_then(|()| work.finish(&mut |bytes| Ok(written.write(bytes)?), files));
             if done.is_err() {
-                // Code that exchanges packed records reports its position itself.
+                // Describe the position of the failure only for text. Code that uses packed records reports the
+                // position itself.
                 if let Shape::Text(text) = &self.job.shape {
                     let key = key_before(input, text, work.read())?;
                     let key = key.map_or(String::new(), |key| format!(" (last key: {key})"));
@@ -353,8 +357,8 @@ impl<'c> UserCodeRun<'c> {
     }
 }
 
-/// Forwards what the pipeline reports. User code reports its own progress: bytes that were mapped and parts that were
-/// reduced.
+/// Forwards the pipeline's reports to the job's observer. Drops its progress in phases that run user code, where
+/// progress is reported separately, as bytes mapped and parts reduced.
 impl Observer for UserCodeRun<'_> {
     fn phase(&self, phase: Phase, total: u64) {
         let reduces = phase == Phase::Reduce && self.job.reduces == Reduces::Code;
@@ -371,7 +375,8 @@ impl Observer for UserCodeRun<'_> {
     }
 }
 
-/// The key of the line in a reducer's input that contains the last byte before `offset`, shortened for a message.
+/// The key of the last line that a reducer has read from, given that it has read `offset` bytes. The key is shortened
+/// for an error message.
 fn key_before(input: &Spool, text: &Text, offset: u64) -> Result<Option<String>, Error> {
     let fields = match &text.between.0 {
         Some(separator) => Fields { separator: separator.clone(), keys: text.mapped.keys },
@@ -443,7 +448,7 @@ impl Store for PerPart<'_> {
     }
 }
 
-/// The pairs of a part that is not complete.
+/// Buffers the pairs of a part until the part is complete.
 struct Pending<'p> {
     part: usize,
     pairs: Spool,

@@ -1,5 +1,5 @@
-//! The pass of a step that [concatenates](crate::steps::Step::concatenates): it copies the records of datasets, one after
-//! the other, into parts of even size. No code of the user runs.
+//! The pass of a step that [concatenates](crate::steps::Step::concatenates): it copies the records of datasets, one
+//! after the other, into parts of even size. No user code runs.
 
 use std::path::Path;
 

@@ -16,7 +16,7 @@ const BLOCK: u64 = 128 << 20;
 pub struct Division {
     /// Number of map tasks to aim at.
     pub tasks: Option<u64>,
-    /// Minimum bytes per map task. An input with fewer bytes is a smaller task.
+    /// Minimum bytes per map task. An input that is smaller than this still gets a task.
     pub least: Option<u64>,
     /// Maximum bytes per map task.
     pub most: Option<u64>,
@@ -27,13 +27,13 @@ pub struct Division {
 }
 
 impl Division {
-    /// Bytes per map task, for `all` bytes of input and this default.
+    /// Bytes per map task, for `all` bytes of input in total. `default` is the size to aim at if `tasks` is not set.
     pub(super) fn bytes(&self, all: u64, default: u64) -> u64 {
         let aim = self.tasks.map_or(default, |tasks| all.div_ceil(tasks.max(1)).min(BLOCK));
         aim.min(self.most.unwrap_or(u64::MAX)).max(self.least.unwrap_or(1)).max(1)
     }
 
-    /// Divides inputs of this machine into the ranges of map tasks, of up to `bytes` bytes each.
+    /// Divides local inputs into map tasks of up to `bytes` bytes. Returns the ranges of each task.
     pub(super) fn divide(
         &self,
         sources: &mut Sources,
@@ -71,8 +71,8 @@ pub enum Layout {
     /// Like `Divided`, but neighbouring small files share a task. Its [`Session`](super::Session) is notified when the
     /// next file begins.
     JoinsFiles,
-    /// Concatenates the datasets of a pass, and cuts them into tasks of even size. Without a number of tasks, their
-    /// total size determines it.
+    /// Concatenates the datasets of a pass, and cuts them into tasks of even size. The number of tasks is either given,
+    /// or derived from the total size.
     Even(Pass, Option<u32>),
 }
 
@@ -116,12 +116,13 @@ fn joined(divided: Vec<Vec<Split>>, inputs: &[Listed<'_>], bytes: u64) -> Vec<Ve
     tasks
 }
 
-/// Cuts the sequence of these inputs, each a number and a length, into tasks of even size. A task has at least one range.
+/// Concatenates the inputs, each given as its number and length, and cuts them into tasks of equal size. Every task
+/// gets at least one range, even if it is empty.
 fn even(inputs: &[(u32, u64)], tasks: Option<u32>, bytes: u64) -> Vec<Vec<Split>> {
     let all: u64 = inputs.iter().map(|(_, len)| len).sum();
     let count = tasks.map_or(all.div_ceil(bytes), u64::from).max(1);
     let border = |task: u64| (u128::from(all) * u128::from(task) / u128::from(count)) as u64;
-    // The inputs that are left, and the bytes before them.
+    // The inputs that are not fully assigned yet, and the total length of the inputs before them.
     let (mut left, mut before) = (inputs, 0);
     let task = |n| {
         let (mut at, end, mut splits) = (border(n), border(n + 1), Vec::new());

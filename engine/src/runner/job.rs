@@ -35,7 +35,7 @@ use crate::task::{
     self, MapOutput, MapTask, Object, Objects, PartOutput, Range, ReduceTask, TaskInfo, TaskInput, TaskPlan, plan,
 };
 
-/// The steps between the mappers and the job's output.
+/// How the mappers' output is turned into the job's output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reduces {
     /// No sort and no reducer: the output of each map task is a part of the job's output.
@@ -52,19 +52,21 @@ pub struct RunnerJob {
     pub runner: Box<dyn Runner>,
     /// Format of the code's input and output.
     pub shape: Shape,
-    /// The steps between the mappers and the job's output.
+    /// How the mappers' output is turned into the job's output.
     pub reduces: Reduces,
     /// Number of parts, if the job sets it; otherwise `Options::reducers` applies, or 1.
     pub parts: Option<u32>,
     /// Choose the number of parts by the size of the input instead of 1, so that reducers use many cores.
     pub parts_by_size: bool,
-    /// The input is datasets of [`records`], whatever the options say. Only for [`Shape::Packed`].
+    /// Whether the input consists of datasets of [`records`], regardless of the format in the options. Only for
+    /// [`Shape::Packed`].
     pub reads_records: bool,
-    /// Each file is one record with exactly its bytes. Only for [`Shape::Packed`] and [`Format::Whole`].
+    /// Whether each file is passed as one record, without decompression or conversion. Only for [`Shape::Packed`] and
+    /// [`Format::Whole`].
     pub reads_raw: bool,
     /// With `reads_raw`: the record of a large file has only its length, and the mapper [asks](super::Session::wanted) for its bytes.
     pub opens_files: bool,
-    /// Whether a damaged file may be skipped as a bad record. Otherwise only the code finds such records.
+    /// Whether a damaged file may be skipped as a bad record. If not, only the user code can report bad records.
     pub skips_damage: bool,
     /// The code writes the output as [`records`], not as lines. Only for [`Shape::Packed`].
     pub writes_records: bool,
@@ -74,7 +76,7 @@ pub struct RunnerJob {
     pub scan: Scan,
     /// If set, the code reads only these of the `columns`. The others may then stay [undecoded](crate::row::Batch::has_unread_columns).
     pub decoded: Option<Vec<String>>,
-    /// Keep the values of a key in input order, also in small jobs of scripts.
+    /// Keep the values of a key in input order. Without this, small script jobs reproduce Hadoop's order instead.
     pub is_stable: bool,
     /// Leave out parts without records.
     pub lazy: bool,
@@ -86,7 +88,8 @@ pub struct RunnerJob {
     pub division: Division,
     /// How the tasks from `division` are then joined or cut again.
     pub layout: Layout,
-    /// Size map tasks by the input alone, from 1 MiB, so that `run` and `submit` cut it at the same offsets.
+    /// Derive the size of map tasks only from the size of the input, with a minimum of 1 MiB, so that `run` and
+    /// `submit` cut the input at the same offsets.
     pub has_even_tasks: bool,
     /// Encoding of the input, whatever the options say.
     pub encoding: Option<Encoding>,
@@ -129,7 +132,7 @@ impl RunnerJob {
         }
     }
 
-    /// Prepares the runner at the first call.
+    /// Prepares the runner, unless an earlier call has already succeeded.
     pub(crate) fn prepare(&self, options: &Options, context: &Context<'_>) -> Result<(), Error> {
         let mut ready = lock(&self.ready);
         if !*ready {
@@ -196,11 +199,13 @@ impl RunnerJob {
     }
 }
 
-/// Steps that are the same on one machine and on a cluster.
+/// Helpers that local runs and the tasks of a cluster share.
 impl RunnerJob {
-    /// Bytes of input for each map task, for `all` bytes and this default.
+    /// Bytes of input per map task, for `all` bytes in total. `default` applies unless the job's settings determine the
+    /// size.
     fn task_bytes(&self, all: u64, default: u64) -> u64 {
-        // A cluster cuts its input at multiples of a chunk.
+        // Round up to a power of two. A cluster cuts its input only at multiples of the chunk size, and a local run
+        // must cut at the same offsets.
         let even = (all / 32).clamp(1 << 20, 64 << 20).next_power_of_two();
         self.division.bytes(all, if self.has_even_tasks { even } else { default })
     }
@@ -241,14 +246,14 @@ impl RunnerJob {
         run: impl FnOnce(&UserCodeRun<'_>, &dyn Splits) -> Result<T, Error>,
     ) -> Result<(T, Vec<SideFile>), Error> {
         self.check(options)?;
-        // Code gets a copy of all input, so nothing needs to stay mapped.
+        // User code gets a copy of all input, so nothing needs to stay mapped.
         let held = MappingPolicy { release: true, pin: false };
         let mut input = TaskInput::new((objects, task.inputs), task.ranges, self.reading(options), held)?;
         input.exact = self.division.lines.is_some();
         input.find_excerpts()?;
         let (mut which, mut splits, mut context) = (task.which, vec![task.ranges], Context { ..*context });
         if self.shares_tasks(which, task.inputs.len()) {
-            // The code sees the numbers that it would have with a task for each file.
+            // Give the code the task number and the task count that it would see if each file had its own task.
             (which.number, which.maps) =
                 (task.ranges.first().map_or(0, |first| first.object), task.inputs.len() as u32);
             splits = task.ranges.chunks(1).collect();
@@ -262,18 +267,19 @@ impl RunnerJob {
         })
     }
 
-    /// Whether small files may share the tasks of a cluster: not if each task makes a part, or settings define the tasks.
+    /// Whether a cluster may group small files into one task. It may not if each task writes a part, or if the job's
+    /// settings define the tasks.
     fn may_share_tasks(&self) -> bool {
         self.reduces != Reduces::None && self.division == Division::default() && matches!(self.layout, Layout::Divided)
     }
 
-    /// Whether [`TaskPlan::share_tasks`] joined tasks of this job. If it did not, the job has at least one map task per
-    /// input, or none if it only reduces.
+    /// Whether [`TaskPlan::share_tasks`] has merged tasks of this job. This is inferred from the number of map tasks:
+    /// without merging, there is at least one per input, or none at all if the job only reduces.
     fn shares_tasks(&self, which: TaskInfo<'_>, inputs: usize) -> bool {
         self.may_share_tasks() && (1..inputs).contains(&(which.maps as usize))
     }
 
-    /// The app that groups keys, in `parts` parts.
+    /// The app that shuffles the code's pairs into `parts` parts.
     pub(crate) fn pairs(&self, parts: u32) -> ShuffleApp {
         match &self.shape {
             Shape::Text(text) => {
@@ -326,14 +332,16 @@ impl Job for RunnerJob {
             Reduces::None => plan::check_parts_of_maps(splits.len()).map(|()| splits.len() as u32)?,
             _ => self.parts(options, sources.known_bytes()),
         };
-        // All parts are open at once, or wait for their turn on the stream.
+        // Check the limit on open files. With a shuffle, all parts are open at once. With a stream as output, each
+        // waiting part is buffered in a file.
         if self.reduces != Reduces::None || matches!(target, Target::Writer(_)) {
             check_limit(parts)?;
         }
         let scratch: Arc<dyn Scratch> = Arc::new(Folder::new(&options.scratch));
         let reduces = if self.reduces == Reduces::None { 0 } else { parts };
         let which = TaskInfo { maps: splits.len() as u32, reduces, keep: true, ..TaskInfo::default() };
-        // Writing behind keeps all parts open, and a job that only maps may have more than the limit allows.
+        // Disable write-behind for a map-only job: it keeps all parts open, and such a job may have more parts than the
+        // limit on open files.
         let options = &Options { write_behind: options.write_behind && reduces > 0, ..options.clone() };
         let mut output = Output::begin(target, options, &scratch, 0)?;
         output.lazy = self.lazy;

@@ -1,9 +1,9 @@
-//! Parts and order of text keys: Hadoop's partitioners and comparators.
+//! Partitions and orders text keys like Hadoop's partitioners and comparators.
 //!
-//! The engine sorts keys by their raw bytes and does not know fields. It therefore gets an encoded key: the number of
-//! the part (0 to 4 bytes, as the number of parts requires), then a sort key. The sort key is the key itself, or its
+//! The engine sorts keys by their raw bytes and knows nothing about fields. Each key is therefore encoded as the number
+//! of the part (0 to 4 bytes, as the number of parts requires), then a sort key. The sort key is the key itself, or its
 //! fields in an encoding whose byte order is the comparator's order. In the second case the value carries the original
-//! key, and keys that compare equal form one group, whose order Hadoop leaves open.
+//! key, and keys that compare equal form one group, within which Hadoop leaves the order unspecified.
 //!
 //! Sources: Hadoop's `HashPartitioner` over `Text.hashCode`, `KeyFieldBasedPartitioner`, `KeyFieldBasedComparator` and
 //! `KeyFieldHelper`.
@@ -13,11 +13,11 @@ use crate::sort::key_encoding::{Number, invert, text};
 /// A byte range of a key, in Hadoop's syntax `-k f[.c][nr][,f[.c][nr]]`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeySpec {
-    /// Its first field, from 1.
+    /// The first field of the range, counted from 1.
     pub first_field: usize,
-    /// The first byte within that field, from 1.
+    /// The first byte within that field, counted from 1.
     pub first_byte: usize,
-    /// Its last field; `None` is the end of the key.
+    /// The last field of the range; `None` means the end of the key.
     pub last_field: Option<usize>,
     /// The last byte within that field; `None` is the end of the field.
     pub last_byte: Option<usize>,
@@ -60,10 +60,11 @@ impl KeySpec {
     }
 }
 
-/// Offset of the n-th field of a key, from 1, and its length.
+/// The offset and the length of field `n` of a key. Fields are counted from 1.
 ///
 /// As in Hadoop, the search for the next separator starts one byte after the start of the last one. With separators of
-/// several bytes, all fields but the first therefore begin or end too late. The parts of keys depend on this.
+/// several bytes, all fields but the first therefore begin or end too late. This quirk must be kept, because it decides
+/// which part a key goes to.
 fn nth(key: &[u8], separator: &[u8], n: usize) -> Option<(usize, usize)> {
     let (mut at, mut from) = (0, 0);
     for _ in 1..n {
@@ -85,10 +86,10 @@ pub(crate) fn find(bytes: &[u8], separator: &[u8]) -> Option<usize> {
 /// How keys are assigned to parts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Partition {
-    /// By the hash of all its bytes, like Hadoop's `HashPartitioner` over `Text`.
+    /// By the hash of the whole key, like Hadoop's `HashPartitioner` over `Text`.
     #[default]
     Whole,
-    /// By the hash of some of its fields, like `KeyFieldBasedPartitioner`.
+    /// By the hash of some of the key's fields, like `KeyFieldBasedPartitioner`.
     Fields {
         /// The fields to hash. If there are none, the whole key is hashed as a Java string.
         keys: Vec<KeySpec>,
@@ -159,8 +160,9 @@ impl Comparator {
 
 /// Encodes a field that is compared as a number: blanks, a minus, digits, a dot, digits.
 ///
-/// As in Hadoop, fields with the same number can still differ: 7 and 07, 7kg and 7lb, or texts, whose number is 0. If
-/// they were equal, the lines of different keys would be interleaved. Text after a blank is ignored.
+/// As in Hadoop, fields with the same numeric value can still compare unequal. Examples are 7 and 07, 7kg and 7lb, or
+/// two non-numeric texts, which both have the value 0. If they compared equal, the lines of different keys would be
+/// interleaved. Text after a blank is ignored.
 fn number(field: &[u8], out: &mut Vec<u8>) {
     let number = Number::parse(field.trim_ascii_start());
     number.encode(0, out);
@@ -180,7 +182,7 @@ pub(crate) fn width(parts: u32) -> usize {
     }
 }
 
-/// The number of the part at the start of a key, in `width` bytes.
+/// Decodes the part number from the first `width` bytes of a key.
 pub(crate) fn part_before(key: &[u8], width: usize) -> u32 {
     key.iter().take(width).fold(0, |part, byte| part << 8 | u32::from(*byte))
 }
@@ -214,7 +216,7 @@ mod tests {
         assert_eq!(by(&[]).of(b"ab", 1_000_000), 3105);
         assert_eq!(by(&[]).of(b"", 10), 0);
         assert_eq!(by(&[]).of("é".as_bytes(), 1000), 0xe9);
-        // Fields are hashed from 0: "a" is 97.
+        // The hash of fields starts from 0 instead of 1: "a" is 97.
         assert_eq!(by(&[KeySpec::fields(1)]).of(b"a.b.c", 1000), 97);
         assert_eq!(by(&[KeySpec::fields(2)]).of(b"a.b.c", 1_000_000), (97 * 31 + 46) * 31 + 98);
         assert_eq!(by(&[spec((3, 1), Some((3, None)), "")]).of(b"a.b", 1000), 0, "a field that is not there");
@@ -234,7 +236,7 @@ mod tests {
         assert_eq!(of((3, 1), None, "a.b"), None);
         assert_eq!(of((1, 5), None, "abc.defg").as_deref(), Some("defg"), "beyond its field");
         assert_eq!(of((1, usize::MAX), Some((1, Some(usize::MAX))), "abc"), None);
-        // By the arithmetic of `KeyFieldHelper.getWordLengths` and `getEndOffset`.
+        // The expected values follow the arithmetic of Hadoop's `KeyFieldHelper.getWordLengths` and `getEndOffset`.
         let wide = |n, key: &'static str| spec((n, 1), Some((n, None)), "").of(key.as_bytes(), b"::");
         assert_eq!([wide(1, "a::b::c"), wide(2, "a::b::c"), wide(3, "a::b::c")], [Some(&b"a"[..]), Some(b"b:"), None]);
         assert_eq!([wide(1, "a"), wide(2, "a"), wide(2, "a::b")], [Some(&b"a"[..]), None, Some(b"b")]);

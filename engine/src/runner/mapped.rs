@@ -1,5 +1,5 @@
-//! The input source of a job whose mappers are user code: each unit is a split that went through a mapper, and through
-//! a combiner if the job has one.
+//! The input source of a job whose mappers are user code: loading a unit runs the mapper on one split, then the
+//! combiner if the job has one, and yields their output.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -37,7 +37,7 @@ pub(super) struct Mapped<'m> {
     input: &'m dyn Splits,
     /// The bad records of each split, with their inputs.
     bad: Mutex<BTreeMap<u64, Vec<(InputId, Bad)>>>,
-    /// Held during [`ties::sort`], so that its memory does not grow with the number of threads.
+    /// Held during [`ties::sort`], so that only one thread at a time needs memory for that sort.
     sorting: Mutex<()>,
 }
 
@@ -74,7 +74,8 @@ impl<'m> Mapped<'m> {
         Ok(written)
     }
 
-    /// Maps the records that `input` gives, which begin at offset `start` of split `n`'s input, until an attempt succeeds.
+    /// Runs the mapper on the records from `input`, and retries it after failures. The records begin at offset `start`
+    /// of split `n`'s input.
     fn attempts(&self, n: u32, start: u64, input: &Give<'_>) -> Result<Mapping, Error> {
         let of = SplitOf { start, ..self.split_of(n) };
         let code = self.code;
@@ -126,8 +127,9 @@ impl<'m> Mapped<'m> {
                     work.next_input(&self.input.names()[position.0 as usize], self.format_of(position.0));
                     return Ok(());
                 }
-                // Record the block's position, to locate bad records. Without skipping, only a line or a CSV row can be
-                // bad. Lines are sent unchanged, so they need only one position per file.
+                // Record the block's position, so that a bad record can be located later. If the job skips no bad
+                // records, only lines and CSV rows can be reported as bad. Lines are sent unchanged, so one position
+                // per file is enough for them.
                 let may_be_bad = attempt.skip_bad_records > 0 || matches!(attempt.format, Format::Csv(_));
                 if may_be_bad || bases.last().is_none_or(|((input, _), _)| *input != position.0) {
                     bases.push(base);
@@ -160,7 +162,7 @@ impl<'m> Mapped<'m> {
             }
             done
         };
-        // Input that can be read only once is neither retried nor kept.
+        // If the input can be read only once, the task cannot be retried, and its input cannot be saved for debugging.
         let (most, keep) = match self.input.lasts(n) {
             true => (Some(code.most(Stage::Map)), code.which.keep),
             false => (None, false),
@@ -169,7 +171,8 @@ impl<'m> Mapped<'m> {
             input(&mut Vec::new(), &mut |at, block| write_to(to, self.bytes(at, block, &mut Vec::new())?)).map(drop)
         });
         let (read, counters, bad, digest) = until_done(&*code.job.runner, (attempt, most), once, again)?;
-        // Checkpoints do not store the input of a bad record, so save the task only if all are in its first input.
+        // A checkpoint does not store which input a bad record came from. So save the task only if all its bad records
+        // are from its first input.
         if let Some(kept) = kept.filter(|_| bad.iter().all(|(input, _)| *input == first)) {
             let bad = bad.iter().map(|(_, bad)| (bad.at, bad.reason.clone(), bad.record.clone())).collect();
             kept.save(digest, Outcome { counters: counters.clone(), bad, parts: attempt.reduces }, &written)?;
@@ -247,7 +250,7 @@ impl<'m> Mapped<'m> {
     }
 
     /// Passes the input of a split to `take` in the form that mappers read, each block with its position in the input.
-    /// Adds skipped damage to `bad`.
+    /// Damaged files and row groups that are skipped are added to `bad`.
     fn lines(
         &self,
         n: u32,
@@ -321,7 +324,7 @@ impl<'m> Mapped<'m> {
     /// Maps one split, and returns the output for the pipeline.
     fn output(&self, n: u32, loader: &mut Loader) -> Result<Spool, Error> {
         let mut written = self.map(n, loader)?;
-        // Code that exchanges packed records combines its own output.
+        // Code that uses packed records combines its own output.
         let Shape::Text(text) = &self.code.job.shape else { return Ok(written) };
         if self.code.orders_ties {
             let _turn = lock(&self.sorting);
@@ -337,8 +340,9 @@ impl<'m> Mapped<'m> {
         ShuffleApp::of_text(text.clone(), text.mapped.clone(), then, self.code.which.reduces, false)
     }
 
-    /// Runs a mapper's output through the combiner, sorted by part and key. Returns packed records: what the combiner
-    /// writes stays in the part of its input, as in Hadoop. One run serves all parts unless the combiner changes keys.
+    /// Sorts a mapper's output by part and key, and runs it through the combiner. Returns packed records. As in Hadoop,
+    /// each pair that the combiner writes stays in the part that its input came from. The combiner runs once for all
+    /// parts, unless it changes keys: then it must run once per part.
     fn combined(&self, n: u32, written: &Spool, text: &Arc<Text>) -> Result<Spool, Error> {
         let (code, parts) = (self.code, self.code.which.reduces);
         let spool = || code.spool(code.share());
@@ -398,18 +402,18 @@ impl<'m> Mapped<'m> {
         let (code, parts) = (self.code, self.code.which.reduces);
         let source = SingleSplit { written, names: self.input.names() };
         let app = self.mapped_pairs(text);
-        // Each thread gets at least this minimum, so many threads may exceed a small `--memory` together.
+        // Each thread gets at least `MIN_MEMORY`, so with many threads the total may exceed a small `--memory`.
         let options = Options { memory: code.share().max(MIN_MEMORY), ..code.options.clone() };
         let context = Context { exec: &Inline, observer: &(), stop: code.context.stop };
         let pipeline = Pipeline::new(&app, &options, &context, &source, parts, code.scratch.clone());
-        // One thread writes the parts one after the other, so each may take all of the memory.
+        // One thread writes the parts one after the other, so each part may use the thread's whole share of memory.
         let done = pipeline.run(&PerPart { code, most: code.share(), late: false, run })?;
         code.spilled.fetch_add(done.report.spilled_bytes, Ordering::Relaxed);
         Ok(())
     }
 }
 
-/// A hash of a sequence of encoded keys. Equal neighbours count as one key.
+/// A hash of a sequence of encoded keys. Consecutive equal keys are hashed only once.
 #[derive(Default)]
 struct KeySequence {
     last: Vec<u8>,

@@ -1,22 +1,25 @@
 //! Jobs whose map, combine and reduce are user code outside of the engine: scripts that run as processes, or functions
 //! in other languages.
 //!
-//! The engine sees such code as a [`Runner`], which starts a [`Session`] for each attempt at a task. A session takes
-//! input and returns output as bytes, in any order. The job's [`Shape`] says whether these are lines or packed records.
-//! [`RunnerJob`] is the [`Job`](crate::job::Job) over a runner. Its steps, in order:
+//! The engine sees such code as a [`Runner`], which starts a [`Session`] for each attempt at a task. A session consumes
+//! input bytes and produces output bytes, interleaved in any way. The job's [`Shape`] says whether these are lines or
+//! packed records. [`RunnerJob`] is the [`Job`](crate::job::Job) over a runner. Its steps, in order:
 //!
-//! 1. `mapped` is the pipeline's source: a task is a split of one input or several small inputs (`division`, `splits`).
-//!    Its records go through a mapper, are sorted, and go through a combiner. Only the output of successful attempts is
-//!    passed on. `slices` shares a compressed file among several mappers. With `open_files`, a mapper asks for the bytes that it needs.
+//! 1. `mapped` is the pipeline's source. Each task reads a range of one input, or several small inputs (`division`,
+//!    `splits`). Its records go through a mapper, are sorted, and go through a combiner. Only the output of successful
+//!    attempts is passed on. `slices` shares a compressed file among several mappers. With `open_files`, a mapper
+//!    requests only the byte ranges that it needs.
 //! 2. `text`: lines are divided into keys and values, shuffled like those of any job, and joined to lines again. `keys`
-//!    defines parts and order, `ties` the order of equal keys. Packed records (`packed`) have a key and a value already.
-//! 3. `code` is the pipeline's sink: each part's pairs go through a reducer and into the output, or by `by_key` into
-//!    a folder for each key.
+//!    partitions and orders the keys, and `ties` orders lines with equal keys. Packed records (`packed`) have a key and
+//!    a value already.
+//! 3. `code` is the pipeline's sink: each part's pairs go through a reducer and into the output. `by_key` can split
+//!    that output into a folder for each key.
 //!
-//! All steps share `attempt`: retries, counters that are added once per task, and the error that says what failed and
-//! where. [`Sharing`] lets idle threads help with slow attempts, and `checkpoint` keeps finished tasks for a later run. The
-//! [`Runner`] takes care of processes, time limits, sandboxes and standard error. `concat` is a runner that only copies.
-//! `normalise_flags` rewrites Hadoop's flags for the command line.
+//! All steps run user code through `attempt`, which retries failures and reports what failed and where. Only the
+//! counters of a task's successful attempt are added. [`Sharing`] lets idle threads help with slow attempts, and
+//! `checkpoint` keeps finished tasks for a later run. The [`Runner`] takes care of processes, time limits, sandboxes
+//! and standard error. `concat` is a runner that only copies. `normalise_flags` rewrites Hadoop's flags for the command
+//! line.
 
 mod attempt;
 mod by_key;
@@ -92,7 +95,7 @@ pub struct SplitOf<'a> {
     pub len: u64,
 }
 
-/// One attempt at one stage of one task, with its place in the job.
+/// One attempt at one stage of one task, with the details of its job that the code may need.
 #[derive(Clone, Copy)]
 pub struct Attempt<'a> {
     /// The job's name on a cluster; empty on one machine.
@@ -115,7 +118,7 @@ pub struct Attempt<'a> {
     pub maps: u32,
     /// Number of parts in the job; 0 if it has no reduce stage.
     pub reduces: u32,
-    /// Number of bad records that the job may skip. A mapper can stop after one more.
+    /// Number of bad records that the job may skip. A mapper may stop early once it has found more than this.
     pub skip_bad_records: u64,
     /// Receives the code's messages.
     pub observer: &'a dyn Observer,
@@ -138,8 +141,8 @@ pub struct Failed {
 
 /// Runs user code.
 pub trait Runner: Send + Sync {
-    /// Called before the first attempt of a job, and again only if it failed. It may create `folder` and put files
-    /// there. As many attempts as the context has threads run at once.
+    /// Called before the first attempt of a job. It is called again only if the previous call failed. It may create
+    /// `folder` and put files there. Up to one attempt per thread of `context` will run at once.
     ///
     /// # Errors
     /// Fails if the code is missing or cannot be prepared.
@@ -177,7 +180,7 @@ pub trait Runner: Send + Sync {
     }
 
     /// Bytes of input per map task on one machine, for `all` bytes in total and this many threads. A task should be
-    /// large compared to its fixed cost, and small enough to repeat.
+    /// large compared to its fixed cost, and small enough to be cheap to retry.
     fn split_bytes(&self, all: u64, threads: u64) -> u64 {
         let _ = threads;
         even_share(all)
@@ -213,13 +216,15 @@ pub trait Runner: Send + Sync {
         None
     }
 
-    /// Converts keys and counts values of the code's packed records, for reports.
+    /// How to display the keys of the code's packed records and count their values, for the report of the heaviest
+    /// keys.
     fn meaning(&self) -> packed::Meaning {
         packed::Meaning::default()
     }
 
-    /// A digest of everything that affects an attempt's output, apart from its input. With `None`, no [`Checkpoint`]
-    /// saves the task. The digest omits the number of parts if the job derives that number from the size of its input.
+    /// A digest of everything that affects an attempt's output, apart from its input. If `None`, the task is not saved
+    /// in a [`Checkpoint`]. The digest omits the number of parts if the job derives that number from the size of its
+    /// input.
     fn fingerprint(&self, attempt: &Attempt<'_>) -> Option<Digest> {
         let _ = attempt;
         None
@@ -228,8 +233,8 @@ pub trait Runner: Send + Sync {
     /// Starts an attempt.
     ///
     /// # Errors
-    /// Fails if the code cannot be started, which counts as a failed attempt, or the machine lacks something that it
-    /// needs.
+    /// Fails if the code cannot be started, which uses up an attempt. Also fails if the machine lacks something that
+    /// the code needs.
     fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError>;
 
     /// Shuts down resources that the attempts of a local job shared, before the output is published. Workers do not
@@ -252,7 +257,8 @@ pub const BATCHES: Format = Format::Delimited(Delimiter::of_byte(0xf7));
 
 /// Encodes the rows of Parquet inputs for mappers.
 pub trait EncodeBatch {
-    /// Appends a batch. A mapper reports a bad row at the offset of these bytes plus the row's number in the batch.
+    /// Appends the encoded batch to `out`. To report a bad row, a mapper gives the offset of the encoded batch in its
+    /// input, plus the row's index in the batch.
     ///
     /// # Errors
     /// Fails if a row cannot be converted for the code.
@@ -262,14 +268,14 @@ pub trait EncodeBatch {
 /// Receives a file that user code left for the job's output: its path there, and its content.
 pub type TakeFile<'t> = dyn FnMut(&str, &mut dyn Read) -> Result<(), Error> + 't;
 
-/// Writes the input of an attempt again.
+/// Replays the input of an attempt into a writer.
 pub type Input<'i> = dyn FnMut(&mut dyn Write) -> Result<(), Error> + 'i;
 
 /// User code that runs one attempt. Dropping it ends the code and all processes that it started.
 pub trait Session {
     /// Sends `input` and appends the code's output to `out`, whichever is possible first; waits briefly if neither is
-    /// possible. Returns how many bytes of input were taken, possibly 0. If the code no longer reads, all bytes count
-    /// as taken.
+    /// possible. Returns how many bytes of input were taken, possibly 0. If the code has stopped reading, the input is
+    /// discarded and reported as taken.
     ///
     /// # Errors
     /// Returns the failure if the code has failed.

@@ -52,8 +52,9 @@ pub fn command_line(mut arguments: Vec<OsString>) -> Vec<OsString> {
     arguments
 }
 
-/// Rewrites the flags of `streaming`: they get two dashes, and are repeated for each of their values. Without `-input`,
-/// which Hadoop requires, none is repeated: words after a flag's first value are then inputs.
+/// Rewrites the flags of `streaming`. Each flag gets two dashes, and a flag with several values is repeated for each
+/// value: `-input a b` becomes `--input a --input b`. Hadoop requires `-input`, so a command line without it is not
+/// Hadoop's. No flag is repeated then, and the words after a flag's first value are positional inputs.
 pub fn flags(words: Vec<OsString>) -> Vec<OsString> {
     let names_inputs = words.iter().any(|word| name(word) == Some("input"));
     let mut all = Vec::with_capacity(words.len());
@@ -85,7 +86,7 @@ pub fn flags(words: Vec<OsString>) -> Vec<OsString> {
     all
 }
 
-/// The name of a flag of Hadoop, which may have one or two dashes, and a value after `=`.
+/// The flag's name, if `word` is one of Hadoop's flags. The word may have one or two dashes, and a value after `=`.
 fn name(word: &OsStr) -> Option<&str> {
     let name = word.to_str()?.strip_prefix('-')?;
     let name = name.strip_prefix('-').unwrap_or(name).split('=').next()?;
@@ -130,7 +131,7 @@ mod tests {
             "g run streaming --input a --input b --input - --file c --file d --file e --mapper cat \
              --cacheFile f#g --cacheFile h#i -Dx=y --output o"
         );
-        // An unknown flag ends the values too. Its own value is left alone.
+        // An unknown flag also ends the previous flag's list of values. Its own value is left alone.
         assert_eq!(
             changed("g run streaming -input a -file=c d -file e --threads 2 f"),
             "g run streaming --input a --file=c d --file e --threads 2 f"

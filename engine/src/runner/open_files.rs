@@ -20,7 +20,7 @@ const MAX_READ: u64 = 4 << 20;
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Wanted {
-    /// The number of the file among those of the task.
+    /// The index of the file among the task's files.
     pub file: usize,
     /// The offset of the first byte.
     pub offset: u64,

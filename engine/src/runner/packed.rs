@@ -11,12 +11,12 @@ use crate::scratch::Spool;
 /// Size of the two lengths before a record, in bytes.
 pub const HEAD: usize = 8;
 
-/// Converts keys and counts values of packed records, for reports.
+/// How to display the keys of packed records and count their values, for the report of the heaviest keys.
 #[derive(Clone, Copy, Debug)]
 pub struct Meaning {
     /// Turns a key into the form that the output shows.
     pub key: fn(&[u8]) -> Vec<u8>,
-    /// Number of values in a record, from the bytes of the record's value.
+    /// Returns how many of the user's values are packed into a record's value.
     pub values: fn(&[u8]) -> u64,
 }
 
@@ -64,7 +64,7 @@ pub fn each<'b>(mut bytes: &'b [u8], mut f: impl FnMut(&'b [u8], &'b [u8])) -> &
     bytes
 }
 
-/// Joins records that arrive in blocks.
+/// Reassembles records from blocks, which may end in the middle of a record.
 #[derive(Debug, Default)]
 pub struct Records {
     /// The last record so far, if its end has not arrived yet.

@@ -1,7 +1,8 @@
 //! An unstable sort that leaves equal items where Hadoop's `QuickSort` leaves them. `ties` decides when it is used.
 //!
 //! The method is the three-way quicksort of Bentley and McIlroy ("Engineering a Sort Function", 1993), with a heapsort
-//! for ranges that divide badly. Every constant and the order of all swaps shape the result.
+//! for ranges that partition badly. The order of equal items depends on every constant and on the order of all swaps,
+//! so none of these may change.
 
 use std::cmp::Ordering;
 
@@ -13,7 +14,7 @@ pub(super) fn sort<T>(items: &mut [T], compare: &impl Fn(&T, &T) -> Ordering) {
     sort_range(items, 4 * items.len().next_power_of_two().ilog2(), compare);
 }
 
-/// Sorts a range that may be divided `levels` more times.
+/// Sorts a range. After `levels` more levels of partitioning, falls back to heapsort.
 fn sort_range<T>(items: &mut [T], levels: u32, compare: &impl Fn(&T, &T) -> Ordering) {
     if items.len() <= FEW {
         items.sort_by(compare);
@@ -26,7 +27,8 @@ fn sort_range<T>(items: &mut [T], levels: u32, compare: &impl Fn(&T, &T) -> Orde
     }
 }
 
-/// Moves the items that equal a pivot between the lesser and the greater items. Returns their start and their end.
+/// Partitions the items into those less than, equal to and greater than a pivot. Returns the start and the end of the
+/// equal items.
 fn divide<T>(items: &mut [T], compare: &impl Fn(&T, &T) -> Ordering) -> (usize, usize) {
     // The pivot is the median of three items. It stays in front until the end.
     let (middle, last) = (items.len() / 2, items.len() - 1);
@@ -80,7 +82,8 @@ fn heapsort<T>(items: &mut [T], compare: &impl Fn(&T, &T) -> Ordering) {
     }
 }
 
-/// Moves an item of a binary heap down while a child belongs above it. Of two equal children, the first rises.
+/// Moves an item of a binary heap down while a child belongs above it. If both children are equal, the first is moved
+/// up.
 fn sink<T>(heap: &mut [T], mut at: usize, above: impl Fn(&T, &T) -> bool) {
     while let Some(first) = heap.get(2 * at + 1) {
         let child = 2 * at + 1 + usize::from(heap.get(2 * at + 2).is_some_and(|second| above(second, first)));

@@ -15,7 +15,7 @@ use crate::scratch::Spool;
 use crate::stats::Bad;
 use crate::sync::lock;
 
-/// A slice ends with the first record that ends at or after this many bytes.
+/// Target size of a slice, in bytes. A slice ends at the first record boundary at or after this size.
 const SLICE: usize = 4 << 20;
 
 /// The result of one mapper.
@@ -59,7 +59,7 @@ pub(super) fn map(
 ) -> Mapped {
     let ((queue, slices), mappers) = (mpsc::channel(), &AtomicUsize::new(0));
     let slices = Mutex::new(slices);
-    // Count the slices as unfinished tasks, instead of the file.
+    // Remove the file from the count of unfinished tasks, because each of its slices is counted instead.
     code.count_tasks([-1, 0]);
     let mapped = std::thread::scope(|scope| {
         let reader = move || {
@@ -85,7 +85,7 @@ pub(super) fn map(
     mapped
 }
 
-/// The thread that reads: it queues slices, and collects their results.
+/// The state of the reader thread, which queues slices and collects their results.
 struct Slicer<'s> {
     code: &'s UserCodeRun<'s>,
     queue: Sender<(Slice, Sender<Mapped>)>,
@@ -102,7 +102,7 @@ impl Slicer<'_> {
     fn run(mut self, read: &impl Fn(&mut Vec<(InputId, Bad)>, &mut TakeAt<'_>) -> Result<u64, Error>) -> Mapped {
         let mut damaged = Vec::new();
         let done = read(&mut damaged, &mut |at, block| self.push(at, block)).and_then(|read| {
-            // A mapper also runs for an empty input.
+            // Send the last slice. Even an empty input gets one slice, so that a mapper runs.
             if self.slice.len > 0 || self.pending.is_empty() {
                 self.send();
             }
@@ -126,8 +126,8 @@ impl Slicer<'_> {
             }
         }
         while !block.is_empty() {
-            // Lines arrive in chunks. Cut inside them, so that slices do not depend on the chunk size. Other blocks are
-            // one record each, and stay whole.
+            // For lines, a block is a whole chunk. Cut it at a line end, so that slices do not depend on the chunk
+            // size. Other blocks are one record each, and stay whole.
             let last = (SLICE - 1).saturating_sub(self.slice.len);
             let rest = block.get(last..).filter(|_| format.is_lines()).unwrap_or_default();
             let len = memchr::memchr(b'\n', rest).map_or(block.len(), |end| last + end + 1);
@@ -144,7 +144,7 @@ impl Slicer<'_> {
     fn send(&mut self) {
         let (done, result) = mpsc::channel();
         self.code.count_tasks([1, 0]);
-        // The queue is open until this thread has ended.
+        // Sending cannot fail, because the receiver outlives this thread.
         let _ = self.queue.send((std::mem::take(&mut self.slice), done));
         self.pending.push_back(result);
     }

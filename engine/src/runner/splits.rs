@@ -18,7 +18,8 @@ const BLOCK: usize = 256 << 10;
 /// A position in the input: the number of the input, and an offset in it.
 pub(super) type At = (InputId, u64);
 
-/// Receives lines with the position where they begin. Each input of a split but the first begins with an empty block.
+/// Receives lines with the position where they begin. If a split has several inputs, an empty block marks the start of
+/// each input after the first.
 pub(super) type TakeAt<'t> = dyn FnMut(At, &[u8]) -> Result<(), Error> + 't;
 
 /// A part of a mapper's input.
@@ -31,7 +32,8 @@ pub(super) enum Block<'b> {
 /// Like [`TakeAt`], also for the batches of Parquet files.
 pub(super) type TakeBlock<'t> = dyn FnMut(At, Block<'_>) -> Result<(), Error> + 't;
 
-/// Passes a mapper's input to the callback, and adds skipped damage to the list. Returns the number of bytes read.
+/// Passes a mapper's input to the callback, and adds the damaged files and row groups that it skips to the list.
+/// Returns the number of bytes read.
 pub(super) type Give<'g> = dyn Fn(&mut Vec<(InputId, Bad)>, &mut TakeBlock<'_>) -> Result<u64, Error> + 'g;
 
 /// Inputs that are read in splits. Each split is a map task.
@@ -45,7 +47,8 @@ pub(crate) trait Splits: Sync {
     /// The inputs and byte ranges of split `n`.
     fn ranges(&self, n: u32) -> Box<dyn Iterator<Item = Split> + '_>;
 
-    /// The first range of split `n`, extended to the total length of all its ranges.
+    /// Summarises split `n` as a single range, which has the input and start of its first range, and the total length
+    /// of all its ranges.
     fn split(&self, n: u32) -> Split {
         let mut ranges = self.ranges(n);
         let first = ranges.next().unwrap_or(Split { input: 0, start: 0, end: 0 });
@@ -104,7 +107,7 @@ impl Splits for Local<'_> {
         self.1[n as usize].iter().all(|split| self.0.inputs[split.input as usize].source.lasts())
     }
     fn is_shared(&self, n: u32) -> bool {
-        // A pipe is not shared: its records would wait until they fill a slice.
+        // A pipe is not shared, because its records would be delayed until enough have arrived to fill a slice.
         self.lasts(n) && matches!(self.1[n as usize][..], [one] if self.0.access[one.input as usize] == Access::Stream)
     }
     fn notes(&self) -> Vec<String> {
@@ -112,7 +115,8 @@ impl Splits for Local<'_> {
     }
 }
 
-/// The splits of a map task in a cluster's job, each with its ranges. There is one, unless small files share the task.
+/// The splits of a map task in a cluster's job, each with its ranges. A task has one split, unless several small files
+/// share the task.
 pub(crate) struct TaskSplits<'t>(pub(crate) &'t TaskInput<'t>, pub(crate) &'t [&'t [Range]]);
 
 impl Splits for TaskSplits<'_> {

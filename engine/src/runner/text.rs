@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::scratch::Spool;
 use crate::stats::heavy::KEY_BYTES;
 
-/// Longest line that a script may write, in bytes. It bounds the memory.
+/// Longest line that a script may write, in bytes. Bounds memory use.
 pub(crate) const LONGEST_LINE: usize = 256 << 20;
 
 /// The separator and the number of fields that divide a line into key and value.
@@ -153,7 +153,8 @@ pub(crate) fn lines<'b>(mut bytes: &'b [u8], mut f: impl FnMut(&'b [u8])) {
     }
 }
 
-/// Joins lines that arrive in blocks. Their length was checked when they were written.
+/// Reassembles lines from blocks, which may end in the middle of a line. Needs no length limit, because line lengths
+/// were checked when the script wrote them.
 #[derive(Default)]
 struct Lines {
     /// The last line so far, if its end has not arrived yet.
@@ -201,7 +202,7 @@ pub(crate) fn whole_lines(spool: &Spool, mut f: impl FnMut(&[u8]) -> Result<(), 
 pub enum Shape {
     /// Lines, which hold a key and a value.
     Text(Arc<Text>),
-    /// Packed records (see [`super::packed`]), or finished lines where the code writes the job's output.
+    /// Packed records (see [`super::packed`]). The stage that writes the job's output writes finished lines instead.
     Packed,
 }
 
@@ -238,7 +239,7 @@ pub(crate) struct TextPairs {
 }
 
 impl ShuffleApp {
-    /// Pairs from lines that are divided at `fields`, in `parts` parts.
+    /// Creates the app for lines, which `fields` divides into key and value. The pairs go to `parts` parts.
     pub(crate) fn of_text(text: Arc<Text>, fields: Fields, then: AfterSort, parts: u32, packed: bool) -> Self {
         Self::Text(TextPairs { text, fields, then, parts, width: width(parts), packed })
     }
@@ -258,7 +259,7 @@ impl ShuffleApp {
         }
     }
 
-    /// Pairs from packed records, in `parts` parts.
+    /// Creates the app for packed records. The pairs go to `parts` parts.
     pub(crate) fn packed(parts: u32, meaning: Meaning) -> Self {
         Self::Packed { width: width(parts), meaning }
     }
@@ -277,7 +278,8 @@ impl TextPairs {
         self.text.comparator == Comparator::Bytes
     }
 
-    /// Encodes a key for the engine: the number of its part, which is chosen here if it is `None`, then its sort key.
+    /// Encodes a key for the engine: the number of its part, then its sort key. If `part` is `None`, the partitioner
+    /// chooses it.
     fn encode(&self, key: &[u8], part: Option<u32>, out: &mut Vec<u8>) {
         out.clear();
         if self.width > 0 {
@@ -355,7 +357,7 @@ impl TextPairs {
             if plain {
                 return emit(&made, value);
             }
-            // Only the sort key survives, so the value carries the original key.
+            // The original key cannot be recovered from the sort key, so store it at the start of the value.
             carried.clear();
             carried.extend_from_slice(&(key.len() as u32).to_le_bytes());
             carried.extend_from_slice(key);
@@ -367,7 +369,7 @@ impl TextPairs {
     fn reduce<V: Values<Bytes>>(&self, key: &[u8], values: &mut V, out: &mut Output<'_>) {
         let key = key.get(self.width..).unwrap_or_default();
         let (plain, mut line) = (self.is_plain(), Vec::new());
-        // A group of keys that compare equal is reported under its first key.
+        // The report of the heaviest keys lists a group of keys that compare equal under the group's first key.
         let (mut first, mut count) = (Vec::new(), 0);
         while let Some(value) = values.next() {
             line.clear();

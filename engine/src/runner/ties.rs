@@ -1,9 +1,10 @@
-//! The order of lines with equal keys in small jobs of scripts. Hadoop leaves it open, but scripts such as a top ten
-//! depend on it, so these jobs get the order that Hadoop has in practice.
+//! Reproduces Hadoop's order of lines with equal keys, for small script jobs. Hadoop leaves this order unspecified, but
+//! the results of some scripts, such as a top ten, depend on it.
 //!
 //! Hadoop's map task (`MapTask.MapOutputBuffer`) indexes its lines from the last to the first, and sorts the index by
-//! part and key (`quicksort`). [`sort`] does the same before the pipeline, which keeps the order of a key's values.
-//! The result depends on all lines of the task, so each file is one task, on one machine and on a cluster.
+//! part and key (`quicksort`). [`sort`] does the same before the lines enter the pipeline, and the pipeline then
+//! preserves the order of each key's values. The result depends on all lines of the task, so each file is one task, on
+//! one machine and on a cluster.
 
 use super::job::{Reduces, RunnerJob};
 use super::quicksort;
@@ -11,7 +12,8 @@ use super::text::{Shape, ShuffleApp, lines, whole_lines};
 use crate::error::Error;
 use crate::scratch::Spool;
 
-/// Maximum bytes of the job's input, and of a mapper's output. Hadoop sorts that much without spilling.
+/// Size limit for reproducing Hadoop's order, in bytes. Applies separately to the job's input and to each mapper's
+/// output. Hadoop can sort this much without spilling.
 pub(super) const MAX_BYTES: u64 = 16 << 20;
 /// Maximum number of lines of a mapper's output. It bounds the time of the sort.
 const MAX_LINES: usize = 1 << 20;
@@ -23,8 +25,8 @@ const MIN_SPLIT: u64 = 256 << 10;
 const BLOCK: usize = 256 << 10;
 
 impl RunnerJob {
-    /// Whether the job gets Hadoop's order of equal keys, for `bytes` bytes of input. It does not if its settings
-    /// divide the input, because a local run and a cluster would then cut the input at different offsets.
+    /// Whether the job gets Hadoop's order of equal keys, for `bytes` bytes of input. It does not if its settings make
+    /// tasks other than one per file, because a local run and a cluster would then cut the input at different offsets.
     pub(super) fn orders_ties(&self, bytes: u64) -> bool {
         let division = &self.division;
         let by_files = !division.combines && division.lines.is_none();

@@ -1,5 +1,5 @@
-//! Scratch in a folder of the file system, as workers and local jobs use it. Files are mapped to be read, with a guard
-//! against truncation.
+//! Scratch space in a folder of the file system, used by workers and local jobs. Files are read through memory
+//! mappings, which are guarded against truncation.
 
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "this module keeps scratch in files")]
 
@@ -67,7 +67,7 @@ impl Folder {
 impl Scratch for Folder {
     fn create(&self, name: &str) -> Result<Box<dyn Write + Send>, Error> {
         let create = || self.open("create", name, File::options().write(true).create_new(true));
-        // An old file is not truncated, because it may be mapped, or linked into a store.
+        // Replace an existing file instead of truncating it, because it may be mapped, or hard-linked into a store.
         create().or_else(|e| match e.source.kind() {
             io::ErrorKind::AlreadyExists => self.remove(name).and_then(|()| create()),
             _ => Err(e),
@@ -154,8 +154,8 @@ struct Mapped {
     // Declared before the mapping, so that it is dropped first.
     guard: Guard,
     map: memmap2::Mmap,
-    /// The file's path, device and inode, if it has a name. It is not kept open: a task may map more files than a process
-    /// may open.
+    /// The file's path, device and inode, if it has a name. The file is not kept open, because a task may map more
+    /// files than the process's limit on open files allows.
     named: Option<(PathBuf, (u64, u64))>,
     /// Whether this is a scratch file. Scratch files are never written after they are mapped.
     is_final: bool,
@@ -177,9 +177,9 @@ pub fn remove_folder(path: &Path) -> io::Result<()> {
     removed.or_else(|e| if e.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(e) })
 }
 
-/// Makes all folders below `path` readable and writable, where their owner permits it.
+/// Makes all folders below `path` readable and writable, as far as this user is allowed to.
 fn open_up(path: &Path) {
-    // The length of a path limits the depth. Links are not followed.
+    // The recursion is bounded by the maximum length of a path. Symbolic links are not followed.
     if fs::symlink_metadata(path).is_ok_and(|at| at.is_dir()) {
         let _ = fs::set_permissions(path, fs::Permissions::from_mode(0o700));
         for entry in fs::read_dir(path).into_iter().flatten().flatten() {
@@ -196,7 +196,8 @@ pub fn map_file(path: &Path) -> io::Result<Arc<dyn Mapping>> {
     map_open(File::open(path)?, Some(path), false)
 }
 
-/// Reads bytes of a file from `offset` on, and returns their number. For a few bytes it is quicker than [`map_file`].
+/// Reads from a file at `offset`, and returns the number of bytes read. For small reads, this is faster than
+/// [`map_file`].
 ///
 /// # Errors
 /// Fails if the file cannot be opened or read.

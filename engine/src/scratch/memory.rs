@@ -9,29 +9,29 @@ use std::sync::{Arc, Mutex};
 use super::{Error, Mapping, ReadAt, Scratch, Temporary, check_name};
 use crate::sync::lock;
 
-/// An operation on a file, for the hook that makes calls fail.
+/// The kind of file operation, as passed to the fault injection hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Op {
-    /// Creating it, or opening it to append. An unnamed file has an empty name.
+    /// Creating a file, or opening it to append. An unnamed file has an empty name.
     Create,
     /// Writing this many bytes.
     Write(usize),
     /// Reading from an unnamed file.
     Read,
-    /// Mapping it.
+    /// Mapping a file.
     Map,
-    /// Removing it.
+    /// Removing a file.
     Remove,
-    /// Listing files; the name is the prefix.
+    /// Listing files. The hook receives the prefix as the file name.
     List,
-    /// Asking for its size.
+    /// Getting the size of a file.
     Size,
 }
 
 /// Returns the error with which a call should fail, if any.
 type Fault = dyn Fn(Op, &str) -> Option<io::Error> + Send + Sync;
 
-/// Scratch in memory. Clones share it.
+/// In-memory scratch space. Clones share the same files.
 #[derive(Clone, Default)]
 pub struct Memory {
     files: Arc<Mutex<BTreeMap<String, Arc<Vec<u8>>>>>,
@@ -132,7 +132,7 @@ struct Named {
 impl Write for Named {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.memory.hook(Op::Write(bytes.len()), &self.name)?;
-        // As on a disk, writing to an open file that was removed is no error.
+        // As on a disk, writing to an open file that was removed is not an error.
         if let Some(file) = lock(&self.memory.files).get_mut(&self.name) {
             Arc::make_mut(file).extend_from_slice(bytes);
         }

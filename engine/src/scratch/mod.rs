@@ -1,7 +1,7 @@
-//! Scratch: the local disk of a worker, as the data plane uses it.
+//! Scratch space: the data plane's interface to a worker's local disk.
 //!
 //! Files have names like `job/map-3`. They are written from start to end, then read at any offset or mapped. Calls are
-//! synchronous: callers run on threads of their own and make few calls, none per record. Files may be lost at any
+//! synchronous: callers run on dedicated threads and make few calls, never one per record. Files may be lost at any
 //! time; only the store is durable.
 //!
 //! [`TempFolder`] is for the temporary folders of a local run.
@@ -33,12 +33,13 @@ pub trait Mapping: Send + Sync {
         true
     }
 
-    /// Gives memory back to the system. Later reads of these bytes load them again.
+    /// Returns the memory of a range to the system. A later read loads these bytes again.
     fn release(&self, range: Range<usize>) {
         let _ = range;
     }
 
-    /// The file, if these are all of its bytes and nobody will change it. A store may link it instead of copying it.
+    /// The path of the backing file, if the mapping covers the whole file and the file will never change. A store may
+    /// then link the file instead of copying it.
     fn file(&self) -> Option<&Path> {
         None
     }
@@ -58,7 +59,7 @@ pub struct Slice {
 }
 
 impl Slice {
-    /// `len` bytes of a mapping from `offset` on; `None` if it is too short.
+    /// The `len` bytes at `offset` of a mapping; `None` if the mapping is too short.
     pub fn new(mapping: Arc<dyn Mapping>, offset: u64, len: u64) -> Option<Self> {
         let start = usize::try_from(offset).ok()?;
         let end = start.checked_add(usize::try_from(len).ok()?)?;
@@ -84,7 +85,8 @@ impl Mapping for Slice {
     }
 }
 
-/// For data with its own checksums, such as segments. Skips [`Mapping::is_intact`], which costs a system call.
+/// Does not check [`Mapping::is_intact`], which costs a system call. Use it only for data with its own checksums, such
+/// as segments.
 impl ReadAt for Slice {
     fn read_exact_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
         self.bytes().read_exact_at(buf, offset)
@@ -171,7 +173,7 @@ pub trait Scratch: Send + Sync {
         None
     }
 
-    /// Path of a file, for messages. For the empty name, the path of all scratch.
+    /// Path of a file, for messages. The empty name gives the path of the scratch space itself.
     fn place(&self, name: &str) -> PathBuf;
 }
 
@@ -208,7 +210,7 @@ fn advice(e: &io::Error) -> &'static str {
     }
 }
 
-/// Rejects names that lead out of scratch, or that a file system may reject.
+/// Rejects names that would escape the scratch folder, or that a file system may reject.
 fn check_name(name: &str) -> io::Result<()> {
     let plain = |part: &str| !part.is_empty() && part != "." && part != ".." && part.len() <= 255;
     if name.split('/').all(plain) && name.len() <= 1024 && !name.contains('\0') {
@@ -222,7 +224,7 @@ fn check_name(name: &str) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    /// Asserts what every implementation of scratch must do.
+    /// Checks the behaviour that every implementation of `Scratch` must have.
     fn conforms(scratch: &dyn Scratch) {
         let write = |name: &str, bytes: &[u8]| scratch.create(name).unwrap().write_all(bytes).unwrap();
         write("job/b", b"old and long");

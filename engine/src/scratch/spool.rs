@@ -55,7 +55,7 @@ impl Spool {
         Ok(())
     }
 
-    /// Calls `f` with all bytes, in blocks.
+    /// Reads the contents back, and passes them to `f` block by block.
     pub(crate) fn blocks<E: From<Error>>(&self, mut f: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
         let Some(file) = &self.file else { return self.memory.chunks(BLOCK).try_for_each(f) };
         let mut block = vec![0; BLOCK];

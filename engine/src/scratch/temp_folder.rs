@@ -1,7 +1,7 @@
 //! Temporary folders that do not pile up after `kill -9`.
 //!
-//! A process holds a lock on each of its folders, which the kernel releases when the process dies. The next run removes
-//! the folders that it can lock.
+//! A process holds a lock on each of its folders, which the kernel releases when the process dies. A folder that can be
+//! locked is therefore abandoned, and the next run removes it.
 
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "this module creates folders")]
 
@@ -55,7 +55,7 @@ impl TempFolder {
         &self.path
     }
 
-    /// Removes the folders below `parent` that dead processes of this user have left, as far as possible.
+    /// Removes the folders below `parent` that this user's dead processes have left behind. Ignores errors.
     pub fn remove_abandoned(parent: &Path) {
         let is_ours = |name: &OsStr| {
             name.as_bytes().starts_with(PREFIX.as_bytes()) && name.as_bytes().ends_with(SUFFIX.as_bytes())

@@ -1,12 +1,13 @@
 //! Maps the first eight bytes of a key to one of many small buckets, and preserves the order of keys.
 //!
-//! The map is fitted to a sample. It drops the sample's common leading bits; the next 12 bits select a row, and a row
-//! with many sampled keys is divided by the bits after them. The keys of a bucket then fit the cache and are sorted
-//! there. If keys differ from the sample, some buckets are larger, but the order is still correct.
+//! The mapping is a two-level table that is fitted to a sample. The leading bits that all sampled keys share are
+//! dropped. The next 12 bits select a row, and a row with many sampled keys is divided into several buckets by the
+//! following bits. Each bucket is then small enough to be sorted in the cache. If the sample is not representative,
+//! some buckets are larger, but the order is still correct.
 
 /// Maximum number of bits that select a row, so that the rows fit the L1 cache.
 const ROW_BITS: u32 = 12;
-/// Maximum number of bits that divide one row.
+/// Maximum number of bits that select a bucket within a row.
 const DIVIDE_BITS: u32 = 18;
 
 /// The fitted map from prefixes to buckets.
@@ -15,13 +16,13 @@ pub(crate) struct Buckets {
     high: u64,
     shift: u32,
     row_shift: u32,
-    /// The first bucket of each row, and the number of bits that divide the row.
+    /// The first bucket of each row, and the number of bits that select a bucket within the row.
     rows: Vec<(u32, u32)>,
     count: usize,
 }
 
 impl Buckets {
-    /// Fits the map to a sample of `n` keys, for about `each` keys per bucket.
+    /// Fits the map to `sample`, which was drawn from `n` keys. Aims at about `each` keys per bucket.
     pub(crate) fn fit(sample: &[u64], n: usize, each: usize) -> Self {
         let low = sample.iter().copied().min().unwrap_or(0);
         let high = sample.iter().copied().max().unwrap_or(0);
@@ -52,7 +53,7 @@ impl Buckets {
         self.count
     }
 
-    /// The bucket of a prefix. Never decreases as the prefix rises.
+    /// The bucket of a prefix. A greater prefix never gets a lower bucket.
     #[inline(always)]
     pub(crate) fn of(&self, prefix: u64) -> usize {
         let adjusted = (prefix.clamp(self.low, self.high) - self.low) << self.shift;

@@ -1,10 +1,11 @@
-//! The sort buffer of a sorting job: 16 bytes per pair, which refer to its key and value in the input.
+//! The sort buffer of a sorting job. It stores a 16-byte entry for each pair, which points to the key and value in the
+//! input.
 //!
 //! An entry holds the key's first eight bytes, the address of the value (of the key, if the value is empty) and the
-//! number of a shape. The shape gives the key's offset from that address and both lengths; the records of one file have
-//! few shapes. Pairs outside of the input, or with a shape beyond the 65,535th, are copied into the arena. Entries are
-//! kept apart by key range (`ranges`), so that each range is sorted by itself, in the cache. Records are read only when
-//! written out.
+//! number of a *shape*. A shape consists of the key's offset from that address, and the lengths of key and value. The
+//! records of one file usually have only a few distinct shapes. A pair is copied into the arena if it is not part of
+//! the input, or if its shape is new and there are already 65,535 shapes. Entries are grouped by key range (`ranges`),
+//! so that each range can be sorted separately, in the cache. Records are read only when they are written out.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -21,15 +22,15 @@ use crate::stats::Tally;
 use crate::sync::lock;
 use crate::value::{Stable, Value};
 
-/// Entries in a block, all of one range: 4 KiB.
+/// Number of entries in a block (4 KiB). All entries of a block belong to the same key range.
 const BLOCK: u32 = 1 << 8;
-/// Entries in a page, which is cut into blocks: one huge page.
+/// Number of entries in a page, which is the size of one huge page. Pages are divided into blocks.
 const PAGE: u32 = 1 << 17;
 /// With up to this many key ranges the input is small, and the first page comes from the heap. Clearing a fresh huge
 /// page would take longer than the sort.
 const FEW_RANGES: usize = 8;
-/// Shift between the fill positions of consecutive blocks, in entries: one cache line. Ranges fill at about the same
-/// speed; without the shift, all would write to the same few cache sets.
+/// Each block is filled circularly, starting this many entries (one cache line) later than the previous block. Ranges
+/// fill at about the same speed, so without this stagger they would all write to the same few cache sets.
 const TURN: u32 = 4;
 /// Shape number of pairs that were copied into the arena.
 const COPIED: u64 = 0xffff;
@@ -129,8 +130,8 @@ impl ShapeTable {
         }
     }
 
-    /// The length of every entry's record, if all entries have one shape. The record begins at [`Entry::address`]: it is
-    /// the value, or the key if the value is empty.
+    /// The common length of the entries' records, if all entries have the same shape. The record is the value, or the
+    /// key if the value is empty. It begins at [`Entry::address`].
     pub(crate) fn common_len(&self, entries: &[Entry]) -> Option<usize> {
         let number = |entry: &Entry| (entry.place & COPIED) as usize;
         let first = number(entries.first()?);
@@ -150,12 +151,12 @@ impl ShapeTable {
         blocks: &[&[Entry]],
         from: usize,
     ) -> &'s mut [Entry] {
-        // Called here and not in callers that are generic over the app, so that the sort is compiled only once.
+        // This wrapper is not generic over the app, unlike its callers, so the sort is compiled only once.
         // SAFETY: passed on to the caller.
         sorter.sort(blocks, &|e: &Entry| -> *const [u8] { unsafe { self.key(e) } }, from)
     }
 
-    /// Touches the records of entries that will be read soon.
+    /// Loads the records of these entries into the cache, because they will be read soon.
     ///
     /// # Safety
     /// As for [`ShapeTable::key`].
@@ -187,7 +188,7 @@ unsafe fn copied<'a>(start: *const u8) -> (&'a [u8], &'a [u8]) {
     }
 }
 
-/// Index of an entry within its page, from its number.
+/// Converts an entry's number to its index within its page, applying the stagger of `TURN`.
 #[inline(always)]
 fn turned(number: u32) -> usize {
     let turn = number / BLOCK * TURN;
@@ -197,10 +198,10 @@ fn turned(number: u32) -> usize {
 /// The entries of one span of input, by key range. Entries of a range are in input order.
 pub(crate) struct SortBuffer {
     pages: Vec<Pages<Entry>>,
-    /// The range of each block. Blocks are numbered through all pages.
+    /// The key range that each block belongs to. Blocks are numbered consecutively across all pages.
     owners: Vec<u32>,
-    /// For each range, the number of its next entry, counted through all blocks. At a multiple of `BLOCK`, the range
-    /// needs a new block first.
+    /// For each range, the number of its next entry. Entries are numbered consecutively across all blocks. A multiple
+    /// of `BLOCK` means that the range needs a new block.
     next: Vec<u32>,
     arena: Arena,
 }
@@ -243,8 +244,8 @@ impl SortBuffer {
         self.ranges().into_iter().flatten().flatten()
     }
 
-    /// Adds entries to their ranges. Each range writes to a different page, so the writes run in a tight loop, where
-    /// their TLB misses overlap (see `prefetch`).
+    /// Appends entries to their ranges. Each range writes to a different page, so most writes miss the TLB. They are
+    /// made in a separate tight loop, so that these misses overlap (see `prefetch`).
     #[inline(never)]
     fn add(&mut self, batch: &[(Entry, usize)]) {
         let (mut places, is_small) = ([std::ptr::null_mut(); TOUCHED], self.next.len() <= FEW_RANGES);
@@ -276,7 +277,8 @@ impl SortBuffer {
         first
     }
 
-    /// Copies a pair into the arena. If `value_stays`, only the value's address is stored. Returns its place.
+    /// Copies a pair into the arena. If `value_stays`, only the value's address is stored. Returns the value for
+    /// `Entry::place`.
     #[cold]
     #[inline(never)]
     fn copy(&mut self, key: &[u8], value: &[u8], value_stays: bool) -> u64 {

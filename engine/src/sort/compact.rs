@@ -1,5 +1,6 @@
 //! A stable sort for places where speed does not matter. The standard library compiles its sorts anew for each type and
-//! closure, about 10 KB of code each. This one sorts positions, so all callers share one copy.
+//! closure, about 10 KB of code each. This sort orders indexes through a `dyn` comparison, so all callers share one
+//! copy of the code.
 
 use std::cmp::Ordering;
 

@@ -1,14 +1,16 @@
-//! Writes sorted records of one length without calling the reducer, for apps whose reducer changes nothing.
+//! A fast path for apps whose reducer is the identity: writes sorted records of equal length without calling the
+//! reducer.
 //!
-//! Such a sort is bound by memory latency, because it reads its records in random order. This loop is short enough for
-//! the processor to copy some records while it waits for the next.
+//! Such a sort is bound by memory latency, because it reads its records in random order. The copy loop here is short
+//! enough that the processor can copy some records while later ones are still being loaded.
 
 use super::buffer::{Entry, ShapeTable};
 use super::radix::Prefixed;
 use crate::mem::prefetch::{LINE, TOUCHED, prefetch};
 use crate::output::{Output, copy};
 
-/// Longest record, in bytes. Longer ones take more time to copy than to find.
+/// Maximum record length for the fast path, in bytes. For longer records, copying takes more time than the cache
+/// misses.
 const LONGEST: usize = 3 * LINE;
 /// Prefetch distance, in records.
 const AHEAD: usize = 24;
@@ -43,7 +45,8 @@ unsafe fn copy_records(entries: &[Entry], later: &[Entry], len: usize, out: &mut
     let (separator, step) = (out.separator().unwrap_or(0), len + usize::from(out.separator().is_some()));
     out.reserve(entries.len() * step + 1);
     let (start, mut end) = (out.buf.as_mut_ptr(), out.buf.len());
-    // SAFETY: there is room for the records and a byte after them. Without a separator, the next record covers that byte.
+    // SAFETY: there is room for the records and a byte after them. If there is no separator, the next record overwrites
+    // the extra byte.
     unsafe {
         for (entry, later) in entries.iter().zip(later) {
             [0, len / 2, len - 1].into_iter().for_each(|offset| prefetch(later.address().addr() + offset));

@@ -1,9 +1,9 @@
 //! Order-preserving encodings of keys: bytes that compare like the text or the numbers that they encode. The engine
-//! sorts keys by their raw bytes, so every other order is encoded in the keys.
+//! sorts keys by their raw bytes, so any other sort order must be encoded into the keys.
 //!
 //! No encoding is a prefix of another. Encodings can therefore be concatenated, and inverted for descending order.
 
-/// Encodes text. 0 marks its end, so the bytes 0 and 1 are written as 1 1 and 1 2.
+/// Encodes text, terminated by a 0 byte. The byte 0 is therefore escaped as `1 1`, and the byte 1 as `1 2`.
 pub(crate) fn text(mut key: &[u8], out: &mut Vec<u8>) {
     while let Some(at) = memchr::memchr2(0, 1, key) {
         out.extend_from_slice(&key[..at]);
@@ -14,7 +14,7 @@ pub(crate) fn text(mut key: &[u8], out: &mut Vec<u8>) {
     out.push(0);
 }
 
-/// Reverses the order of encodings.
+/// Flips all bits of an encoding, which reverses its sort order.
 pub(crate) fn invert(encoded: &mut [u8]) {
     encoded.iter_mut().for_each(|b| *b = !*b);
 }
@@ -22,7 +22,8 @@ pub(crate) fn invert(encoded: &mut [u8]) {
 /// The encoding of 0. Positive numbers begin with a higher byte, negative numbers with a lower one.
 const ZERO: u8 = 0x80;
 
-/// The decimal number at the start of a text: a minus, and digits with at most one dot. Without digits, it is 0.
+/// The decimal number at the start of a text: an optional minus sign, then digits with at most one dot. If there are no
+/// digits, the number is 0.
 pub(crate) struct Number<'t> {
     pub(crate) negative: bool,
     whole: &'t [u8],
@@ -39,7 +40,7 @@ impl<'t> Number<'t> {
         Self { negative, whole, fraction, rest }
     }
 
-    /// Number of zeros before the first other digit; `None` if the number is 0.
+    /// Number of leading zeros, including those after the dot; `None` if the number is 0.
     fn zeros(&self) -> Option<usize> {
         self.whole.iter().chain(self.fraction).position(|b| *b != b'0')
     }
@@ -54,8 +55,8 @@ impl<'t> Number<'t> {
 
     /// Encodes this number times ten to the power of `exponent`.
     ///
-    /// It is 0.DIGITS times a power of ten. The encoding is the power, the digits and a 0; for negative numbers, all of
-    /// it is inverted.
+    /// The number is normalised to 0.DIGITS times a power of ten. The encoding consists of the power, the digits and a
+    /// 0 byte. For negative numbers, all bits are inverted.
     pub(crate) fn encode(&self, exponent: i64, out: &mut Vec<u8>) {
         let Some(zeros) = self.zeros() else { return out.push(ZERO) };
         let from = out.len();
@@ -72,7 +73,7 @@ impl<'t> Number<'t> {
     }
 }
 
-/// Encodes a power of ten in a byte above [`ZERO`], and in 8 more bytes if it is below -62 or above 62.
+/// Encodes an exponent as one byte greater than [`ZERO`]. An exponent outside `-62..=62` takes 8 more bytes.
 fn put_power(power: i64, out: &mut Vec<u8>) {
     match power {
         -62..=62 => out.push((0xc0 + power) as u8),
@@ -108,7 +109,7 @@ pub(crate) mod tests {
         keys.windows(2).zip(groups.windows(2)).for_each(|(keys, groups)| assert!(keys[0] < keys[1], "{groups:?}"));
     }
 
-    /// A number in hundredths, the zeros added to its ends, and a text.
+    /// A test key: a number in hundredths, how many leading and trailing zeros to pad it with, and a text.
     type Key = (i32, usize, Vec<u8>);
 
     fn key() -> impl Strategy<Value = Key> {
@@ -125,7 +126,7 @@ pub(crate) mod tests {
     }
 
     proptest! {
-        /// The text after the number also shows that no encoding is a prefix of another.
+        /// Each key has a text after its number, so this also checks that no encoding is a prefix of another.
         #[test]
         fn encodings_compare_like_what_they_encode(
             a in key(),

@@ -1,9 +1,9 @@
 //! Sorting in memory, for jobs whose output is in total order.
 //!
-//! Maps append references to their records to a `buffer`, already divided into key `ranges`. `work` divides the buffers
-//! among threads, each of which runs the `radix` sort. `copy_fixed` writes records that the reducer would not change.
-//! `scatter` and `buckets` also serve the tables of `combine`. `compact` is a sort with little code, for callers that
-//! do not need speed.
+//! Mappers append references to their records to a `buffer`, which groups them by key range (`ranges`). `work` divides
+//! the buffered entries among threads, each of which runs the `radix` sort. `copy_fixed` writes records that the
+//! reducer would not change. `scatter` and `buckets` are also used by the hash tables in `combine`. `compact` is a sort
+//! with a small code size, for callers that do not need speed.
 
 pub(crate) mod buckets;
 pub(crate) mod buffer;

@@ -1,5 +1,5 @@
-//! A stable sort of entries that hold eight bytes of a key and refer to the rest. It orders them by these eight
-//! bytes, first with a radix sort, and reads the next eight from the key only to break ties.
+//! A stable sort for entries that store eight bytes of their key (the *prefix*) and point to the rest. Entries are
+//! ordered by prefix, starting with a radix sort. The next eight bytes of a key are read only to break ties.
 
 use std::hint::select_unpredictable;
 
@@ -11,13 +11,14 @@ pub(crate) trait Prefixed {
     fn set_prefix(&mut self, prefix: u64);
 }
 
-/// Rounds of eight bytes before plain comparison takes over. Bounds the recursion for long common prefixes.
+/// Maximum number of times that ties are broken with the next eight key bytes, before the sort falls back to comparing
+/// whole keys. Bounds the recursion for long common prefixes.
 const ROUNDS: usize = 6;
 /// Maximum number of entries that are sorted by insertion.
 const FEW: usize = 20;
 /// Maximum number of bits in a digit of the radix sort, so that its counts fit the L1 cache.
 const DIGIT_BITS: u32 = 11;
-/// Number of bits in the index of an entry that is sorted by two digits.
+/// Up to `2^INDEX_BITS` entries are sorted by two digits. Their indexes are packed into this many bits.
 const INDEX_BITS: u32 = 17;
 
 /// Sorts the entries of a range. Its buffers are reused.
@@ -38,8 +39,8 @@ impl<E> Default for Sorter<E> {
 
 impl<E: Prefixed + Copy> Sorter<E> {
     /// Sorts the entries of `blocks`, fewer than 2^32, stably by the raw bytes of their keys. The first `from` bytes of
-    /// all keys must be equal, and each prefix must hold the eight bytes after them, big-endian, padded with zeros.
-    /// Afterwards prefixes hold no key bytes: they are equal exactly if the keys are.
+    /// all keys must be equal, and each prefix must hold the eight bytes after them, big-endian, padded with zeros. The
+    /// sort overwrites the prefixes: afterwards, two entries have the same prefix if and only if their keys are equal.
     pub(crate) fn sort<K: Fn(&E) -> *const [u8]>(&mut self, blocks: &[&[E]], key: &K, from: usize) -> &mut [E] {
         let n: usize = blocks.iter().map(|b| b.len()).sum();
         let all = || blocks.iter().copied().flatten();
@@ -49,7 +50,7 @@ impl<E: Prefixed + Copy> Sorter<E> {
             sort_from(&mut self.sorted, key, from, 0);
             return &mut self.sorted;
         }
-        // Radix sort by the leading bits in which the prefixes differ. Text uses few of the values of a byte, so
+        // Radix sort by the leading bits in which the prefixes differ. Text uses only a few of the 256 byte values, so
         // separating most entries takes far more than log2(n) bits.
         let (bits, shift) = ((n.ilog2() / 2 + 4).min(DIGIT_BITS), (high - low).leading_zeros());
         let top = |e: &E, bits: u32| ((e.prefix() - low) << shift >> (64 - bits)) as u32;
@@ -113,7 +114,8 @@ fn mark_equal<E: Prefixed>(entries: &mut [E]) {
     entries.iter_mut().for_each(|e| e.set_prefix(mark));
 }
 
-/// Sorts entries whose prefixes hold the key bytes at `from`, after `round` rounds of eight equal bytes.
+/// Sorts entries whose prefixes hold the eight key bytes at offset `from`. `round` is the recursion depth: how many
+/// earlier prefixes were all equal.
 fn sort_from<E: Prefixed + Copy, K: Fn(&E) -> *const [u8]>(entries: &mut [E], key: &K, from: usize, round: usize) {
     if entries.len() <= FEW {
         insert(entries);

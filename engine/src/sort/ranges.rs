@@ -1,9 +1,9 @@
-//! Key ranges fitted to a sample. A sorting job keeps the entries of different ranges apart from the start, so that
-//! each range can be sorted and reduced by itself.
+//! Key ranges fitted to a sample. A sorting job groups its entries by range as they are emitted, so that each range can
+//! be sorted and reduced separately.
 //!
-//! Ranges affect only speed. They are not parts: the borders of parts are sampled keys, which may lie anywhere in a
-//! range. If the sample does not represent the input, some ranges are larger than others, but the order is still
-//! correct.
+//! Ranges affect only speed. They are independent of the output's parts, whose boundaries are sampled keys that may lie
+//! anywhere in a range. If the sample does not represent the input, some ranges are larger than others, but the order
+//! is still correct.
 
 use super::buckets::Buckets;
 use super::radix::prefix_of;
@@ -16,7 +16,7 @@ const LONGEST_COMMON: usize = 256;
 pub(crate) struct Ranges {
     /// The common prefix of the sampled keys.
     common: Vec<u8>,
-    /// Divides keys with this prefix by the eight bytes after it.
+    /// Assigns each key that begins with `common` to a bucket, by its next eight bytes.
     buckets: Buckets,
 }
 
@@ -26,7 +26,7 @@ impl Ranges {
         Self { common: Vec::new(), buckets: Buckets::fit(&[], 0, 1) }
     }
 
-    /// Fits ranges to a sorted sample of `n` keys, for about `each` keys per range.
+    /// Fits ranges to the sorted `sample`, which was drawn from `n` keys. Aims at about `each` keys per range.
     pub(crate) fn fit(sample: &[Vec<u8>], n: usize, each: usize) -> Self {
         let (Some(first), Some(last)) = (sample.first(), sample.last()) else { return Self::one() };
         let same = first.iter().zip(last).take_while(|(a, b)| a == b).count().min(LONGEST_COMMON);

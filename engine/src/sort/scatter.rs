@@ -1,5 +1,5 @@
-//! Distributes items over buckets on all threads, stably: each scan counts its items per bucket, then writes every item
-//! straight to its final place.
+//! A parallel, stable counting sort of items into buckets. The items come from several sequences, the *scans*. Each
+//! scan first counts its items per bucket, then writes every item straight to its final position.
 //!
 //! The parts can be processed in batches that reuse one buffer, because touching fresh memory is expensive.
 
@@ -20,7 +20,7 @@ pub(crate) trait Scan: Sync {
     fn scan(&self, visit: impl FnMut(Self::Item));
 }
 
-/// The final place of every item: ordered by part, then by bucket, then by scan.
+/// Computes the final position of every item. Items are ordered by part, then by bucket, then by scan.
 pub(crate) struct Scatter<S, B> {
     scans: Vec<S>,
     bucket: B,
@@ -71,7 +71,7 @@ impl<S: Scan, B: Fn(&S::Item) -> usize + Sync> Scatter<S, B> {
         (self.starts.len() - 1) / self.buckets
     }
 
-    /// The number of groups of about `each` items in every part.
+    /// For each part, the number of groups that it is divided into, at about `each` items per group.
     pub(crate) fn groups(&self, each: usize) -> Vec<usize> {
         (0..self.parts()).map(|part| cut(of_part(&self.starts, part, self.buckets), each).count()).collect()
     }
@@ -123,7 +123,8 @@ impl<S: Scan, B: Fn(&S::Item) -> usize + Sync> Scatter<S, B> {
     }
 }
 
-/// Turns the counts of each scan into the places of its items. Returns the start of every bucket.
+/// Replaces each scan's count per bucket with the position of the scan's first item in that bucket. Returns the start
+/// of every bucket.
 fn places<S: Scan>(scans: &[S], counts: &mut [Vec<u32>], parts: usize, buckets: usize) -> Vec<usize> {
     let mut scans_of = vec![Vec::new(); parts];
     for (i, scan) in scans.iter().enumerate() {
@@ -149,7 +150,7 @@ fn of_part(starts: &[usize], part: usize, buckets: usize) -> &[usize] {
     &starts[part * buckets..=(part + 1) * buckets]
 }
 
-/// Cuts buckets, which begin at `starts`, into runs of about `each` items; runs without items are left out.
+/// Groups consecutive buckets, which begin at `starts`, into runs of about `each` items. Empty runs are omitted.
 fn cut(starts: &[usize], each: usize) -> impl Iterator<Item = Range<usize>> {
     let (mut first, last) = (0, starts.len() - 1);
     let runs = std::iter::from_fn(move || {
@@ -197,7 +198,7 @@ impl<T: Copy> Scattered<T> {
         groups
     }
 
-    /// Returns the buffer for the next batch.
+    /// Gives back the buffer, so that the next batch can reuse it.
     pub(crate) fn into_room(self) -> Pages<T> {
         self.items
     }

@@ -1,8 +1,8 @@
 //! Divides the entries of all sort buffers into tasks, each sorted and reduced by one thread. Usually a task is one key
 //! range.
 //!
-//! A range with far more entries than the sample predicted, or without a sample, is first split again, in parallel,
-//! with a new sample.
+//! A range can be far too large for one task, if the sample was misleading or there was none. Such a range is first
+//! subdivided in parallel, using a new sample of its entries.
 
 use std::ops::RangeInclusive;
 
@@ -92,7 +92,7 @@ impl Divided {
         let step = (n / SAMPLE).max(1);
         let sample: Vec<u64> = blocks.iter().copied().flatten().step_by(step).map(Prefixed::prefix).collect();
         let fitted = Buckets::fit(&sample, n, BUCKET);
-        // One scan per thread, not per block, because each scan has its own histogram.
+        // Use one scan per thread instead of one per block, because each scan allocates its own histogram.
         let share = blocks.len().div_ceil(exec.threads()).max(1);
         let scans: Vec<Blocks<'_>> = blocks.chunks(share).map(Blocks).collect();
         let scatter = Scatter::new(exec, scans, 1, fitted.count(), |e: &Entry| fitted.of(e.prefix()));

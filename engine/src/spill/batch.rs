@@ -1,8 +1,8 @@
-//! Joins the small segments of a reduce task into few runs.
+//! Combines the many small segments of a reduce task into a few sorted runs.
 //!
-//! A job with thousands of map tasks gives each reducer thousands of segments of a few records. A merge would hold a
-//! reader for each, and take several passes over the disk. So one reader decodes neighbouring segments into a batch,
-//! which is sorted at once, stably, and becomes one run.
+//! A job with thousands of map tasks gives each reducer thousands of segments of a few records. Merging them directly
+//! would need a reader for each segment, and several passes over the disk. Instead, a single reader decodes
+//! neighbouring segments into a batch, which is sorted stably and becomes one run.
 
 use std::sync::Arc;
 
@@ -14,16 +14,16 @@ use crate::mem::prefetch::{TOUCHED, touch_starts};
 use crate::mem::prefixed;
 use crate::sort::radix::{Prefixed, Sorter, prefix_of};
 
-/// Segments up to this length, in bytes, are small: a merge would hold all of such a segment in memory.
+/// Maximum size of a segment that is batched, in bytes. A merge would hold such a segment entirely in memory anyway.
 const SMALL: u64 = 64 << 10;
-/// Up to this many segments are merged as they are.
+/// If a task has at most this many segments, they are merged directly, without batching.
 const FEW: usize = 16;
 /// Maximum size of a batch, in bytes.
 const MAX_BYTES: u64 = 8 << 20;
 /// Bytes that a pair takes besides its key and value: its entry, and the sorter's two copies.
 const PAIR_BYTES: usize = 3 * size_of::<Entry>();
 
-/// A pair of a batch. Its value follows its key.
+/// The position of a pair in a batch's bytes. The value is stored right after the key.
 #[derive(Clone, Copy, Default)]
 struct Entry {
     prefix: u64,
@@ -41,7 +41,7 @@ impl Prefixed for Entry {
     }
 }
 
-/// Pairs in memory. Their entries are sorted once the batch is a run.
+/// Pairs in memory. The entries are sorted when the batch is turned into a run.
 #[derive(Default)]
 pub(crate) struct Batch {
     bytes: Vec<u8>,
@@ -69,7 +69,7 @@ impl Batch {
 /// Reads a sorted batch.
 pub(crate) struct Reader {
     batch: Arc<Batch>,
-    /// Number of entries that were read, and the last of them.
+    /// Number of entries read so far. `current` is the last of them.
     read: usize,
     current: Entry,
 }
@@ -124,7 +124,8 @@ pub(crate) struct Batcher<'r> {
 }
 
 impl<'r> Batcher<'r> {
-    /// Creates a batcher for `segments` segments. Runs may use `room` bytes of memory, and one batch a quarter of that.
+    /// Creates a batcher for `segments` segments. All runs together may use `room` bytes of memory, and a single batch
+    /// may use a quarter of that.
     pub(crate) fn new(runs: &'r Runs, segments: usize, room: u64) -> Self {
         let small = if segments > knob!(FEW, 0, 2) { knob!(SMALL, input / 64) } else { 0 };
         let full = MAX_BYTES.min(room / 4).max(4 << 10) as usize;

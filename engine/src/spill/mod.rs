@@ -1,7 +1,7 @@
 //! Sorted data on disk: spills of a job that is short of memory, and the map output of a cluster's job.
 //!
-//! [`segment`] is the format. `runs` keeps a job's segments in scratch space, [`merge`] reads many as one, and `reduce`
-//! spills tables and buffers, and reduces the merge.
+//! [`segment`] defines the file format. `runs` stores a job's sorted runs in scratch space, and [`merge`] merges them
+//! into one sorted sequence. `reduce` spills hash tables and sort buffers, and calls the reducer on the merged runs.
 
 pub(crate) mod batch;
 pub mod merge;

@@ -20,7 +20,7 @@ use crate::value::Value;
 /// Number of keys that `reduce_merge` reduces between two calls of its `check`.
 const UNCHECKED_KEYS: u64 = 16;
 
-/// Spills the tables of one span.
+/// Spills the hash tables of one span (a thread's range of input units) as sorted runs.
 pub(crate) struct TableSpill<'j, A> {
     pub(crate) runs: &'j Runs,
     pub(crate) parts: u32,
@@ -69,8 +69,8 @@ impl<A: App, M: Slots<Value = Stored<A>>> Spill<M> for TableSpill<'_, A> {
     }
 }
 
-/// Groups a table's entries by part. Needed once the table hashes with a secret seed, because a part is then not a
-/// range of slots.
+/// Groups a table's entries by part. Needed once the table hashes with a secret seed, because the keys of a part are
+/// then scattered over all slots.
 fn apart<A: App, S: Copy>(app: &A, table: &Table<S>, parts: u32) -> Vec<Vec<Item<S>>> {
     let mut apart = vec![Vec::new(); parts as usize];
     let mut inline = [0; INLINE];

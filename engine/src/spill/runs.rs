@@ -133,7 +133,8 @@ impl Runs {
         lock(&self.all).push(Run { order, pairs: Pairs::Batch(Arc::new(batch)) });
     }
 
-    /// Merges neighbouring runs until a merge of the rest takes at most `memory` bytes. Fails if the job is stopped.
+    /// Merges neighbouring runs until so few are left that the final merge needs at most `memory` bytes. Fails if the
+    /// job is stopped.
     pub(crate) fn reduce_to_fan_in(&self, memory: usize, stopped: &dyn Fn() -> bool) -> Result<(), Error> {
         let fan_in = (memory / OPEN_RUN).max(MIN_FAN_IN).min(knob!(FAN_IN, 2, 4));
         loop {
@@ -200,7 +201,7 @@ impl RunWriter<'_> {
             self.next_segment()?;
         }
         match &mut self.segment {
-            // Build the error only on failure: there are too many records to prepare it for each.
+            // Call `failed` only after a failure: it allocates a path, which is too slow to do for every record.
             Some(segment) => segment.push(key, value).map_err(|e| self.runs.failed()(e)),
             None => Ok(()),
         }

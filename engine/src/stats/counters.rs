@@ -9,14 +9,15 @@ use super::Counters;
 use crate::error::{Error, excerpt};
 use crate::sizes::{Size, grouped};
 
-/// Maximum counters of a job.
+/// Maximum number of counters in a job.
 pub const MAX_COUNTERS: usize = 5_000;
 /// Maximum length of a counter's name, in bytes.
 pub const MAX_NAME_BYTES: usize = 1 << 10;
 /// Maximum length of all names together, in bytes of JSON.
 pub const MAX_NAMES_BYTES: usize = 256 << 10;
 
-/// Adds to a counter. Keeps one counter and one character more than the bounds allow, which is enough to fail [`check`].
+/// Adds `n` to a counter. To bound memory, drops new counters and truncates names beyond the limits. It keeps one
+/// counter and one character too many, so that [`check`] still detects the excess.
 pub fn add(counters: &mut Counters, mut name: String, n: i64) {
     name.truncate(name.ceil_char_boundary(MAX_NAME_BYTES + 1));
     if counters.len() <= MAX_COUNTERS || counters.contains_key(&name) {
@@ -48,7 +49,7 @@ pub fn check(names: impl IntoIterator<Item = impl AsRef<str>>) -> Result<(), Err
     Ok(())
 }
 
-/// The most bytes that JSON needs for this byte of a string.
+/// Maximum size of this byte once it is escaped in a JSON string.
 fn bytes_in_json(byte: u8) -> usize {
     match byte {
         ..b' ' => 6,
@@ -57,7 +58,7 @@ fn bytes_in_json(byte: u8) -> usize {
     }
 }
 
-/// Converts counters to two's complement, the form that task results use.
+/// Reinterprets the signed counters as `u64` (two's complement), which is how task results store them.
 pub fn to_bits(counters: Counters) -> BTreeMap<String, u64> {
     cast(counters, i64::cast_unsigned)
 }
@@ -67,7 +68,8 @@ pub fn from_bits(counters: BTreeMap<String, u64>) -> Counters {
     cast(counters, u64::cast_signed)
 }
 
-/// Converts the values of a map. Avoids `collect`, which would compile a copy of the sort for each type.
+/// Converts the values of a map. Avoids `collect`, which sorts the entries and so would compile another copy of the
+/// sort for each type.
 fn cast<A, B>(counters: BTreeMap<String, A>, cast: fn(A) -> B) -> BTreeMap<String, B> {
     let mut all = BTreeMap::new();
     all.extend(counters.into_iter().map(|(name, n)| (name, cast(n))));

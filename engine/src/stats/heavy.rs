@@ -1,8 +1,8 @@
 //! Tracks the keys with the most values, which make one part slower than the others.
 //!
-//! Values are counted where a merge or gather reads them anyway. A key costs one comparison, and is copied only if it
-//! has more values than the lightest key that is kept. Keys arrive in ascending order, so that ties keep the first
-//! keys, no matter how a part is divided among threads.
+//! Values are counted while they are merged or gathered for the reducer, so no extra pass is needed. Each key costs one
+//! comparison, and is copied only if it has more values than the lightest key kept so far. Keys arrive in ascending
+//! order, so on a tie the smallest keys are kept, no matter how a part is divided among threads.
 
 /// Number of keys kept per part.
 pub const OF_A_PART: usize = 3;
@@ -24,7 +24,7 @@ pub struct HeavyKey {
 
 /// The keys with the most values so far.
 pub(crate) struct Heaviest {
-    /// At most [`OF_A_PART`], the heaviest first.
+    /// At most [`OF_A_PART`] keys, each with its number of values, heaviest first.
     kept: Vec<(u64, Vec<u8>)>,
     /// Only keys with more values than this are kept.
     bar: u64,
@@ -40,7 +40,7 @@ impl Default for Heaviest {
 }
 
 impl Heaviest {
-    /// Counts a key that the engine reduced, with its number of values.
+    /// Records the number of values of a key that the engine has reduced.
     #[inline(always)]
     pub(crate) fn see(&mut self, key: &[u8], values: u64) {
         if self.would_keep(values) {
@@ -54,8 +54,8 @@ impl Heaviest {
         values > self.bar && !self.said
     }
 
-    /// Counts a key that the app reports itself. `key` is called only if the key is kept. From then on, keys that the
-    /// engine counts are ignored.
+    /// Records the number of values of a key that the app reports itself. `key` is called only if the key is kept.
+    /// After the first call, `see` has no effect.
     #[inline]
     pub(crate) fn say<K: AsRef<[u8]>>(&mut self, key: impl FnOnce() -> K, values: u64) {
         self.said = true;

@@ -1,4 +1,4 @@
-//! What a job counts for its report: pairs, counters, bad records, and the keys with the most values.
+//! Statistics for a job's report: emitted pairs, counters, bad records, and the keys with the most values.
 
 pub mod counters;
 pub mod heavy;
@@ -11,7 +11,7 @@ use crate::format::chunk::Chunk;
 /// Counters of user code: sums by name.
 pub type Counters = BTreeMap<String, i64>;
 
-/// Number of emitted pairs, counters and bad records of `App::map`.
+/// Statistics of `App::map`: the number of emitted pairs, the counters and the bad records.
 #[derive(Default)]
 pub(crate) struct Tally {
     pub(crate) emitted: u64,
@@ -19,12 +19,12 @@ pub(crate) struct Tally {
     pub(crate) bad: Vec<Bad>,
 }
 
-/// A record that cannot be mapped.
+/// A bad record: an input record that the mapper could not process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bad {
     /// Its offset in the chunk, or in the input of user code.
     pub at: usize,
-    /// Why it cannot be mapped.
+    /// Why the mapper could not process it.
     pub reason: String,
     /// Its bytes.
     pub record: Vec<u8>,

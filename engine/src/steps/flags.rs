@@ -10,7 +10,7 @@ use super::Pass;
 const INPUT: &str = "job.named-input";
 const KEEP: &str = "job.keep-steps";
 
-// No documentation comments on these structs: clap would take them for the help of the app.
+// No documentation comments on these structs: clap would use them as the app's help text.
 
 #[derive(Clone, Debug, clap::Args)]
 #[expect(missing_docs, reason = "clap would print it")]
@@ -51,7 +51,7 @@ pub struct Request {
 }
 
 impl Request {
-    /// Reads the flags of any app. `has_unnamed`: the user has also given inputs without a name.
+    /// Reads the flags of any app. `has_unnamed` says whether the user has also given inputs without a name.
     ///
     /// # Errors
     /// Fails if only some inputs have a name.

@@ -1,5 +1,6 @@
-//! Runs the steps of a job on this machine. Datasets of native code stay in a [`MemoryDataset`] while they fit. The others are
-//! files in a temporary folder. They are never synced, so they stay in the system's cache while it has room.
+//! Runs the steps of a job on this machine. Datasets that native code writes stay in a [`MemoryDataset`] as long as
+//! they fit. Other datasets are files in a temporary folder. These files are never synced, so they stay in the page
+//! cache as long as it has room.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -42,7 +43,8 @@ pub struct LocalJob<'j> {
 }
 
 impl LocalJob<'_> {
-    /// Runs all steps. The report has the output of the last pass, and the sums of all passes.
+    /// Runs all steps. The report describes the output of the last pass. Its other statistics are summed over all
+    /// passes.
     ///
     /// # Errors
     /// Returns the first error. Errors of user code name their step.
@@ -81,7 +83,7 @@ impl LocalJob<'_> {
         Ok(Report { counters: progress.counters, steps: progress.steps, ..passes.report })
     }
 
-    /// Finds the mistakes that would otherwise show only after some steps have run.
+    /// Checks up front for mistakes that would otherwise fail the job only after some steps have run.
     fn check(&self, target: &Target) -> Result<(), Error> {
         let graph = &self.steps.graph;
         for (input, files) in graph.inputs.iter().zip(&self.inputs) {
@@ -114,11 +116,11 @@ impl LocalJob<'_> {
 /// Runs passes as local jobs.
 struct Passes<'p> {
     job: &'p LocalJob<'p>,
-    /// Holds the datasets.
+    /// The temporary folder for the datasets.
     folder: &'p Path,
     /// The parts of the datasets that were written to a [`MemoryDataset`], by name.
     held: BTreeMap<String, Vec<Input>>,
-    /// The bad records that the passes have skipped, a line each.
+    /// The bad records that the passes have skipped, one per line.
     bad: Vec<u8>,
     /// The job's output, until the last pass takes it.
     target: Option<Target>,
@@ -169,7 +171,7 @@ impl Passes<'_> {
         Ok(report)
     }
 
-    /// Runs the job of a pass. The job's output also gets the bad records of the passes before.
+    /// Runs the job of a pass. For the last pass, also adds the bad records of earlier passes to the output.
     fn run_job(&self, job: &dyn Job, inputs: Vec<Input>, options: &Options, target: Target) -> Result<Report, Error> {
         let run = |target| job.run(self.job.app, inputs, options, target, self.context);
         match target {
@@ -206,7 +208,8 @@ impl Passes<'_> {
     fn run(&mut self, call: &Call) -> Result<Outcome, Error> {
         self.context.observer.step(&call.label);
         let done = self.pass(call).map_err(|e| match e {
-            // These steps are not the user's, so do not name them in errors.
+            // The engine added these steps itself, so their names would mean nothing to the user. Leave them out of
+            // errors.
             e if call.pass.is_whole_job() || call.pass.converts() => e,
             Error::Code(mut failed) => {
                 failed.task = format!("{}: {}", call.label, failed.task);
@@ -227,7 +230,7 @@ impl Passes<'_> {
         all.bad_records += done.bad_records;
         all.spilled_runs += done.spilled_runs;
         all.spilled_bytes += done.spilled_bytes;
-        // The last pass writes the output.
+        // Overwrite instead of adding, because only the last pass writes the job's output.
         (all.output_records, all.output_bytes) = (done.output_records, done.output_bytes);
         all.parts = done.parts;
         if !call.pass.converts() {

@@ -1,5 +1,5 @@
-//! The [`Job`] of a pass that looks up keys in a dataset. The parts of that dataset are among its inputs. They are loaded
-//! here, and only the other inputs are mapped.
+//! The [`Job`] of a pass that looks up keys in a dataset. The job's inputs include the parts of that dataset. These
+//! parts are loaded into a lookup table, and only the other inputs are mapped.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -27,7 +27,7 @@ pub struct LookupJob {
     /// The same job with an empty table, used for planning and reducing.
     unloaded: Box<dyn Job>,
     load: Load,
-    /// The job that all map tasks of a worker share.
+    /// The job with its table loaded. All map tasks on a worker share it.
     loaded: OnceLock<Box<dyn Job>>,
 }
 
@@ -41,7 +41,8 @@ impl LookupJob {
         self.pass.dataset_of(part) == Some(self.dataset)
     }
 
-    /// Loads the table from the dataset's parts, each a name and its content, and builds the job over it.
+    /// Loads the table from the dataset's parts, each given as its name and content. Returns the job that uses the
+    /// table.
     fn load(
         &self,
         parts: impl Iterator<Item = (String, io::Result<Arc<dyn Mapping>>)>,
@@ -55,7 +56,7 @@ impl LookupJob {
             .ok_or_else(|| Error::Open { name: "the pairs to look up".into(), source: io::Error::other(DAMAGED) })
     }
 
-    /// The job with its table, and the inputs that it maps.
+    /// Loads the table. Returns the job that uses it, and the remaining inputs, which the job maps.
     fn for_inputs(
         &self,
         inputs: Vec<Input>,
@@ -67,7 +68,7 @@ impl LookupJob {
         Ok((self.load(parts, options, context)?, inputs))
     }
 
-    /// The job with its table, and the ranges that a task maps.
+    /// Loads the table, unless it is already loaded. Returns the job that uses it, and the ranges that the task maps.
     fn for_task(
         &self,
         task: MapTask<'_>,

@@ -1,5 +1,5 @@
-//! The bytes that a map task needs from a remote object: the first bytes, which determine how the object is read, and
-//! the records or row groups that begin in the task's range.
+//! Determines which bytes a map task needs from a remote object: the first bytes, which determine how the object is
+//! read, and the records or row groups that begin in the task's range.
 //!
 //! The engine never waits for the network. Reading bytes that have not been fetched fails; the worker then fetches them
 //! and restarts the task. So this module requests all bytes before the task maps its first record.
@@ -17,11 +17,12 @@ use crate::row::ReadAt;
 use crate::row::parquet::Reader;
 use crate::scratch::{Mapping as _, Slice};
 
-/// Bytes on each side of a range's boundary that are searched first for the start of a record. Each further search
-/// covers 16 times as many.
+/// To find the record boundary near an end of a range, this many bytes on each side are searched first. Each further
+/// search covers 16 times as many.
 const MARGIN: u64 = 4 << 10;
-/// Like [`MARGIN`], for CSV. The first margin is slightly larger than the CSV reader's first scan for a row. The second
-/// is slightly larger than its longest scan, which a file without quotes needs.
+/// Like [`MARGIN`], for CSV. The first margin is slightly larger than the distance that the CSV reader scans at first
+/// to find the start of a row. The second is slightly larger than the maximum distance, which it must scan in a file
+/// without quotes.
 const CSV_MARGINS: [u64; 2] = [68 << 10, LONGEST_CELL as u64 + MARGIN];
 /// Column chunks of Parquet that are at most this many bytes apart are fetched as one range.
 const MAX_GAP: u64 = 16 << 10;
@@ -50,11 +51,11 @@ pub(super) struct Excerpt {
     pub(super) offset: u64,
     /// The first bytes of the object. For CSV they include the header.
     pub(super) start: Slice,
-    /// The format [of](Format::of) the object.
+    /// The object's format, as [`Format::of`] detects it from the first bytes.
     pub(super) format: Format,
 }
 
-/// An object of `len` bytes.
+/// A remote object of `len` bytes.
 pub(super) struct Remote {
     pub(super) ranges: Arc<dyn Ranges>,
     pub(super) len: u64,

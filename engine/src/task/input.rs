@@ -1,6 +1,6 @@
-//! The input of one map task: ranges of mapped objects or their `excerpt`s, divided into numbered units. Compressed objects
-//! are decompressed on the thread that maps their records. As in a local job, the first bytes show whether an object is
-//! compressed.
+//! The input of one map task, divided into numbered units. It consists of byte ranges of objects, which are either
+//! memory-mapped whole or fetched in part (`excerpt`). Compressed objects are decompressed on the thread that maps
+//! their records. As in a local job, the first bytes show whether an object is compressed.
 
 use std::collections::HashMap;
 use std::io::{self, BufReader, Read};
@@ -48,7 +48,8 @@ pub(crate) struct TaskInput<'t> {
 enum Partial {
     Records(Excerpt),
     Parquet,
-    /// The object must be read from its start, so the task whose range begins at 0 reads all of it.
+    /// Nothing was fetched. The object can only be read from its start, so the task whose range begins at 0 reads all
+    /// of it.
     Nothing,
 }
 
@@ -210,8 +211,8 @@ impl<'t> TaskInput<'t> {
         }
         let all = self.bytes(object, &*mapping);
         if access == Access::Stream {
-            // The range that begins at 0 reads all records. The object may have other ranges, if the planner did not
-            // know that it is a stream and split it. These read nothing.
+            // The range that begins at 0 reads all records. If the planner did not know that the object is a stream, it
+            // may have split the object. The other ranges then read nothing.
             let read = if start == 0 { self.reading.load(self.named(object), all, visit)? } else { 0 };
             self.check(object, &*mapping)?;
             return Ok(read);
@@ -292,7 +293,7 @@ struct Text<'t> {
     offset: u64,
     /// The start of the object, for [`ReadOptions::give`].
     start: &'t [u8],
-    /// The format [of](Format::of) the object.
+    /// The object's format, as [`Format::of`] detects it from the first bytes.
     format: Format,
 }
 
@@ -394,8 +395,8 @@ impl Sampled for TaskInput<'_> {
             let buf = &mut buf[..most];
             match (excerpt, &remote) {
                 _ if most == 0 => Ok(0),
-                // A map task requests no extra bytes for its sample. Reads outside of the excerpt look like the end of
-                // the object.
+                // A map task samples only the bytes that it has fetched anyway. A read outside of the excerpt returns
+                // 0, as at the end of the object.
                 (Some(of), _) => match at.checked_sub(of.offset) {
                     Some(within) => of.bytes.bytes().get(within as usize..).unwrap_or_default().read(buf),
                     None => of.start.bytes().get(at as usize..).unwrap_or_default().read(buf),

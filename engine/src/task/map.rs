@@ -58,12 +58,13 @@ pub struct MapOutput {
     /// The segment of each part in the task's file.
     pub segments: Vec<SegmentEntry>,
     /// Digest of the whole result: segments and bad records. Every run of the task gives the same digest, provided that
-    /// the app's `combine` absorbs the same values however the input is cut. This holds for an app that compares
-    /// neighbouring values, but not for an app that counts them. If digests differ, reducers start again.
+    /// the app's `combine` merges the same values however the input is cut into chunks. That holds if `combine` decides
+    /// by comparing neighbouring values, but not if it decides by how many it has merged. If a rerun gives a different
+    /// digest, the reduce tasks are restarted.
     pub digest: Digest,
-    /// Digest of the task's file without bad records.
+    /// Digest of the task's file of segments. Does not cover the bad records.
     pub file_digest: Digest,
-    /// The app's counters, in two's complement.
+    /// The app's counters: signed values, cast to `u64`.
     pub counters: BTreeMap<String, u64>,
     /// Pairs emitted.
     pub emitted: u64,
@@ -101,7 +102,8 @@ pub(crate) fn map(
     )?;
     input.find_excerpts()?;
     let run = Pipeline::new(app, options, context, &input, task.parts, scratch.clone()).of_map_task(task.splitters);
-    // An app with few keys writes tiny segments compared to its input, so LZ4 would cost more than it saves.
+    // An app with few keys writes tiny segments compared to its input, so compressing them would cost more than it
+    // saves.
     let compresses = options.compress_segments && !app.folds_to_few_keys();
     write_segments(task, compresses, scratch, |store| run.run(store))
 }
@@ -120,7 +122,8 @@ pub(crate) fn write_segments(
         let bad = write_bad(task.file, &bad, report.bad_records, &**scratch)?;
         let mut all = Digester::default();
         all.update(&file_digest.0);
-        // The lengths of segments are part of the result, as they mark the borders.
+        // Include the length of each segment, because the file's digest does not show where one segment ends and the
+        // next begins.
         segments.iter().for_each(|s| all.update(&s.len.to_le_bytes()));
         bad.iter().for_each(|bad| all.update(&bad.digest.0));
         Ok(MapOutput {

@@ -1,10 +1,11 @@
-//! Single tasks of a cluster's job, for workers to run: the data plane of [`local`](crate::job::Job::run), divided into
-//! tasks that exchange data only as objects, scratch files and digests.
+//! The tasks that workers run for a cluster's job. They do the same work as a [local run](crate::job::Job::run), but
+//! exchange data only as objects, scratch files and digests.
 //!
 //! [`plan`] divides a listing of objects into map tasks. `survey` samples the input of a sorting job to find where its
 //! parts begin. `map` writes one scratch file with a segment for each part, and `reduce` merges a part's segments from
-//! all map tasks. A map task is a local job whose reduce step writes its pairs (`crate::reduce`) into segments
-//! (`segment_file`) instead of parts; a reduce task is the last step of a local job that spilled.
+//! all map tasks. A map task runs like a local job, except that its reduce step only combines pairs (`crate::reduce`),
+//! and writes them to segments (`segment_file`) instead of parts. A reduce task runs like the final merge of a local
+//! job that has spilled.
 //!
 //! `control` assigns tasks to workers, and `node` moves segments between them. Nothing here reads a clock, and all
 //! threads come from [`Exec`](crate::exec::Exec).
@@ -49,7 +50,7 @@ pub struct TaskInfo<'t> {
     pub maps: u32,
     /// Number of parts that are reduced; 0 if the job only maps.
     pub reduces: u32,
-    /// Keep the input of a failed attempt, with a command that repeats the attempt, for debugging.
+    /// Whether to save the input of a failed attempt for debugging, together with a command that repeats the attempt.
     pub keep: bool,
 }
 
@@ -60,12 +61,13 @@ fn removing_on_failure<T>(
     run: impl FnOnce() -> Result<T, Error>,
 ) -> Result<T, Error> {
     run().inspect_err(|_| {
-        // The first error is the one to report. Files that cannot be removed here are removed with the job.
+        // Ignore errors here, so that the task's own error is reported. Files that cannot be removed here are removed
+        // with the job.
         files.iter().for_each(|file| drop(scratch.remove(file)));
     })
 }
 
-/// Access to the objects in a job's listing, by their numbers in it.
+/// Access to a job's input objects, by their index in the job's listing.
 pub trait Objects: Sync {
     /// The bytes of a whole object.
     ///
@@ -80,7 +82,8 @@ pub trait Objects: Sync {
         None
     }
 
-    /// Reads bytes of an object from `offset` on; 0 at its end. For samples, which do not need the whole object.
+    /// Reads from an object at `offset`, and returns the number of bytes read: 0 at its end. Used for sampling, which
+    /// does not need the whole object.
     ///
     /// # Errors
     /// Fails if the bytes cannot be read.
@@ -94,8 +97,8 @@ pub trait Objects: Sync {
     }
 }
 
-/// Encodes the manifest `_SUCCESS`. It equals the manifest of a local job, plus the job's id. `counters` are in
-/// two's complement.
+/// Encodes the manifest `_SUCCESS`. It is the manifest that a local job would write, plus the job's id. `counters`
+/// holds signed values, cast to `u64`.
 ///
 /// # Errors
 /// Fails if encoding fails, which is not expected to happen.

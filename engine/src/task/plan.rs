@@ -1,5 +1,5 @@
-//! Divides a listing of objects into map tasks, and chooses the number of parts. Pure: every master gets the same plan.
-//! The borders of a sorting job's parts are left to `survey`.
+//! Divides a listing of objects into map tasks, and chooses the number of parts. Planning is deterministic and does no
+//! I/O, so every master computes the same plan. The part boundaries of a sorting job are chosen later, by `survey`.
 
 use std::path::Path;
 
@@ -15,11 +15,12 @@ use crate::pipeline::{self, AnyApp};
 
 /// Default bytes of input per map task.
 pub const TASK_BYTES: u64 = 64 << 20;
-/// Maximum number of map tasks of a job. For a larger input each task gets more.
+/// Maximum number of map tasks of a job. If the input would need more tasks, each task gets more input instead.
 pub const MAX_TASKS: u64 = 20_000;
 /// Maximum number of ranges of one task. Bounds the size of the message from master to worker.
 pub const MAX_RANGES: usize = 4096;
-/// When small files share tasks, at least this many map tasks remain, so that slow code still runs on many slots.
+/// When small files are grouped into shared tasks, at least this many map tasks are kept, so that slow code still runs
+/// on many slots.
 const MIN_SHARED_TASKS: usize = 256;
 
 fn max_tasks() -> u64 {
@@ -41,7 +42,7 @@ pub struct Object {
 }
 
 impl Object {
-    /// An object whose first bytes are not known.
+    /// Creates an object whose first bytes have not been examined.
     pub fn new(name: impl Into<String>, len: u64) -> Self {
         Self { name: name.into(), len, stream: None }
     }
@@ -58,7 +59,7 @@ impl Object {
         self.stream.unwrap_or_else(|| self.compression().is_some())
     }
 
-    /// The codec of the name's extension.
+    /// The codec that the file extension implies.
     pub fn compression(&self) -> Option<Compression> {
         Compression::of(Path::new(&self.name))
     }
@@ -100,13 +101,13 @@ pub struct TaskPlan {
     pub bytes: u64,
     /// Whether parts are ranges of keys that a survey must find before the first map task runs.
     pub survey: bool,
-    /// Whether each task is one whole object, and [`TaskPlan::share_tasks`] may join them.
+    /// Whether each task is one whole object, so that [`TaskPlan::share_tasks`] may merge tasks.
     pub(crate) shareable: bool,
 }
 
 impl TaskPlan {
-    /// Lets small files of user code share tasks of up to `target` bytes, if the job allows it. The code still maps each
-    /// file on its own, so the output is the same.
+    /// Merges the tasks of small files into tasks of up to `target` bytes, if this is a job of user code that allows
+    /// it. The code still maps each file separately, so the output is the same.
     ///
     /// Use this only if the workers run the same build as the planner: earlier releases would pass all files of a task
     /// to one mapper.
@@ -146,7 +147,7 @@ impl TaskPlan {
     }
 }
 
-/// Checks the number of map tasks of a job in which each writes a part.
+/// Checks that a map-only job, which writes one part per task, does not exceed the limit on parts.
 pub(crate) fn check_parts_of_maps(tasks: usize) -> Result<(), Error> {
     match tasks > MAX_PARTS as usize {
         true => Err(Error::Usage(format!(
@@ -204,12 +205,13 @@ pub(crate) fn plan_splits(
     let target = target.max(bytes.div_ceil(max_tasks()));
     let chunk = options.chunk as u64;
     let together = if combines { divide(objects, format, chunk, target) } else { Vec::new() };
-    // `together` has no ranges for empty inputs, so it is empty if all inputs are.
+    // `divide` skips empty inputs, so `together` is also empty if all inputs are. The fallback then gives each input a
+    // task.
     let tasks = if together.is_empty() { divide_each(objects, format, chunk, target) } else { together };
     Ok(TaskPlan { format, parts, tasks, bytes, survey: false, shareable: false })
 }
 
-/// Divides each object on its own. An empty one gets a task too.
+/// Divides each object into tasks separately. An empty object gets a task too.
 fn divide_each(objects: &[Object], format: Format, chunk: u64, target: u64) -> Vec<Vec<Range>> {
     let mut tasks = Vec::new();
     for (number, object) in (0..).zip(objects) {
@@ -235,8 +237,8 @@ pub fn divide(objects: &[Object], format: Format, chunk: u64, target: u64) -> Ve
     // Bytes that still fit into the last task.
     let mut room = 0;
     for (number, object) in objects.iter().enumerate() {
-        // A dataset's first bytes may be mistaken for text that must be read from its start, so trust only its
-        // extension.
+        // A dataset's binary content can be misdetected as text in another encoding, which could not be split. So for
+        // datasets, use only the file extension.
         let is_stream = if format == records::FORMAT { object.compression().is_some() } else { object.is_stream() };
         let splits = format != Format::Whole && !is_stream;
         // Skip empty files. An empty compressed file is invalid, so it gets a task, which reports the error.
@@ -264,8 +266,8 @@ pub fn divide(objects: &[Object], format: Format, chunk: u64, target: u64) -> Ve
             }
         }
     }
-    // Give each range of a dataset its own task, unless the ranges are small or too many. The worker that wrote a part
-    // has a copy of it, but a task over two parts would have to fetch one.
+    // Give each range of a dataset its own task, unless the ranges are small or too many. A task with one part can run
+    // on the worker that wrote and cached that part, whereas a task with two parts would have to fetch one of them.
     let ranges = tasks.iter().map(Vec::len).sum::<usize>() as u64;
     if format == records::FORMAT && ranges <= MAX_PARTS.into() && total / ranges.max(1) >= target / 8 {
         return tasks.into_iter().flatten().map(|range| vec![range]).collect();

@@ -32,7 +32,8 @@ use crate::spill::runs::Bytes;
 use crate::spill::segment::FOOTER_LEN;
 use crate::stats::heavy::HeavyKey;
 
-/// Streamed segments and batches of small segments may together use 1/4 of the memory. The rest go to scratch.
+/// Streamed segments and batches of small segments may together use `1 / IN_MEMORY` of the job's memory. Any excess
+/// goes to scratch.
 const IN_MEMORY: u64 = 4;
 /// Size of the copy buffer in bytes.
 const COPY: usize = 256 << 10;
@@ -45,7 +46,7 @@ pub struct Segment {
     pub name: String,
     /// Its bytes.
     pub bytes: SegmentBytes,
-    /// Their digest, if known. Streamed bytes must match it.
+    /// The digest of its bytes, if known. Streamed bytes must match it.
     pub digest: Option<Digest>,
 }
 
@@ -101,9 +102,10 @@ pub struct PartOutput {
     pub input_bytes: u64,
     /// The keys with the most values, most first. Only for a reduce task.
     pub heaviest: Vec<HeavyKey>,
-    /// Counters of user code, in two's complement.
+    /// Counters of user code: signed values, cast to `u64`.
     pub counters: BTreeMap<String, u64>,
-    /// Files that user code added to the job's output. A map task lists its bad records in one named [`BAD_RECORDS`].
+    /// Files that user code added to the job's output. A map task lists its bad records in a side file named
+    /// [`BAD_RECORDS`].
     pub side_files: Vec<SideFile>,
 }
 
@@ -197,7 +199,8 @@ pub(crate) fn merge(
     Ok(Report { input_bytes, ..report })
 }
 
-/// Makes a segment readable at any offset, and fetches it if it is a stream; `None` if it is empty.
+/// Prepares a segment for reads at any offset. A stream is first copied to memory or to scratch. `None` if the segment
+/// is empty.
 fn fetched(segment: Segment, room: &mut u64, scratch: &dyn Scratch) -> Result<Option<(Bytes, u64, String)>, Error> {
     let Segment { name, bytes, digest } = segment;
     let (bytes, len): (Bytes, u64) = match bytes {
@@ -231,7 +234,8 @@ fn fetched(segment: Segment, room: &mut u64, scratch: &dyn Scratch) -> Result<Op
             (bytes, len)
         }
     };
-    // A segment without records is only a footer. A shorter one is rejected when it is read.
+    // An empty segment consists of just a footer. Anything shorter is damaged, and is passed on so that the reader
+    // rejects it.
     Ok((len != FOOTER_LEN as u64).then_some((bytes, len, name)))
 }
 
@@ -243,7 +247,7 @@ struct Fetch<'f> {
 }
 
 impl Fetch<'_> {
-    /// Copies up to `len` bytes, fewer if the stream ends before. Returns their number.
+    /// Copies `len` bytes, or fewer if the stream ends early. Returns the number of bytes copied.
     fn copy(self, to: &mut dyn Write, digester: &mut Digester, scratch: &dyn Scratch) -> Result<u64, Error> {
         let mut buffer = vec![0; COPY.min(usize::try_from(self.len).unwrap_or(COPY))];
         let mut done = 0;
@@ -285,7 +289,7 @@ impl Store for PartFile {
     }
 }
 
-/// An input source with names only, as a reduce task maps nothing.
+/// An input source that has no data and only supplies the names of the inputs, because a reduce task maps nothing.
 struct Names<'n> {
     names: &'n [String],
     format: Format,

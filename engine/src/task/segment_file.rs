@@ -33,7 +33,7 @@ const WRITTEN: usize = 256 << 10;
 /// A scratch file whose digest is computed while it is written.
 pub(super) type File = Digesting<Box<dyn Write + Send>>;
 
-/// The file while it is written.
+/// A map task's output file, while it is being written.
 pub(super) struct SegmentFile {
     file: Arc<InOrder<BufWriter<File>>>,
     /// Name for errors.
@@ -77,11 +77,11 @@ impl Store for SegmentFile {
     }
 }
 
-/// Encodes the framed pairs of one part as a segment.
+/// A sink that encodes one part's length-prefixed pairs as a segment.
 struct Pairs<'f> {
     file: &'f SegmentFile,
     part: usize,
-    /// Created with the first pair, as there may be 10,000 parts.
+    /// Created lazily, at the first pair, to save memory: there may be 10,000 parts.
     segment: Option<Box<Segment>>,
 }
 

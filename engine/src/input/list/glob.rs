@@ -22,7 +22,8 @@ pub(super) struct Glob {
     /// entered if `deep`, otherwise none.
     levels: Vec<GlobMatcher>,
     deep: bool,
-    /// Whether a name in the pattern begins with a literal `.` or `_`, so that such names are not hidden.
+    /// Whether a component of the pattern begins with a literal `.` (or `_`, for `underscores`). If so, the pattern can
+    /// match hidden names that begin with that character.
     dots: bool,
     underscores: bool,
 }
@@ -55,8 +56,8 @@ impl Glob {
     pub(super) fn list(&self, hidden: Hidden, listing: &mut Listing) -> Result<(), Error> {
         let mut walk = Walk::new(hidden, listing);
         let (mut folders, mut links) = (vec![(self.root.clone(), 0)], BTreeSet::new());
-        // Links can lead to a folder by many paths. Search it once for each level of the pattern, and by a path without
-        // links if there is one.
+        // Symbolic links can make a folder reachable by many paths. Search each folder only once per level of the
+        // pattern, and prefer a path without links.
         let mut searched = HashSet::new();
         while let Some((folder, level)) = folders.pop().or_else(|| links.pop_first()) {
             if let Ok(found) = walk::lookup(&folder)
@@ -88,7 +89,7 @@ impl Glob {
         }
     }
 
-    /// Adds the entry if it matches, with all files below it. Returns a folder that does not match itself but may
+    /// If the entry matches, adds it and all files below it. Otherwise returns its path if it is a folder that may
     /// contain matches.
     fn visit(
         &self,
@@ -110,7 +111,7 @@ impl Glob {
         Ok((self.enters(&name, level) && walk::is_folder(&path, entry)).then_some(path))
     }
 
-    /// Whether a name in the pattern begins with the same literal `.` or `_` as this hidden name.
+    /// Whether a component of the pattern begins with the same literal `.` or `_` as this hidden name.
     fn spells_out(&self, name: &OsStr) -> bool {
         if name.as_bytes().starts_with(b".") { self.dots } else { self.underscores }
     }
@@ -139,14 +140,14 @@ fn cut(spec: &OsStr) -> (&OsStr, &OsStr) {
     (OsStr::from_bytes(root), OsStr::from_bytes(pattern))
 }
 
-/// The pattern without empty components, which no path has.
+/// Removes empty components from the pattern, such as the one in `a//b`, because they would never match.
 fn single_slashes(pattern: &str) -> String {
     let components: Vec<&str> = pattern.split('/').filter(|c| !c.is_empty()).collect();
     components.join("/")
 }
 
-/// The patterns of the folders above a match, one per level, and whether matches may lie at any depth below them. That
-/// is the case after a `**`, and where a brace or bracket spans a slash.
+/// Returns the pattern's folder components, one per level, and whether matches may lie at any depth below them. Any
+/// depth is possible after a `**`, and where braces or brackets enclose a slash.
 fn folder_patterns(pattern: &str) -> (Vec<&str>, bool) {
     let mut levels = Vec::new();
     let mut components = pattern.split('/').peekable();
@@ -168,7 +169,7 @@ fn is_balanced(component: &str) -> bool {
     count('{') == count('}') && count('[') == count(']') && !component.contains('\\')
 }
 
-/// Whether a name in the pattern begins with `first`, also as a choice within braces.
+/// Whether a component of the pattern, or an alternative within braces, begins with the byte `first`.
 fn spells_out(pattern: &str, first: u8) -> bool {
     let before = std::iter::once(b'/').chain(pattern.bytes());
     before.zip(pattern.bytes()).any(|(before, byte)| byte == first && b"/{,".contains(&before))

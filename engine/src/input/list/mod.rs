@@ -30,7 +30,7 @@ use crate::scratch::{Mapping, map_file};
 use glob::Glob;
 pub use remote::{ReadRemote, Remote};
 
-/// Standard input on the command line. Also its path when inputs are sorted.
+/// The spec that means standard input. It is also used as the path of standard input when inputs are sorted.
 const STDIN: &str = "-";
 /// Name of standard input in messages and results.
 pub const STDIN_NAME: &str = "standard input";
@@ -110,7 +110,7 @@ impl Input {
         input
     }
 
-    /// Reads a file or a remote input from its start, as it is stored.
+    /// Reads a file or a remote input from its start, without decompressing it.
     ///
     /// # Errors
     /// Fails if the file cannot be opened.
@@ -191,7 +191,8 @@ fn spelt_out(path: &[u8]) -> String {
     out
 }
 
-/// The names that are skipped below a folder, and that a wildcard does not match.
+/// The rule for which names are hidden. Hidden names are skipped when a folder is listed, and wildcards do not match
+/// them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Hidden {
     /// Names that begin with `.` or `_`, as in Hadoop's `FileInputFormat`. As in Spark, partitions such as `_batch=7`
@@ -208,13 +209,13 @@ impl Hidden {
         if name.starts_with("raw-files-") { Self::Shell } else { Self::Hadoop }
     }
 
-    /// Whether it hides a file or a folder with this name.
+    /// Whether this rule hides a file or folder called `name`.
     pub fn hides(self, name: &[u8]) -> bool {
         name.starts_with(b".") || (self == Self::Hadoop && name.starts_with(b"_") && !name.contains(&b'='))
     }
 }
 
-/// The inputs of a job, and findings that the user may want to know.
+/// The inputs of a job, and details of the listing that the user may want to know about.
 #[derive(Debug, Default)]
 pub struct Listing {
     /// The inputs, in order.
@@ -223,12 +224,13 @@ pub struct Listing {
     pub hidden: u64,
     /// Symbolic links that were skipped, because their targets are already listed.
     pub repeated: Vec<PathBuf>,
-    /// Outputs of earlier jobs below a named folder. They are read as input like any other folder.
+    /// Outputs of earlier jobs that were found inside a folder that the user named. They are read as input like any
+    /// other folder.
     pub outputs: Vec<PathBuf>,
 }
 
 impl Listing {
-    /// Appends the inputs and findings of another listing.
+    /// Appends the contents of another listing.
     pub fn extend(&mut self, more: Self) {
         self.inputs.extend(more.inputs);
         self.hidden += more.hidden;
@@ -242,15 +244,15 @@ impl Listing {
 /// A spec is one of
 ///
 /// - `-`, standard input, at most once;
-/// - a path that exists: a regular file, a FIFO or device, which is read as a stream, or a
-///   folder, which stands for all files below it. Entries below it whose names begin
-///   with `_` or `.` are skipped, such as the `_SUCCESS` of an earlier job;
-/// - else a glob: `*` and `?` (which do not match `/`), `[a-z]`, `[!a-z]`, `{a,b}`, and `**` for any
-///   number of folders. As in a shell, a matching folder stands for all files below it. Names that
-///   begin with `_` or `.` match only if the pattern spells out this first character.
+/// - a path that exists: a regular file, a FIFO or device, which is read as a stream, or a folder, which expands to all
+///   files below it. Entries below it whose names begin with `_` or `.` are skipped, such as the `_SUCCESS` of an
+///   earlier job;
+/// - else a glob: `*` and `?` (which do not match `/`), `[a-z]`, `[!a-z]`, `{a,b}`, and `**` for any number of folders.
+///   As in a shell, a matching folder expands to all files below it. Names that begin with `_` or `.` match only if the
+///   pattern spells out this first character.
 ///
-/// Symbolic links are followed, unless the same spec lists their target without them. A spec lists each input once. An
-/// input that several specs name is listed, and read, once for each of them. Paths need not be UTF-8. For a
+/// Symbolic links are followed, unless the same spec also reaches their target without a link. A spec lists each input
+/// once. An input that several specs name is listed, and read, once for each of them. Paths need not be UTF-8. For a
 /// [table](crate::output::table), only the parts of one committed version are listed.
 ///
 /// # Errors
@@ -270,7 +272,7 @@ pub fn listing(specs: &[OsString]) -> Result<Listing, Error> {
     listing_without(specs, Hidden::Hadoop)
 }
 
-/// Like [`listing`], with this rule for hidden names.
+/// Like [`listing`], but `hidden` decides which names are skipped.
 ///
 /// # Errors
 ///
@@ -335,7 +337,7 @@ fn list_spec(spec: &OsStr, hidden: Hidden, inputs: &mut Listing) -> Result<(), E
                 None => Err(Error::Missing { path: path.into() }),
             }
         }
-        // The file system may reject a pattern as a name, for example because it is too long.
+        // A valid glob can be an invalid file name, for example because it is too long.
         Err(error) if error.kind() == io::ErrorKind::InvalidFilename => match Glob::new(spec)? {
             Some(glob) => glob.list(hidden, inputs),
             None => Err(metadata_error(path, error)),

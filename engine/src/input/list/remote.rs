@@ -9,14 +9,14 @@ use crate::input::sample::Sequential;
 
 /// Reads the bytes of a remote input. Calls block, and come from many threads.
 pub trait ReadRemote: Send + Sync {
-    /// Reads bytes from `offset` on, and returns their number: 0 only at the end. The caller reads the bytes after them
-    /// next, so an implementation may prefetch those.
+    /// Reads at `offset`, and returns the number of bytes read: 0 only at the end. The caller reads sequentially, so an
+    /// implementation may prefetch the following bytes.
     ///
     /// # Errors
     /// Fails if the bytes cannot be read.
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize>;
 
-    /// Like [`ReadRemote::read_at`], but the caller does not read the bytes after them next.
+    /// Like [`ReadRemote::read_at`], but for an isolated read, after which prefetching would be wasted.
     ///
     /// # Errors
     /// Fails if the bytes cannot be read.

@@ -19,7 +19,7 @@ pub(super) fn committed(spec: &Path, list: impl Fn() -> Result<Listing, Error>) 
     let mut before: Option<Tables> = None;
     for n in 1..=TRIES {
         let mut listing = match list() {
-            // A writer may have deleted a replaced part.
+            // A concurrent commit may have replaced and deleted a part during the listing, so retry.
             Err(Error::Metadata { source, .. } | Error::Folder { source, .. })
                 if source.kind() == io::ErrorKind::NotFound && n < TRIES =>
             {
@@ -31,7 +31,9 @@ pub(super) fn committed(spec: &Path, list: impl Fn() -> Result<Listing, Error>) 
             return Ok(listing);
         }
         let (now, places) = Tables::of(&listing.inputs);
-        // A listing is sure to contain each part that was committed before it began, and not replaced before it ended.
+        // Choose manifests whose parts are all in the listing. The manifests read before this attempt qualify if none
+        // of their parts has been replaced since, because a listing finds every part that exists from its start to its
+        // end. The current manifests qualify if all their parts were found. Otherwise list again.
         let tables = match before.take().filter(|before| before.are_within(&now)) {
             Some(before) => before,
             None if now.are_complete(&places) => now,

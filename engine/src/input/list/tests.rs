@@ -147,7 +147,7 @@ fn length_codec_and_source_are_listed() {
     let inputs = list_in(&root, &["y.gz", "x.txt", "z.gz"]).unwrap();
     let facts = |i: &Input| (i.len, i.compression, i.source.clone(), i.is_splittable());
     assert_eq!(facts(&inputs[0]), (5, None, Source::File, true));
-    // Text, although the extension names a codec.
+    // `y.gz` holds plain text, so it is listed as uncompressed despite its extension.
     assert_eq!(facts(&inputs[1]), (4, None, Source::File, true));
     assert_eq!(facts(&inputs[2]), (4, Some(Compression::Gzip), Source::File, false));
     assert_eq!(inputs[0].name(), inputs[0].path.to_str().unwrap());
@@ -166,7 +166,7 @@ fn standard_input_sorts_as_a_dash_and_is_named_once() {
 
 #[test]
 fn relative_paths_are_listed_as_typed() {
-    // Tests run in the crate's folder; specs in it must come back as they would be typed.
+    // Tests run in the crate's folder; relative specs must give relative paths, with the prefix as typed.
     let paths = |spec: &str| -> Vec<String> {
         let inputs = list(&[spec.into()]).unwrap();
         inputs.iter().map(|i| i.path.to_str().unwrap().to_owned()).collect()

@@ -16,7 +16,8 @@ use std::thread;
 use super::{Error, Hidden, Input, Listing, Source, is_absent, metadata_error};
 use crate::output::commit::SUCCESS;
 
-/// Threads that list folders. Two hide most of the time spent waiting for the file system; more threads gain little.
+/// Number of threads that list folders. Two threads hide most of the time spent waiting for the file system; more
+/// threads gain little.
 const THREADS: usize = 2;
 /// Minimum number of folders in a level for which a second thread is started.
 const FOLDERS_MIN: usize = 8;
@@ -35,7 +36,8 @@ pub(super) fn list_folder(folder: &Path, hidden: Hidden, listing: &mut Listing) 
 /// Device and inode of a file or folder.
 type Id = (u64, u64);
 
-/// Lists each file of one spec once. Links are followed last, and only to targets that were not found without them.
+/// Lists the files of one spec, without duplicates. Symbolic links are followed last, and only if their target has not
+/// been found already.
 pub(super) struct Walk<'l> {
     pub(super) hidden: Hidden,
     listing: &'l mut Listing,
@@ -43,7 +45,8 @@ pub(super) struct Walk<'l> {
     before: usize,
     folders: Vec<PathBuf>,
     links: Vec<PathBuf>,
-    /// Files and folders found so far. Empty until there is a link to follow, because each entry costs a lookup.
+    /// Files and folders found so far. Filled only once there is a link to follow, because getting each entry's id
+    /// costs a metadata lookup.
     seen: HashSet<Id>,
 }
 
@@ -85,7 +88,8 @@ impl<'l> Walk<'l> {
                 self.listing.inputs.extend(part.inputs);
                 self.listing.hidden += part.hidden;
                 self.links.extend(part.links);
-                // If the user named an output itself, it is meant to be read: do not report it.
+                // Report only nested outputs. If the folder that the user named is itself an output, reading it is
+                // intended.
                 let outputs = part.outputs.into_iter().filter(|folder| named.as_ref() != Some(folder));
                 self.listing.outputs.extend(outputs);
             }
@@ -171,7 +175,8 @@ struct Found {
     inputs: Vec<Input>,
     hidden: u64,
     links: Vec<PathBuf>,
-    /// Folders with a `_SUCCESS`, except partitions such as `day=7`, which are meant to be read with their table.
+    /// Outputs of earlier jobs: folders that contain a `_SUCCESS`. Partitions such as `day=7` are excluded, because
+    /// they are meant to be read as part of their table.
     outputs: Vec<PathBuf>,
 }
 

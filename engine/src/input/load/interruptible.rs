@@ -34,7 +34,7 @@ impl<'s> Awaited<'s> {
         Ok(Self { file, stop, pauses: false })
     }
 
-    /// Makes a read return [`io::ErrorKind::WouldBlock`] if no bytes arrive within one wait.
+    /// Makes a read return [`io::ErrorKind::WouldBlock`] if no bytes arrive within the timeout `TURN`.
     pub(super) fn pausing(mut self) -> Self {
         self.pauses = true;
         self

@@ -1,4 +1,4 @@
-//! Splits of a fixed number of lines, for jobs that run a process for every few lines.
+//! Divides inputs into splits with a fixed number of lines, for jobs that run a process for every few lines.
 
 use std::io::{ErrorKind, Read};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +15,7 @@ const BLOCK: usize = 1 << 20;
 
 impl Sources {
     /// Divides all inputs into splits of `lines` lines, in order. The last split of an input may have fewer. Empty
-    /// inputs have no split, unless all are empty.
+    /// inputs get no split, unless all inputs are empty.
     pub(crate) fn splits_of_lines(&mut self, lines: u64, stop: &AtomicBool) -> Result<Vec<Split>, Error> {
         let mut splits = LineSplits { all: Vec::new(), lines, input: 0, start: 0, count: 0 };
         for (i, input) in (0..).zip(&self.inputs) {
@@ -56,7 +56,8 @@ fn indivisible(name: &str) -> Error {
     Error::Usage(format!("{name} is a pipe, compressed, Parquet or not UTF-8, so it cannot be divided by lines"))
 }
 
-/// Like [`Sources::splits_of_lines`], for inputs in memory: their names and contents. Empty if all inputs are.
+/// Like [`Sources::splits_of_lines`], for in-memory inputs, each given as its name and content. Returns no splits if
+/// all inputs are empty.
 pub(crate) fn splits_of_contents(
     inputs: &[(String, Vec<u8>)],
     lines: u64,
@@ -79,7 +80,7 @@ pub(crate) fn splits_of_contents(
 /// Finds line ends in consecutive blocks.
 #[derive(Default)]
 struct LineEnds {
-    /// Offset after a carriage return, which a line feed may follow.
+    /// The offset after a CR that has not been reported yet, because it may be the first half of a CRLF.
     after_cr: Option<u64>,
 }
 
@@ -100,7 +101,7 @@ impl LineEnds {
     }
 }
 
-/// The splits so far, and the lines of the current one.
+/// Collects the finished splits, and counts the lines of the current split.
 struct LineSplits {
     all: Vec<Split>,
     /// Lines per split.

@@ -56,13 +56,14 @@ impl Sources {
     pub(super) fn check(&self, i: u32, mapped: &Mapped, end: u64) -> Result<(), Error> {
         let now = match std::fs::metadata(&self.inputs[i as usize].path) {
             Ok(now) if (now.dev(), now.ino()) == mapped.of => now.len(),
-            // Deleted or replaced: the mapping still shows the old file, which cannot be truncated under this name any
-            // more.
+            // The file was deleted or replaced. The mapping still shows the old file, which can no longer be truncated
+            // through this path, so treat it as intact.
             Ok(_) => end,
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => end,
             Err(e) => return Err(self.read_error(i, 0, e)),
         };
-        // In the last page of a shrunken file, reads beyond the end give zeros without a fault.
+        // Check the length as well as the guard: within the last page of a truncated file, reads beyond the end return
+        // zeros without a fault.
         if now < end || mapped.guard.was_hit() { Err(self.shrank(i, now)) } else { Ok(()) }
     }
 
@@ -92,8 +93,8 @@ impl Sources {
 }
 
 impl Mapped {
-    /// Drops the pages of a range from memory. Files are mapped whole and released in ranges: if each range had a
-    /// mapping of its own, records would cross their borders.
+    /// Drops the pages of a range from memory. Files are mapped whole and only released in ranges, because a record can
+    /// span two ranges and must be contiguous in memory.
     pub(super) fn release(&self, range: Range<usize>) {
         if !self.guard.was_hit() {
             // SAFETY: the mapping is of a file, and the guard has replaced none of its pages.

@@ -1,8 +1,8 @@
 //! Loads inputs in chunks: mapped files, small files read whole, remote inputs, and streams (compressed files, pipes).
 //!
 //! All inputs of a job are laid out as numbered units: a chunk of a large file, a group of small files, or a whole
-//! stream. Units are in input order, and any thread can load any unit. A large file is mapped once, and its
-//! pages are released after use, unless pairs refer to them.
+//! stream. Units are in input order, and any thread can load any unit. A large file is mapped once, and its pages are
+//! released after use, unless emitted pairs still point into them.
 
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "inputs are read here")]
 
@@ -45,7 +45,8 @@ const MARGIN: u64 = 16 << 10;
 const SAMPLED_ABREAST: usize = 64;
 /// Maximum number of bytes of a file that the kernel maps at one page fault.
 const HUGE_PAGE: usize = 2 << 20;
-/// Bytes of input that a thread releases at a time if memory is ample. Each release interrupts all threads.
+/// If memory is ample, a thread releases mapped input in steps of this many bytes. The steps are large because each
+/// release interrupts all threads.
 const RELEASED: u64 = 32 << 20;
 
 /// All inputs of a job, laid out in units.
@@ -58,12 +59,12 @@ pub(crate) struct Sources {
     pub(crate) access: Vec<Access>,
     pieces: Vec<Piece>,
     mapped: Mutex<HashMap<u32, Weak<Mapped>>>,
-    /// Mappings that are kept until the job ends, because pairs refer to the input.
+    /// Mappings that are kept until the job ends, because emitted pairs point into them.
     pinned: Mutex<BTreeMap<u32, Arc<Mapped>>>,
     pub(crate) pin: bool,
     /// Release the pages of mapped input after each chunk, not only every [`RELEASED`] bytes.
     pub(crate) release: bool,
-    /// Whether splits begin and end with records.
+    /// Whether splits already begin and end at record boundaries, so that no boundary has to be searched for.
     exact: bool,
     /// The streams that several threads read in turns, keyed by unit.
     turns: BTreeMap<u64, Turns>,
@@ -138,9 +139,9 @@ pub(crate) struct Loader {
     /// The Parquet file that was read last, with its number.
     parquet: Option<(u32, Arc<Opened>)>,
     pub(crate) last: LastCut,
-    /// Asks to keep the local files of the next units mapped until the job ends.
+    /// If set, the local files of the units loaded next stay mapped until the job ends.
     pub(crate) pin: bool,
-    /// The bytes of the current input that were used last and are not yet released.
+    /// The range of the current input that has been processed but not yet released.
     used: Range<u64>,
 }
 
@@ -245,7 +246,7 @@ impl Sources {
     /// Lets several threads load each compressed file at once. Its chunks are then processed in no particular order.
     pub(crate) fn share_streams(&mut self) {
         if self.reading.skips {
-            // Each file must be checked for damage before its first chunk is mapped, and shared streams skip that
+            // Each file must be checked for damage before its first chunk is processed, and shared streams skip that
             // check.
             return;
         }
@@ -266,7 +267,7 @@ impl Sources {
         self.inputs.iter().map(|i| i.len).sum()
     }
 
-    /// Bytes of input that will be mapped.
+    /// Bytes of input that will be memory-mapped.
     pub(crate) fn mapped_bytes(&self) -> u64 {
         let chunks = |p: &Piece| match p.kind {
             Kind::Chunks(i) if self.inputs[i as usize].source == Source::File => self.inputs[i as usize].len,
@@ -305,8 +306,8 @@ impl Sources {
         }
     }
 
-    /// Divides all inputs into splits of at most `most` bytes, in order. An input that cannot be cut is one split, and
-    /// so is an empty file.
+    /// Divides all inputs into splits of at most `most` bytes, in order. An empty file, or an input that cannot be
+    /// divided, becomes a single split.
     pub(crate) fn splits(&self, most: u64) -> Vec<Split> {
         let mut all = Vec::new();
         for (i, input) in self.inputs.iter().enumerate() {
@@ -410,8 +411,8 @@ impl Sources {
         }
         loader.used = if loader.used.end == start { loader.used.start..end } else { start..end };
         if !pin && (self.release || end - loader.used.start >= RELEASED) {
-            // The search for the chunk's first record touched the page before it, and that fault may have mapped a huge
-            // page.
+            // Also release the huge page before the range. The search for the chunk's first record read the bytes just
+            // before it, and that page fault may have mapped a whole huge page.
             mapped.release((loader.used.start as usize).saturating_sub(HUGE_PAGE)..end as usize);
             loader.used = end..end;
         }
@@ -431,7 +432,7 @@ impl Sources {
             let end = range.end.min(start.saturating_add(chunk as u64));
             let (records, offset) = self.read_records(i, start..end, loader)?;
             if !records.is_empty() {
-                // If the format needs the start of the input, the buffer was read from offset 0.
+                // `give` needs the input's first bytes for some formats. For those, the buffer was read from offset 0.
                 let start = &loader.buffer[..loader.buffer.len().min(self.inputs[i as usize].len as usize)];
                 self.reading.give(self.named(i), (&loader.buffer[records], offset, Stable::NONE), start, visit)?;
             }
@@ -580,7 +581,7 @@ fn access(reading: &ReadOptions, input: &Input, name: &str) -> Result<Access, Er
     }
     match input.head() {
         Ok(head) => reading.access(name, &head),
-        // The error is returned when the input is loaded.
+        // Ignore the error here: it occurs again when the input is loaded.
         Err(_) => Ok(if named { Access::Stream } else { Access::Ranges }),
     }
 }

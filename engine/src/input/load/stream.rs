@@ -1,5 +1,5 @@
 //! Inputs that are read from start to end: compressed files, pipes, and files that report a length of 0. A separate
-//! thread reads and decompresses ahead of the map.
+//! thread reads and decompresses ahead of the mapper.
 
 use std::fs::File;
 use std::io::Read;
@@ -46,7 +46,7 @@ impl Sources {
         })
     }
 
-    /// Reads a stream and passes on buffers of whole records, about a chunk each.
+    /// Reads a stream, and passes it to `give` in buffers of whole records, each about the size of a chunk.
     fn cut_stream(
         &self,
         i: u32,
@@ -129,8 +129,8 @@ impl Cutter {
         Self { format: reading.format, chunk: reading.chunk.max(64 << 10), offset: 0, rest: Some(Vec::new()) }
     }
 
-    /// Reads the next whole records, about a chunk of them, to the start of `buffer`. Returns their length in bytes, or
-    /// 0 at the end. `name` is the stream's name in errors.
+    /// Reads the next chunk, which consists of whole records, into the start of `buffer`. Returns their length in
+    /// bytes, or 0 at the end. `name` is the stream's name in errors.
     pub(crate) fn next(&mut self, stream: &mut dyn Read, buffer: &mut Vec<u8>, name: &str) -> Result<usize, Error> {
         let Some(mut rest) = self.rest.take() else { return Ok(0) };
         let failed = |offset, source| Error::Read { name: name.into(), offset, source };
@@ -155,7 +155,8 @@ impl Cutter {
             }
             match format.complete(bytes) {
                 0 if len > LONGEST_RECORD => return Err(failed(self.offset, too_long())),
-                // The receiver of this last buffer reports the quote that is not closed.
+                // A quote is never closed. Return the buffer as the last chunk, so that the check for bad quotes
+                // reports the error.
                 0 if format.is_broken(bytes) => break,
                 0 => {}
                 whole => {
@@ -175,7 +176,7 @@ impl Cutter {
 }
 
 /// Reads into `buffer` from offset `len` on, and advances `len` until it reaches `want` or the stream ends. Unlike
-/// `read_to_end`, it does not zero a reused buffer first. That would slow down the reading thread, which is the
+/// `read_to_end`, it does not zero a reused buffer first. Zeroing would slow down the reading thread, which is the
 /// bottleneck.
 fn fill(stream: &mut (dyn Read + '_), buffer: &mut Vec<u8>, len: &mut usize, want: usize) -> std::io::Result<()> {
     while *len < want {

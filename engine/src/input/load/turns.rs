@@ -1,4 +1,5 @@
-//! Compressed files that several threads map at once, for jobs in which the order of records does not matter.
+//! Lets several threads run the mapper on the same compressed file, for jobs in which the order of records does not
+//! matter.
 //!
 //! Only one thread can decompress a file at a time, so threads take turns: each decompresses the next chunk, and maps
 //! it while another decompresses. In contrast, the module `stream` maps each stream on a single thread.
@@ -17,9 +18,9 @@ use crate::value::Stable;
 #[derive(Default)]
 pub(super) struct Turns {
     state: Mutex<State>,
-    /// Held for reading while a chunk is mapped.
+    /// Each thread holds a read lock while it maps a chunk. Taking the write lock waits for all of them to finish.
     mapping: RwLock<()>,
-    /// Whether the map of a chunk has failed.
+    /// Whether the mapper has failed on any chunk.
     is_stopped: AtomicBool,
 }
 

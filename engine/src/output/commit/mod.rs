@@ -66,7 +66,8 @@ pub struct PartEntry {
     pub summary: PartSummary,
 }
 
-/// A [`PartEntry`] as it is parsed. With `flatten`, serde would buffer the fields of each entry first.
+/// The form in which a [`PartEntry`] is deserialised. It avoids `flatten`, with which serde would first buffer the
+/// fields of each entry.
 #[derive(Deserialize)]
 struct FlatEntry {
     name: String,
@@ -131,8 +132,8 @@ impl Manifest {
     }
 }
 
-/// Counters in the signed type of reports and manifests, since scripts may count down. Values above `i64::MAX` become
-/// `i64::MAX`.
+/// Converts counters to `i64`. Reports and manifests use a signed type because scripts may decrement counters. Values
+/// above `i64::MAX` are clamped.
 pub fn totals(counts: impl IntoIterator<Item = (String, u64)>) -> BTreeMap<String, i64> {
     counts.into_iter().map(|(name, n)| (name, i64::try_from(n).unwrap_or(i64::MAX))).collect()
 }
@@ -151,7 +152,7 @@ pub(crate) fn bad_records(folder: &Path) -> io::Result<Vec<u8>> {
         .or_else(|e| if e.kind() == io::ErrorKind::NotFound { Ok(Vec::new()) } else { Err(e) })
 }
 
-/// Opens a part for reading, decompressed by its extension.
+/// Opens a part for reading, and decompresses it if its extension names a codec.
 ///
 /// # Errors
 /// If the file cannot be opened.

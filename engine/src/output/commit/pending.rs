@@ -1,8 +1,8 @@
 //! An output under construction: a hidden folder beside the target, published by one rename when it is complete.
 //!
 //! To overwrite an old output, the two folders are exchanged in one step; then the old one is checked and removed. If
-//! it is no longer a job's output, the folders are exchanged back. A hidden folder is locked while its process lives.
-//! The next job for the same output removes hidden folders that are not locked.
+//! the check finds that the old folder is not a job's output, the exchange is undone. A hidden folder is locked while
+//! its process lives. The next job for the same output removes hidden folders that are not locked.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
@@ -40,7 +40,8 @@ impl Pending {
         let parents = Parents::make(&parent)?;
         clear_dead(&parent, &prefix);
         for _ in 0..TRIES {
-            // Create the folder here: the builder's own folders are private, and its errors contain the random name.
+            // Call `create_dir` directly instead of `tempdir_in`: that would create a private folder, and put the
+            // random name into error messages.
             let folder = tempfile::Builder::new().prefix(&prefix).make_in(&parent, |path| fs::create_dir(path));
             let hidden = match folder.and_then(|folder| Ok(folder.into_temp_path().keep()?)) {
                 Ok(hidden) => hidden,
@@ -103,7 +104,8 @@ impl Pending {
         self.hidden.join(".inner")
     }
 
-    /// Publishes the output at [`Pending::inner`]. The lines of `earlier` are put before the output's own bad records.
+    /// Publishes the output at [`Pending::inner`]. `earlier` holds more bad records, one per line, which are listed
+    /// before the output's own.
     pub(crate) fn publish_inner(self, earlier: &[u8], sync: bool) -> Result<(), Error> {
         let inner = self.inner();
         let move_up = || {
@@ -139,7 +141,8 @@ impl Pending {
             Ok(()) => {}
             Err(rustix::io::Errno::EXIST) if self.overwrite => self.exchange()?,
             Err(rustix::io::Errno::EXIST) => return Err(Error::OutputExists(self.target.clone())),
-            // The file system has no exclusive renames. A plain rename replaces at most an empty folder.
+            // The file system does not support `RENAME_NOREPLACE`. A plain rename is safe, because it can replace only
+            // an empty folder.
             Err(rustix::io::Errno::INVAL) => fs::rename(&self.hidden, &self.target).map_err(fail())?,
             Err(e) => return Err(fail()(e.into())),
         }
@@ -153,7 +156,8 @@ impl Pending {
 
     /// Exchanges the old output for the new one, and removes the old one if it may be replaced.
     fn exchange(&mut self) -> Result<(), Error> {
-        // Wait for a job that is adding to the old output. A folder without a manifest has no such job.
+        // Wait for any job that is appending to the old output. Ignore a failure to lock: if the folder has no
+        // manifest, no job is appending to it.
         let _held = crate::output::table::folder::lock(&self.target);
         let swap = || renameat_with(CWD, &self.hidden, CWD, &self.target, RenameFlags::EXCHANGE);
         swap().map_err(|e| Error::write("publish", &self.target)(e.into()))?;
@@ -241,7 +245,7 @@ fn clear_dead(parent: &Path, prefix: &OsString) {
     }
 }
 
-/// An earlier output that could not be removed after it was replaced.
+/// The hidden folder that still holds a replaced output, if removing it failed.
 pub(crate) fn leftover(target: &Path) -> Option<PathBuf> {
     let (parent, prefix) = neighbours(&plain(target));
     dead(&parent, &prefix).pop()

@@ -17,8 +17,8 @@ const MARK: &str = ".gristmill-";
 /// Number of random characters at the end of a hidden folder's name.
 const RANDOM: usize = 6;
 
-/// Rejects an output that a job could not publish: one that exists without `overwrite`, an existing file or folder that
-/// is not a job's output, and a name under which no folder can be created.
+/// Checks that a job will be able to publish its output at `target`. Fails if the target exists and `overwrite` is not
+/// set, if it exists and is not a job's output, or if no folder can be created under that name.
 ///
 /// # Errors
 /// Fails with the reason and how to fix it.
@@ -86,7 +86,8 @@ pub(super) fn neighbours(target: &Path) -> (PathBuf, OsString) {
     if name.len() <= room {
         prefix.extend_from_slice(name);
     } else {
-        // A checksum distinguishes names that are equal up to the cut.
+        // The name must be truncated. Append its checksum, so that long names with the same beginning get different
+        // prefixes.
         let sum = format!("~{:08x}", crc32c::crc32c(name));
         prefix.extend_from_slice(&name[..room - sum.len()]);
         prefix.extend_from_slice(sum.as_bytes());

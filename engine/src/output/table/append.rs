@@ -10,7 +10,7 @@ use super::{Schema, Table};
 /// The state of a table when a job began, and the new input files that the job's commit records.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Append {
-    /// Whether the job's partitions replace those of the table.
+    /// Whether each partition that the job writes replaces the table's partition of the same name.
     pub(super) replaces_partitions: bool,
     /// The table's version and schema when the job began.
     pub(super) version: u64,
@@ -20,19 +20,20 @@ pub struct Append {
 }
 
 impl Append {
-    /// Begins to add to a table, which need not exist yet.
+    /// Starts an append to a table. `table` is `None` if it does not exist yet.
     pub fn new(table: Option<&Table>, replaces_partitions: bool) -> Self {
         let (version, schema) = table.map(|table| (table.log.version, table.log.schema.clone())).unwrap_or_default();
         Self { replaces_partitions, version, schema, inputs: None }
     }
 
-    /// The columns that the job's parts must have, besides new ones.
+    /// The table's existing columns. The job's parts must have these columns, and may add new ones.
     pub fn schema(&self) -> &Schema {
         &self.schema
     }
 
-    /// Returns whether this file is new, so that the job must read it. The commit records each new file. `name` is its
-    /// absolute path, its URL, or its name in a cluster's folder. `version` must change whenever its content does.
+    /// Returns whether the table has not ingested this input file yet. If so, the job must read the file, and its
+    /// commit will record it. `name` is the file's absolute path, its URL, or its name in a cluster's folder. `version`
+    /// must change whenever the file's content does.
     ///
     /// # Errors
     /// Fails if the table has recorded another version of the file, or may have recorded the file under another name.

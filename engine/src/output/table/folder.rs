@@ -25,7 +25,8 @@ fn refused(table: &Path) -> impl Fn(String) -> Error {
 /// # Errors
 /// Fails if it holds something else, or cannot be read.
 pub fn read(folder: &Path) -> Result<Option<Table>, Error> {
-    // Check for an empty folder before reading the manifest, because another job may be creating the table.
+    // Check for an empty folder first. In the opposite order, another job could create the table between the two steps,
+    // and the folder would seem to have files but no manifest.
     if fs::read_dir(folder).map_or_else(|e| e.kind() == io::ErrorKind::NotFound, |mut all| all.next().is_none()) {
         return Ok(None);
     }
@@ -87,7 +88,7 @@ impl Staging {
     /// Creates the folder.
     ///
     /// # Errors
-    /// Fails if the path is neither free nor an output, or the hidden folder cannot be created.
+    /// Fails if the path exists and is not an output, or the hidden folder cannot be created.
     pub fn begin(table: &Path) -> Result<Self, Error> {
         let real = table.canonicalize().unwrap_or_else(|_| table.into());
         Ok(Self { pending: Pending::begin(&real, true)?, shown: table.into() })
@@ -144,8 +145,8 @@ impl Staging {
 
     fn carry_out(&self, commit: &Commit, manifest: &Manifest, job: &str) -> io::Result<()> {
         let (own, folder) = (self.folder(), self.pending.target());
-        // Write all files first, so that other tools see uncommitted parts only while files are renamed and folders
-        // synced.
+        // Write the manifest and the intent before moving any part. Tools that ignore the manifest can see uncommitted
+        // parts, and this limits that window to the renames and folder syncs.
         let next = self.written("manifest", &commit.manifest)?;
         let mut moves = vec![(self.written("intent", &commit.intent.1)?, folder.join(&commit.intent.0))];
         moves.extend((manifest.bad_records > 0).then(|| (own.join(BAD_RECORDS), folder.join(bad_records_of(job)))));
@@ -181,7 +182,7 @@ fn intents(folder: &Path) -> Vec<PathBuf> {
     fs::read_dir(folder.join(INTENTS)).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
 }
 
-/// Deletes the garbage of an intent, and the folders that it leaves empty.
+/// Deletes the files that an intent's commit has left behind, and any folders that become empty.
 fn sweep(folder: &Path, table: &Table, intent: &Path) -> io::Result<()> {
     let garbage = table.garbage(&fs::read(intent)?);
     for path in garbage.parts.iter().map(|name| folder.join(name)).chain(garbage.has_ended.then(|| intent.into())) {

@@ -1,6 +1,6 @@
-//! An *intent* records the files that a commit is about to add and remove. Any later writer deletes those of them that
-//! the manifest does not list. So neither a crash nor a lost race leaves parts behind, and no writer has to list the
-//! whole table's folder.
+//! An *intent* records the files that a commit is about to add and remove. A later writer deletes each of these files
+//! that the manifest does not list. This cleans up after a commit that crashed or lost a race, and no writer has to
+//! list the whole table's folder.
 
 use std::collections::BTreeSet;
 
@@ -18,14 +18,14 @@ const KEPT_VERSIONS: u64 = 8;
 pub(super) struct Intent {
     /// Digest of the manifest that the commit replaces.
     pub(super) base: String,
-    /// The version that it creates.
+    /// The table version that the commit creates.
     pub(super) version: u64,
     pub(super) adds: Vec<String>,
     pub(super) removes: Vec<String>,
 }
 
 impl Intent {
-    /// Its name in the table, and its content.
+    /// The intent's file name, relative to the table, and its serialised content.
     pub(super) fn stored(&self, tag: &str) -> (String, Vec<u8>) {
         (format!("{INTENTS}/{:06}-{tag}", self.version), json(self))
     }
@@ -37,16 +37,16 @@ impl Intent {
 pub struct Garbage {
     /// Parts to delete, if they exist.
     pub parts: Vec<String>,
-    /// Whether to delete the intent after them.
+    /// Whether to delete the intent too, after the parts.
     pub has_ended: bool,
 }
 
 impl Table {
-    /// The files to delete for an intent. The intent must have been stored before this table was read. If this table is
-    /// the result of a commit, the intent must be that commit's own, or have been stored before the commit read its
-    /// base table.
+    /// Returns the files that an intent's commit has left behind. The intent must have been stored before `self` was
+    /// read, or the parts of a commit in progress could be mistaken for garbage. If `self` is the result of a commit,
+    /// the intent must belong to that commit, or have been stored before that commit read its base table.
     pub fn garbage(&self, intent: &[u8]) -> Garbage {
-        // Nothing is known about a damaged intent, so it deletes nothing.
+        // A damaged intent does not say which files it covers, so delete nothing.
         let Ok(Intent { base, version, adds, removes }) = serde_json::from_slice(intent) else {
             return Garbage::default();
         };

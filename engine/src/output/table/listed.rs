@@ -1,4 +1,4 @@
-//! The names of parts, and the rule for which files below an output a reader includes.
+//! Names the parts of a table, and decides which files in an output's folder a reader must ignore.
 
 use std::collections::BTreeSet;
 
@@ -7,8 +7,8 @@ use percent_encoding::percent_decode_str;
 use crate::output::commit::Manifest;
 use crate::row::NO_VALUE;
 
-/// The name of a part in a table: the version and the tag of the commit attempt come first, so that later parts sort
-/// later.
+/// The name that a part gets in a table, such as `part-v000002-TAG-00000`. The version comes first, so that parts of
+/// later commits sort later. `tag` identifies the commit attempt.
 pub(super) fn versioned(name: &str, version: u64, tag: &str) -> String {
     let (folder, file) = name.split_at(name.len() - file_of(name).len());
     format!("{folder}part-v{version:06}-{tag}{}", file.trim_start_matches("part"))
@@ -21,7 +21,7 @@ pub(super) fn version_of(name: &str) -> Option<u64> {
     version.parse().ok().filter(|_| is_tagged)
 }
 
-/// Whether a job has added this part to a table, or has tried to.
+/// Whether this is the name of a part that a job has appended to a table, even if its commit failed.
 pub fn is_versioned(name: &str) -> bool {
     version_of(name).is_some()
 }
@@ -39,9 +39,9 @@ pub(super) fn folder_of(name: &str) -> &str {
     name.rsplit_once('/').map_or("", |(folder, _)| folder)
 }
 
-/// A canonical key for the partition in a folder, whichever way its values are escaped. Release 0.1.0 escaped more
-/// characters, and gave empty text a folder of its own. Later releases put empty text into the folder of missing
-/// values.
+/// Normalises a partition's folder path, so that the names that different releases give to one partition compare equal.
+/// Release 0.1.0 escaped more characters, and gave empty text a folder of its own. Later releases put empty text into
+/// the folder of missing values.
 pub(super) fn partition_in(folder: &str) -> Vec<Vec<u8>> {
     let without_null = |name| str::strip_suffix(name, NO_VALUE).filter(|start| start.ends_with('=')).unwrap_or(name);
     folder.split('/').map(|name| percent_decode_str(without_null(name)).collect()).collect()
@@ -67,8 +67,8 @@ impl Listed {
         &self.parts
     }
 
-    /// Whether readers must leave out this file: a part that is not committed yet, or is replaced. The file must not belong to
-    /// another output inside of this one.
+    /// Whether readers must ignore this file, because it is a part that is not committed yet or has been replaced. The
+    /// caller must not pass files that belong to another output nested in this one.
     pub fn is_stray(&self, name: &str) -> bool {
         is_part(name) && !self.parts.contains(name) && (is_versioned(name) || self.folders.contains(folder_of(name)))
     }

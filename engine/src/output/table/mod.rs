@@ -1,9 +1,10 @@
-//! Outputs that grow. A *table* is an output to which later jobs add parts; replacing its `_SUCCESS` commits them.
+//! Appendable outputs. A *table* is an output to which later jobs add parts. A job commits its parts by replacing the
+//! table's `_SUCCESS`.
 //!
 //! A commit stores an `intent`, puts the new parts in place, and then replaces the manifest unless another job has
 //! changed it. Each commit attempt gives its parts unique names, and readers ignore them until the manifest lists them
 //! (`listed`). An [`Append`] is the state that a job reads from the table when it begins, and a [`Schema`] has the
-//! table's columns. Only [`folder`] does I/O. Buckets and the stores of clusters are written by
+//! table's columns. Only [`folder`] does I/O. Tables in buckets and in a cluster's store are written by
 //! `cluster/src/publish/append.rs`.
 
 mod append;
@@ -29,11 +30,12 @@ pub use intent::{Garbage, INTENTS};
 pub use listed::{Listed, is_part, is_versioned};
 pub use schema::Schema;
 
-/// Maximum parts of a table, and maximum input files that it records.
+/// Maximum number of parts in a table. The same limit applies separately to the input files that it records.
 const MAX_ENTRIES: usize = 1_000_000;
 /// Maximum size of a table's manifest, in bytes.
 pub const MAX_MANIFEST: u64 = 256 << 20;
-/// Number of the latest jobs whose ids a table keeps, so that a job which repeats its commit adds nothing twice.
+/// Number of recent job ids that a table remembers, so that a job which retries its commit does not append its parts
+/// twice.
 const KEPT_JOBS: usize = 10_000;
 
 /// A table at one version, as its `_SUCCESS` describes it. Any output of a job is a table at version 0.
@@ -58,7 +60,7 @@ struct Log {
     inputs: BTreeMap<String, String>,
 }
 
-/// The finished output of a job, which it adds to a table.
+/// The finished output of a job, ready to be appended to a table.
 #[derive(Debug)]
 pub struct Addition<'a> {
     append: &'a Append,
@@ -101,8 +103,8 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 impl<'a> Addition<'a> {
-    /// The output of the job with the id `job`. `schema` is the schema of its [`sample`], and `files` are its files
-    /// other than the parts.
+    /// Describes the output of the job with the id `job`. `schema` is read from the part that [`sample`] returns.
+    /// `files` lists the output's files other than its parts.
     ///
     /// # Errors
     /// Fails, with the reason, if this output cannot be added to any table.
@@ -122,15 +124,15 @@ impl<'a> Addition<'a> {
         Ok(Self { append, job, manifest, schema })
     }
 
-    /// The folders of the partitions that it writes.
+    /// The folders of the partitions that the job has written records to.
     pub fn partitions(&self) -> BTreeSet<&'a str> {
         let folders = with_records(&self.manifest.parts).map(|part| folder_of(&part.name));
         folders.filter(|folder| !folder.is_empty()).collect()
     }
 }
 
-/// The error message for a partition that has a manifest of its own. The table could neither list nor replace its
-/// parts.
+/// The error message for a partition folder that has its own manifest, and so is a separate output. The table could
+/// neither list nor replace the parts in that folder.
 pub fn separate_output(partition: &str) -> String {
     format!("its folder {partition} is the output of another job; move that folder out of the table")
 }
@@ -145,7 +147,7 @@ impl Table {
     /// Parses the content of `_SUCCESS`.
     ///
     /// # Errors
-    /// Says why nothing can be added to this output.
+    /// Fails, with the reason, if no job can append to this output.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, String> {
         #[derive(Deserialize)]
         struct OnlyLog {
@@ -169,7 +171,7 @@ impl Table {
         Ok(Self { manifest, log, digest: hex(bytes) })
     }
 
-    /// The part from which [`Table::set_schema`] must get the schema, because the manifest has none.
+    /// If the manifest has no schema, the part from which the caller must read the schema for [`Table::set_schema`].
     pub fn sample(&self) -> Option<&PartEntry> {
         sample(&self.manifest).filter(|_| self.log.schema.is_empty())
     }
@@ -184,15 +186,16 @@ impl Table {
         self.log.jobs.iter().any(|own| own == job)
     }
 
-    /// Whether both were read from the same `_SUCCESS`.
+    /// Whether both tables were parsed from identical `_SUCCESS` files.
     pub fn is_same(&self, other: &Self) -> bool {
         self.digest == other.digest
     }
 
-    /// Plans the next version.
+    /// Plans the commit that creates the table's next version. Writes nothing.
     ///
     /// # Errors
-    /// Says how the addition differs from the table, or conflicts with a commit since its job began.
+    /// Fails, with the reason, if the addition does not match the table, or conflicts with a commit made since its job
+    /// began.
     pub fn commit(&self, addition: &Addition<'_>) -> Result<Commit, String> {
         let Addition { append, job, manifest: added, schema } = addition;
         let folders = if append.replaces_partitions { addition.partitions() } else { BTreeSet::new() };
@@ -203,8 +206,8 @@ impl Table {
         let version = self.log.version.saturating_add(1);
         let tag = &hex(format!("{job} {}", self.digest).as_bytes())[..16];
 
-        // Drop parts without records: they have no columns or partitions to check. Keep one only while the table has no
-        // other part, so that readers find a file.
+        // Drop parts without records: they have no columns or partitions to check. If the table would then have no
+        // parts at all, keep one empty part, so that readers find a file.
         let has_records = |part: &PartEntry| part.summary.records > 0;
         let mut new = Vec::from_iter(added.parts.iter().enumerate().filter(|(_, part)| has_records(part)));
         let was_empty = !self.manifest.parts.iter().any(has_records);
@@ -242,7 +245,7 @@ impl Table {
         Ok(Commit { intent: intent.stored(tag), parts, manifest: bytes, table })
     }
 
-    /// Rejects parts that have another format than the table, or are partitioned by other columns.
+    /// Rejects parts whose format or partition columns differ from the table's.
     fn check_layout(&self, added: &Manifest) -> Result<(), String> {
         let layout = |manifest: &Manifest| {
             let name = &with_records(&manifest.parts).next()?.name;
@@ -287,7 +290,7 @@ fn encoded(manifest: &Manifest, table: &Log) -> Vec<u8> {
     json(&Stored { manifest, table })
 }
 
-/// A line of JSON.
+/// Serialises a value as one line of JSON.
 fn json(value: &impl Serialize) -> Vec<u8> {
     let mut bytes = serde_json::to_vec(value).expect("all maps have text as their keys");
     bytes.push(b'\n');

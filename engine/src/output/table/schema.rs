@@ -17,10 +17,10 @@ use crate::row::parquet::Reader;
 use crate::row::schema::Fields;
 use crate::row::{Batch, OutputFormat, Value};
 
-/// The sizes in bytes that are tried for the footer or the header of a part.
+/// Sizes of the reads, in bytes, that are tried in turn until one contains a part's whole footer or header.
 const WINDOWS: [u64; 3] = [64 << 10, 4 << 20, 256 << 20];
 
-/// The columns of a table. Lines of text and of JSON have none.
+/// The columns of a table. Empty for tables of plain text or JSON Lines.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schema {
     #[serde(default)]
@@ -36,7 +36,8 @@ impl Schema {
         self.columns.is_empty()
     }
 
-    /// Growing ranges of a part of `len` bytes. Pass their bytes to [`Schema::of_part`] until it returns a schema.
+    /// The byte ranges to read, from smallest to largest, to find the schema of a part of `len` bytes. Pass the bytes
+    /// of each to [`Schema::of_part`] until it returns a schema.
     pub fn windows(name: &str, len: u64) -> [Range<u64>; 3] {
         let is_parquet = OutputFormat::of_part(name) == Some(OutputFormat::Parquet);
         WINDOWS.map(|size| if is_parquet { len.saturating_sub(size)..len } else { 0..len.min(size) })
@@ -105,8 +106,8 @@ impl Schema {
         Ok(Self { columns: columns.cloned().collect(), arrow: self.arrow.clone() })
     }
 
-    /// The initial columns for converting new rows. An unreadable Arrow schema is ignored here, because the commit
-    /// rejects it.
+    /// The table's columns, which the conversion to the output format starts from before it sees new rows. An
+    /// unreadable Arrow schema is ignored here, because the commit rejects it.
     pub(crate) fn to_columns(&self) -> Columns {
         if let Ok(Some(batch)) = self.batch() {
             return batch.typed_columns();
@@ -119,8 +120,8 @@ impl Schema {
         Columns::of_rows(fields)
     }
 
-    /// Encodes these columns as a part of the conversion's `columns` dataset. A cluster passes the schema to its tasks
-    /// in this form.
+    /// Encodes these columns as a part file of `columns`, the dataset in which the conversion to the output format
+    /// collects columns. A cluster passes the schema to its tasks in this form.
     pub fn to_part(&self) -> Vec<u8> {
         let (mut record, mut part) = (Vec::new(), Vec::new());
         self.to_columns().to_value().encode(&mut record);

@@ -1,4 +1,4 @@
-//! Commits that race, or stop at any step. `python/tests/test_append.py` tests whole jobs.
+//! Tests of commits that race with each other, or crash at any step. `python/tests/test_append.py` tests whole jobs.
 
 use proptest::prelude::*;
 
@@ -70,7 +70,8 @@ fn no_manifest_or_intent_leads_out_of_the_table() {
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
-    /// Each writer plans on an earlier version, and may die before it replaces the manifest, or before it deletes garbage.
+    /// Each writer plans its commit against a possibly outdated version, and may die before it replaces the manifest,
+    /// or before it deletes garbage.
     #[test]
     fn only_listed_parts_are_read_and_all_others_are_deleted(
         writers in prop::collection::vec((0..3_usize, 0..3_u8, any::<bool>(), 0..3_u8), 1..20),

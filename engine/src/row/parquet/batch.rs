@@ -32,7 +32,7 @@ pub struct Batch(pub(super) RecordBatch, pub(super) Option<Origin>);
 // Arrow arrays are immutable, so a panic cannot leave a batch inconsistent.
 impl RefUnwindSafe for Batch {}
 
-/// Calls into the Arrow crates, and turns panics into errors. They panic on some damaged input.
+/// Calls into the Arrow crates, and turns panics into errors. These crates panic on some damaged input.
 pub(super) fn guarded<T>(decode: impl FnOnce() -> Result<T, ArrowError>) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(decode)).map_err(|_| "a batch is damaged")?.map_err(|e| e.to_string())
 }
@@ -41,7 +41,8 @@ pub(super) fn assembled(schema: Arc<Schema>, arrays: Vec<ArrayRef>, rows: usize)
     RecordBatch::try_new_with_options(schema, arrays, &RecordBatchOptions::new().with_row_count(Some(rows)))
 }
 
-/// Prepares an array for writing. A view array refers to whole pages of its source file, so its values are copied out.
+/// Prepares an array for writing. A view array keeps whole pages of its source file alive, and these would be written
+/// too, so its values are copied into compact buffers.
 pub(super) fn compacted(array: &ArrayRef) -> ArrayRef {
     match array.data_type() {
         DataType::Utf8View => Arc::new(array.as_string_view().gc()),
@@ -105,14 +106,14 @@ impl Batch {
         Some((array.iter().map(|digits| digits.map_or(Value::Null, Value::Int)).collect(), places))
     }
 
-    /// Builds a batch from struct rows. `None` if a column mixes types or would change its values, or if the batch
-    /// would have too many cells, counting missing ones.
+    /// Builds a batch from struct rows. `None` if a column mixes types, if a value would not read back unchanged (apart
+    /// from padding), or if the batch would have too many cells, including missing ones.
     pub fn of_rows(rows: &[Value<'_>]) -> Option<Self> {
         Self::built(rows, |_| false)
     }
 
-    /// Like [`Batch::of_rows`], but also `None` if a value would be padded: a nested value with fields that only other
-    /// rows have, or a decimal with extra digits.
+    /// Like [`Batch::of_rows`], but also `None` if a value would be padded. Padding gives a nested value the fields
+    /// that only other rows have, or adds trailing zeros to a decimal.
     pub fn of_unpadded_rows(rows: &[Value<'_>]) -> Option<Self> {
         Self::built(rows, |of| matches!(of, Type::List(_) | Type::Struct(_) | Type::Decimal(_)))
     }

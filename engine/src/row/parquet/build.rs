@@ -90,7 +90,7 @@ fn scaled(value: &Value<'_>, scale: usize) -> Option<i128> {
     (scaled.unsigned_abs() < 10u128.pow(MAX_DIGITS as u32)).then_some(scaled)
 }
 
-/// The cells of each field of these structs.
+/// Transposes structs into columns: returns, for each of `fields`, its value in every struct.
 pub(super) fn transposed<'r, 'v>(
     fields: &Fields,
     structs: impl ExactSizeIterator<Item = &'r Value<'v>>,

@@ -1,7 +1,8 @@
 //! Counts the distinct values that dictionary columns have in a row group.
 //!
 //! A row group has one dictionary per column, and readers index it with the column's index type. pandas uses 8-bit
-//! indices for a column with few categories, and these overflow if several such inputs share a row group.
+//! indices for a column with few categories, and these indices can overflow if rows from several such inputs are
+//! written to one row group.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -14,7 +15,7 @@ use arrow_schema::{DataType, Field};
 use super::chunk::DictionaryChunk;
 use super::values;
 
-/// The encoded values of each dictionary with a narrow index, in the order of the schema.
+/// For each dictionary with 8-bit or 16-bit indices, in schema order, the set of its values so far, encoded.
 #[derive(Default)]
 pub(super) struct Categories(Vec<BTreeSet<Vec<u8>>>);
 
@@ -27,7 +28,8 @@ impl Categories {
                 count += 1;
                 self.0.resize_with(self.0.len().max(count), BTreeSet::new);
                 let seen = &mut self.0[count - 1];
-                // A `DictionaryChunk` also stores unused values if they fit, so count them too.
+                // A `DictionaryChunk` keeps a dictionary's unused values if the index type can address them all. In
+                // that case count them too.
                 let is_whole =
                     DictionaryChunk::takes(column.data_type()) && array.as_any_dictionary().values().len() <= limit;
                 add_values(field, array, is_whole, seen)?;

@@ -1,7 +1,7 @@
 //! Writes a dictionary column of text or bytes as a Parquet column chunk, and preserves the order of its dictionary.
 //!
 //! The `parquet` crate orders a dictionary by first occurrence, and drops unused values. That would change the
-//! categories in pandas, which readers take from the dictionary.
+//! categories of a pandas column, because readers rebuild them from the dictionary.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -50,8 +50,8 @@ impl DictionaryChunk {
         2 * self.page.len() + self.rows.len()
     }
 
-    /// Adds rows. `most` is the number of values that the column's index type can address. A larger dictionary loses
-    /// its unused values.
+    /// Adds rows. `most` is the number of values that the column's index type can address. If the array's dictionary
+    /// has more values than that, its unused values are dropped.
     pub(super) fn add(&mut self, field: &Field, array: &dyn Array, most: usize) -> Result<()> {
         let (dictionary, nulls) = (array.as_any_dictionary(), array.logical_nulls());
         let cells = values::cells(field, dictionary.values()).map_err(ParquetError::General)?;
@@ -162,7 +162,7 @@ impl DictionaryChunk {
 fn write_runs(numbers: &[u32], width: u32, out: &mut Vec<u8>) {
     for run in numbers.chunks(RUN) {
         if run.iter().all(|n| *n == run[0]) {
-            // Twice the length, in LEB128.
+            // The header of an RLE run is twice its length, in LEB128.
             let head = 2 * run.len();
             out.extend(if head < 0x80 { vec![head as u8] } else { vec![head as u8 | 0x80, (head >> 7) as u8] });
             out.extend_from_slice(&run[0].to_le_bytes()[..width.div_ceil(8) as usize]);

@@ -121,7 +121,7 @@ impl Batch {
             }
         }
         let blank = |(field, array): &(&FieldRef, &ArrayRef)| match field.data_type() {
-            // Take nulls from the array, so that the column keeps its categories.
+            // Use `take` with null indices instead of `new_null_array`, so that the column keeps its categories.
             DataType::Dictionary(..) => take(array, &UInt32Array::new_null(rows), None),
             of => Ok(new_null_array(of, rows)),
         };
@@ -166,7 +166,7 @@ impl Batch {
     /// `kind` is NumPy's code for the number type, such as `f4`. `bytes` holds all numbers, in native byte order.
     ///
     /// # Errors
-    /// Fails if the arguments do not fit together.
+    /// Fails if the arguments are inconsistent.
     pub fn of_numbers(
         rows: usize,
         kind: &str,

@@ -10,7 +10,8 @@ use crate::row::columns::Columns;
 use crate::row::schema::Type;
 
 impl Batch {
-    /// The batch's columns, typed as if each had a value, so that later rows are converted to these types.
+    /// The batch's columns, with the types from its schema even if they hold no values. Later rows are converted to
+    /// these types.
     pub(crate) fn typed_columns(&self) -> Columns {
         let all = self.0.schema_ref().fields().iter().zip(self.0.columns());
         let all = all.map(|(field, array)| (field.name().as_bytes(), example(field), Declared::of(field, array)));
@@ -26,7 +27,7 @@ impl Batch {
     }
 }
 
-/// A value of a column's type.
+/// An example value of the column's type.
 fn example(field: &Field) -> Value<'static> {
     match field.data_type() {
         DataType::Null => Value::Null,
@@ -48,7 +49,7 @@ fn example(field: &Field) -> Value<'static> {
     }
 }
 
-/// `above` is the path of the struct, for messages.
+/// Merges the fields of two versions of a struct or schema. `above` is the path of the struct, for messages.
 fn all_evolved(own: &Fields, later: &Fields, above: &str) -> Result<Fields, String> {
     let mut others = std::collections::BTreeMap::from_iter(later.iter().map(|field| (field.name(), field)));
     let mut all = Vec::new();

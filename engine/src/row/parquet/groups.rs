@@ -8,7 +8,7 @@ use super::batch::{assembled, guarded};
 use super::dictionary::{concatenated, numbered};
 
 impl Batch {
-    /// Whether both have the same columns, with the same dictionaries.
+    /// Whether both batches have the same columns, with the same dictionaries.
     pub fn is_like(&self, other: &Self) -> bool {
         let has_same_values = |(a, b): (&ArrayRef, &ArrayRef)| {
             a.as_any_dictionary_opt().is_none_or(|own| own.values() == b.as_any_dictionary().values())

@@ -172,7 +172,7 @@ pub(crate) struct Layout {
     pub(super) most_rows: usize,
 }
 
-/// Files with equal layouts have the same schema.
+/// Two layouts are equal if they produce files with the same schema.
 impl PartialEq for Layout {
     fn eq(&self, other: &Self) -> bool {
         // Arrow's comparison of fields ignores whether a dictionary is ordered, so compare that separately.

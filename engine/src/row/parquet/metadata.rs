@@ -1,8 +1,8 @@
-//! The metadata of a schema, such as that of GeoParquet. It belongs to a table as a whole.
+//! Preserves schema metadata, such as that of GeoParquet, which describes a table as a whole.
 //!
-//! Packed rows omit it. Instead, each task sends it through a shuffle once, in a batch that has
-//! [only metadata](Batch::only_metadata). Large column metadata is moved into an entry of that batch too. The column
-//! holds only the entry's key until the output is written.
+//! Packed rows omit this metadata. Instead, each task sends it through the shuffle once, in a batch that has [only
+//! metadata](Batch::only_metadata). If a column's own metadata is large, it is moved into an entry of that batch too.
+//! Until the output is written, the column holds only the key of that entry.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,14 +14,14 @@ use super::Batch;
 use super::batch::assembled;
 use crate::mem::hash::stable_hash;
 
-/// The key that marks [`Batch::has_own_rows`].
+/// The metadata key that is present if [`Batch::has_own_rows`] is true.
 pub(super) const OWN_ROWS: &str = "gristmill.own_rows";
-/// The key that replaces a column's large metadata, and the prefix of the schema entry that holds this metadata.
-/// Metadata of up to `MAX_OF_COLUMN` bytes stays with the column.
+/// Large column metadata is moved to a schema entry whose key begins with this prefix. The column's metadata then has
+/// just this key, whose value names that entry. Metadata of up to `MAX_OF_COLUMN` bytes stays with the column.
 const OF_COLUMN: &str = "gristmill.column";
 const MAX_OF_COLUMN: usize = 512;
-/// Prefixes of the keys under which writers describe their own file. These entries are dropped, because readers trust
-/// them over the actual columns, which a job may change.
+/// Prefixes of the keys under which writers describe their own file. These entries are dropped: a job may change the
+/// columns, and readers would trust the outdated description over the actual columns.
 const OF_WRITERS: [&str; 10] = [
     "ARROW:",
     "avro.",

@@ -37,7 +37,7 @@ fn columns_of<'c>(types: &[&DataType], cells: impl Iterator<Item = &'c [u8]>) ->
     converter.convert_rows(cells.map(|row| parser.parse(row)))
 }
 
-/// A column without rows that has these categories.
+/// Builds an empty column with these categories.
 pub(super) fn empty_column(field: &Field, categories: Option<&ArrayRef>) -> Result<ArrayRef, ArrowError> {
     match field.data_type() {
         DataType::Dictionary(index, of) if categories.is_some() => encoded(&new_empty_array(of), index, categories),
@@ -192,7 +192,7 @@ impl Batch {
     }
 }
 
-/// Collects the rows of [`Batch::pack`].
+/// Collects the rows that [`Batch::pack`] produced, and rebuilds batches from them.
 #[derive(Default)]
 pub struct Unpacker {
     kinds: Vec<Kind>,
@@ -201,7 +201,7 @@ pub struct Unpacker {
     bytes: usize,
 }
 
-/// The rows with one description.
+/// The collected rows that have the same description, and so the same schema.
 struct Kind {
     description: Vec<u8>,
     cells: Vec<u8>,

@@ -1,5 +1,5 @@
-//! Partition columns, which a file gets from the names of its folders. Folder names have no types, so our writer also
-//! stores the typed values in the file's metadata.
+//! Partition columns, whose values come from the names of the folders above a file. Folder names have no types, so our
+//! writer also stores the typed values in the file's metadata.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ impl Partition {
         Self(bytes.and_then(|bytes| Batch::read_arrow(&bytes).ok()).filter(|row| row.len() == 1))
     }
 
-    /// Each of its columns, as a batch of one row.
+    /// The partition columns, each as a separate batch of one row.
     pub(super) fn columns(&self) -> impl Iterator<Item = Batch> {
         self.0.iter().flat_map(|row| (0..row.0.num_columns()).filter_map(|n| row.0.project(&[n]).ok())).map(Batch::new)
     }

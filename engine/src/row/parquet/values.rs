@@ -30,7 +30,7 @@ pub(super) fn cells<'a>(field: &Field, array: &'a dyn Array) -> Result<Vec<Value
     })
 }
 
-/// A value of the [`Type`](crate::row::schema::Type) that holds all cells of an array.
+/// An example value, whose [`Type`](crate::row::schema::Type) can hold all cells of the array.
 pub(super) fn example<'a>(field: &Field, array: &'a dyn Array, depth: usize) -> Value<'a> {
     let inner = |field: &Field, array: &'a ArrayRef| example(field, &**array, depth + 1);
     let is_wide = |n: Option<u64>| n.is_some_and(|n| i64::try_from(n).is_err());

@@ -82,7 +82,7 @@ pub(crate) struct Writer<W: Write + Send> {
     group_rows: usize,
     /// The batches of that group, if the table is [`WIDE`].
     waiting: Vec<RecordBatch>,
-    /// The stored rows of the next batch, and the end of each.
+    /// The encoded rows that will form the next batch, and the end offset of each.
     rows: Vec<u8>,
     ends: Vec<usize>,
     /// Bytes of the rows in the open row group.
@@ -126,14 +126,15 @@ impl<W: Write + Send> Writer<W> {
         self.file.inner_mut()
     }
 
-    /// An estimate of the file's size in bytes. It is too high by what compression will save on the open pages.
+    /// An estimate of the file's size in bytes. It is an overestimate, because unfinished pages are counted
+    /// uncompressed.
     pub(crate) fn size(&self) -> u64 {
         let encoded: usize = self.chunks.iter().map(Chunks::encoded_size).sum();
         let waiting = if self.waiting.is_empty() { 0 } else { self.group };
         (self.file.bytes_written() + encoded + waiting + self.rows.len()) as u64
     }
 
-    /// Adds a stored row that has passed [`Layout::check`].
+    /// Adds an encoded row that has passed [`Layout::check`].
     pub(crate) fn push(&mut self, row: &[u8]) -> io::Result<()> {
         self.rows.extend_from_slice(row);
         self.ends.push(self.rows.len());

@@ -1,8 +1,8 @@
-//! Merge: many sorted cursors read as one.
+//! A k-way merge of sorted cursors.
 //!
-//! A reduce task merges the segments of all map tasks; a map task merges its own spills. [`Merge`] works on anything
-//! that is a [`Cursor`] and is one itself, so merges can be nested when there are more inputs than files may be open.
-//! The reader groups equal keys.
+//! A reduce task merges the segments of all map tasks; a map task merges its own spills. [`Merge`] reads from any
+//! [`Cursor`] and implements that trait itself, so merges can be nested when the inputs exceed the limit on open files.
+//! Grouping equal keys is left to the caller.
 
 use std::cmp::Ordering;
 use std::hint::select_unpredictable;
@@ -51,14 +51,14 @@ impl<C: Cursor + ?Sized> Cursor for Box<C> {
 /// Merges any number of cursors by key. Records with equal keys come in the order of their cursors
 /// and, within a cursor, in its order: the merge is stable.
 ///
-/// A loser tree (Knuth, The Art of Computer Programming, vol. 3, 5.4.1) takes at most ⌈log₂ k⌉
-/// comparisons a record. An inner node keeps the loser of the match played there, with the first
-/// eight bytes of its key, so that most matches touch neither cursors nor keys.
+/// A loser tree (Knuth, The Art of Computer Programming, vol. 3, 5.4.1) takes at most ⌈log₂ k⌉ comparisons per record.
+/// An inner node keeps the loser of the match played there, with the first eight bytes of its key, so that most matches
+/// touch neither cursors nor keys.
 #[derive(Debug)]
 pub struct Merge<C> {
     cursors: Vec<C>,
-    /// Node `n` of the tree has the nodes `2n` and `2n + 1` below it, the root is 1; from `k` on
-    /// nodes are leaves, one for each cursor, and not stored. Slot 0 is not used.
+    /// The inner nodes of the tree. The root is node 1, and the children of node `n` are `2n` and `2n + 1`. Nodes from
+    /// `k` on are the leaves, one for each cursor, and are not stored. Slot 0 is unused.
     losers: Vec<Contender>,
     /// The contender with the smallest key. `None` only if there are no cursors.
     winner: Option<Contender>,
@@ -72,7 +72,7 @@ struct Contender {
     /// The key's first eight bytes as a big-endian number, padded with zeros; `u64::MAX` at the end of the cursor. A
     /// smaller prefix means a smaller key. If prefixes are equal, the keys must be compared.
     prefix: u64,
-    /// The index of the cursor, plus [`ENDED`] at its end.
+    /// The index of the cursor. [`ENDED`] is added to it once the cursor is exhausted.
     cursor: usize,
 }
 
@@ -93,7 +93,7 @@ impl<C: Cursor> Merge<C> {
     /// The first error of a cursor.
     pub fn new(mut cursors: Vec<C>) -> Result<Self, C::Error> {
         let k = cursors.len();
-        // Winners of the matches at nodes 1..k, after them the leaves.
+        // Slots `1..k` hold the winner of the match at each inner node. The leaves follow them.
         let mut winners = vec![Contender { prefix: u64::MAX, cursor: ENDED }; k];
         for (index, cursor) in cursors.iter_mut().enumerate() {
             winners.push(contend(index, cursor)?);

@@ -132,7 +132,8 @@ fn keys_with_distinct_prefixes_are_not_compared() {
 fn a_record_takes_at_most_log_k_comparisons() {
     let same = |_: usize, m: usize| [&[7; 8][..], &m.to_be_bytes()].concat();
     let records = 64 * 100;
-    // One call for the prefix and two for each of 6 matches. Building the tree plays 63 more matches.
+    // Each record costs one call of `key` for its prefix, and two for each of its 6 matches. Building the tree plays 63
+    // more matches.
     assert!(looks(64, 100, same) <= records * (1 + 2 * 6) + 63 * 2);
 }
 

@@ -1,9 +1,9 @@
 //! Segment: the sorted output of one map task, or of one spill, for one partition.
 //!
 //! A segment is a self-contained run of bytes: blocks of prefix-coded, LZ4-compressed records, then a fixed-size
-//! footer. A file may hold several segments end to end; its owner keeps the range of each. [`Writer`] writes records
-//! that are already in key order. [`Reader`] reads them back and rejects every segment that was changed. Callers sort,
-//! and [`merge`](super::merge) merges.
+//! footer. A file may hold several segments back to back; the file's owner must remember the byte range of each.
+//! [`Writer`] writes records that are already in key order. [`Reader`] reads them back and rejects any segment that was
+//! corrupted. Sorting is left to the caller, and merging to [`merge`](super::merge).
 //!
 //! # Layout
 //!
@@ -53,8 +53,8 @@ pub const MAX_LENGTHS: usize = 3 * 5;
 /// Length of a footer in bytes, which is also the length of an empty segment.
 pub const FOOTER_LEN: usize = CRC_AT + 4 + 4 + MAGIC.len();
 
-/// Maximum raw size of a block in bytes, unless it holds a single larger record. Two short of 64 KiB because below
-/// 65535 bytes LZ4 makes do with a hash table of 16-bit entries, which is faster.
+/// Maximum raw size of a block in bytes, unless it holds a single larger record. It is two bytes less than 64 KiB,
+/// because for inputs below 65535 bytes LZ4 uses a faster hash table with 16-bit entries.
 const BLOCK_TARGET: usize = (1 << 16) - 2;
 
 /// Buffers larger than this, in bytes, are freed once blocks are of ordinary size again, so that one huge record does
@@ -220,7 +220,8 @@ fn trim(buf: &mut Vec<u8>) {
     }
 }
 
-/// The integer at `at`; callers pass arrays and offsets of fixed size, within bounds.
+/// Reads the little-endian `u32` at offset `at`. Callers pass fixed-size arrays and constant offsets, so the read is
+/// within bounds.
 fn u32_at(bytes: &[u8], at: usize) -> u32 {
     let mut le = [0; 4];
     le.copy_from_slice(&bytes[at..at + 4]);

@@ -1,5 +1,5 @@
-//! Reads a segment and checks it on the way: lengths before memory is allocated, each block before its records are
-//! returned, and all totals before the end is reported.
+//! Reads and validates a segment. Lengths are checked before memory is allocated, each block before its records are
+//! returned, and the totals before the end is reported.
 
 use std::{cmp::Ordering, collections::TryReserveError, ops::Range, sync::Arc};
 
@@ -12,7 +12,7 @@ use super::{
 use crate::scratch::ReadAt;
 use crate::spill::merge::Cursor;
 
-/// Maximum expansion by LZ4, in raw bytes per stored byte: a length byte of 255 in a match.
+/// Maximum ratio of raw to compressed size in LZ4. At best, one length byte adds 255 bytes to a match.
 const MAX_EXPANSION: usize = 255;
 
 /// Minimum raw size of a record, in bytes: three lengths of one byte each, empty suffix and value.
@@ -47,8 +47,8 @@ pub struct Reader<R: ReadAt> {
 }
 
 impl<R: ReadAt> Reader<R> {
-    /// Opens the segment in the `len` bytes of `src` from `offset` on. Errors call the source `name`, usually its file
-    /// name.
+    /// Opens the segment in the `len` bytes of `src` from `offset` on. `name` identifies the source in error messages,
+    /// and is usually its file name.
     ///
     /// # Errors
     ///
@@ -80,7 +80,7 @@ impl<R: ReadAt> Reader<R> {
         })
     }
 
-    /// Like [`Reader::open`] for all of `src`, with the buffers of this reader.
+    /// Like [`Reader::open`], for a segment that fills all of `src`. Reuses this reader's buffers.
     pub(crate) fn reopen(mut self, src: R, len: u64, name: Arc<str>) -> Result<Self, Error> {
         self.key.clear();
         Ok(Self { stored: self.stored, raw: self.raw, key: self.key, ..Self::open(src, 0, len, name)? })
@@ -148,7 +148,7 @@ impl<R: ReadAt> Reader<R> {
         true
     }
 
-    /// The record at `at`. Its bounds are checked, its order is not.
+    /// Parses the record at `at`. Checks its bounds, but not the order of keys.
     #[inline]
     fn decode(&self) -> Option<Record> {
         let (at, [shared, suffix_len, value_len]) = lengths(&self.raw, self.at)?;
@@ -191,7 +191,8 @@ impl<R: ReadAt> Reader<R> {
         Ok(true)
     }
 
-    /// Reads the header at `block_at`, `room` bytes before the footer, and checks its lengths.
+    /// Reads the header at `block_at` and validates its lengths. `room` is the number of bytes from there to the
+    /// footer.
     fn read_header(&self, room: u64) -> Result<(Header, [u8; HEADER_LEN]), Error> {
         let mut bytes = [0; HEADER_LEN];
         if room < HEADER_LEN as u64 {

@@ -1,5 +1,5 @@
 //! Builds segments with arbitrary blocks and valid checksums, which only a bug in the writer or an attacker would
-//! produce. Tests and fuzz targets use them to reach the checks behind the checksums.
+//! produce. Tests and fuzz targets use them to exercise the checks that run only after a checksum has matched.
 
 use super::{Header, Totals, block_crc};
 

@@ -1,5 +1,5 @@
-//! Writes a segment: codes keys by the prefix that they share with the key before, cuts records into blocks, compresses
-//! the blocks and chains their checksums.
+//! Writes a segment: omits the prefix that each key shares with the previous key, groups records into blocks,
+//! compresses the blocks and chains their checksums.
 
 use std::io::{self, Write};
 
@@ -35,17 +35,19 @@ pub struct Writer<W: Write> {
 /// Minimum saving for a block to be stored compressed.
 #[derive(Clone, Copy, Debug)]
 enum Effort {
-    /// A sixteenth, for segments that cross a network.
+    /// Compression must save a sixteenth of the block. For segments that cross a network.
     Always,
-    /// A half, for segments that stay on this machine, whose disk is about as fast as LZ4.
+    /// Compression must save half of the block. For segments that stay on this machine, whose disk is about as fast as
+    /// LZ4.
     Local,
     /// No block is compressed.
     Never,
 }
 
-/// Number of blocks that are stored uncompressed, without trying, after a block that compressed poorly.
+/// After a block has compressed poorly, compression is not even attempted for this many blocks.
 const PASS_OVER: u32 = 15;
-/// Smaller blocks are not compressed, in bytes: LZ4 finds few matches in them, and clears a table of 8 KiB for each.
+/// Minimum size of a block that is compressed, in bytes. LZ4 finds few matches in smaller blocks, and must clear an 8
+/// KiB table for each block.
 const MIN_COMPRESSED: usize = 4 << 10;
 
 impl<W: Write> Writer<W> {
@@ -99,8 +101,9 @@ impl<W: Write> Writer<W> {
         Ok(())
     }
 
-    /// Like [`Writer::push`] for each pair that [`Output::framed`](crate::app::Output) wrote to `bytes`. It is quicker,
-    /// because it may read beyond the end of a key. After an error the writer is unusable.
+    /// Like [`Writer::push`] for each pair that [`Output::framed`](crate::app::Output) wrote to `bytes`. This is
+    /// faster, because the pairs are contiguous, so keys can be compared and copied in fixed-size steps that overrun
+    /// their end. After an error the writer is unusable.
     pub(crate) fn push_framed(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         let torn = || io::Error::other("a key-value pair is incomplete; report this as a bug");
         self.raw.reserve(bytes.len().min(BLOCK_TARGET - self.raw.len().min(BLOCK_TARGET)));
@@ -122,8 +125,8 @@ impl<W: Write> Writer<W> {
         Ok(())
     }
 
-    /// Counts a record and writes its lengths. Its key shares `common` leading bytes with the previous key. Returns the
-    /// number of key bytes to omit, which is 0 at the start of a block.
+    /// Adds a record to the totals, and writes its three lengths. Its key shares `common` leading bytes with the
+    /// previous key. Returns the number of key bytes to omit, which is 0 at the start of a block.
     #[inline(always)]
     fn begin_record(&mut self, key: &[u8], value: &[u8], common: usize, before_len: usize) -> io::Result<usize> {
         if !self.has_room(key.len() - common, value.len()) {

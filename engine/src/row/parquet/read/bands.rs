@@ -1,5 +1,6 @@
-//! Reads a row group with many columns in bounded memory. A reader holds a page and a dictionary of each column, so 5,000 columns can take
-//! gigabytes. Such a group is decoded into a temporary file, one band of columns at a time. Each batch is then joined from all bands.
+//! Reads a row group with many columns in bounded memory. A reader holds a page and a dictionary of each column, so
+//! 5,000 columns can take gigabytes. Such a group is decoded into a temporary file, one *band* (a subset of the
+//! columns) at a time. Each batch is then assembled from the corresponding batches of all bands.
 
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::ops::Range;
@@ -25,8 +26,8 @@ const BUFFER_BYTES: usize = 256 << 10;
 
 pub(super) type Batches = Box<dyn Iterator<Item = Result<RecordBatch, ArrowError>>>;
 
-/// Divides columns into bands. Returns no bands if a reader of all columns fits into `memory`. Each chunk is paired
-/// with the index of its column.
+/// Divides columns into bands. Returns no bands if a reader of all columns fits into `memory`. `chunks` pairs each
+/// column chunk with the index of its top-level column.
 pub(super) fn divide(chunks: &[(usize, &ColumnChunkMetaData)], memory: u64) -> Vec<Vec<usize>> {
     let held = |chunks: &[(usize, &ColumnChunkMetaData)]| -> u64 {
         let sizes = chunks.iter().map(|(_, chunk)| chunk.uncompressed_size().saturating_add(chunk.compressed_size()));

@@ -18,11 +18,11 @@ const WINDOWS: u64 = 32 << 20;
 const MIN_WINDOW: u64 = 16 << 10;
 const MAX_WINDOW: u64 = 8 << 20;
 
-/// A file, with windows on some of its column chunks.
+/// A Parquet file, with a read buffer for each column chunk that will be decoded.
 #[derive(Clone)]
 pub(super) struct Windows(Arc<Shared>);
 
-/// An offset, and the bytes from there on.
+/// A read buffer: its file offset, and its bytes.
 type Window = (u64, Bytes);
 
 struct Shared {
@@ -30,8 +30,8 @@ struct Shared {
     len: u64,
     /// The column chunks in the order of the file, each with its window.
     columns: Vec<(Range<u64>, Mutex<Window>)>,
-    /// The error of a failed read. The decoder reports all errors alike, so this one is kept separately: it does not
-    /// mean that the file is damaged.
+    /// The error of a failed read. The decoder does not distinguish I/O errors from corrupt data, so the I/O error is
+    /// kept here, to avoid reporting it as damage.
     failed: Mutex<Option<io::Error>>,
 }
 
@@ -91,7 +91,7 @@ impl ChunkReader for Windows {
     }
 }
 
-/// Reads from an offset on.
+/// Reads the file sequentially, starting at an offset.
 pub(super) struct Onward(Windows, u64);
 
 impl Read for Onward {

@@ -40,16 +40,16 @@ const COLUMN_BYTES: u64 = 1 << 10;
 /// Maximum bytes and rows of a batch if the job requests a row count.
 const CHOSEN_BYTES: u64 = 4 << 20;
 const CHOSEN_ROWS: u64 = 1 << 17;
-/// Maximum rows of a batch if the file does not record the decoded size of its text columns. Dictionary encoding can
-/// hide large values.
+/// Maximum rows of a batch if the file does not record the decoded size of its text columns. The encoded size is no
+/// guide then, because dictionary-encoded text can be far larger once it is decoded.
 const UNSIZED_ROWS: u64 = 1024;
 
-/// Bytes per slice of a row group, and the maximum number of slices. Each slice must read the headers of all earlier
-/// pages.
+/// Bytes per slice of a row group, and the maximum number of slices. The number is limited because each slice must read
+/// the headers of all earlier pages.
 const SLICE_BYTES: u64 = 1 << 20;
 const MAX_SLICES: u64 = 32;
-/// If the inputs have at least this many row groups in total, none is sliced: in a bucket, the task of each slice
-/// fetches the whole group.
+/// If the inputs have at least this many row groups in total, no group is sliced. Slicing is costly for files in a
+/// bucket, because the task of each slice fetches the whole group.
 const ENOUGH_GROUPS: usize = 8;
 
 /// An open file.
@@ -58,7 +58,7 @@ pub(crate) struct Reader {
     read: ReadAt,
     len: u64,
     metadata: ArrowReaderMetadata,
-    /// The metadata of its batches.
+    /// The schema metadata that is passed on in each batch.
     kept: Metadata,
     partition: Partition,
     groups: Vec<Group>,
@@ -68,7 +68,7 @@ pub(crate) struct Reader {
     /// The columns of each batch.
     columns: Vec<Column>,
     scan: Scan,
-    /// The column of each condition of the filter.
+    /// For each condition of the filter, the column that it tests.
     tested: Vec<Column>,
     /// A reader that decodes all selected columns. Set only if this reader skips some of them.
     whole: Option<Arc<Self>>,
@@ -97,7 +97,7 @@ impl Reader {
         let (mut groups, mut first_row) = (Vec::new(), 0u64);
         for (number, group) in metadata.metadata().row_groups().iter().enumerate() {
             let rows = u64::try_from(group.num_rows()).unwrap_or(0);
-            // Clamp the offset into the file, so that some task reads the group even if the footer is wrong.
+            // Clamp the offset to the file's length, so that some task reads the group even if the footer is wrong.
             let offset = group.columns().first().map_or(0, |first| range_of(first).start).min(len - 1);
             groups.push(Group { number, skipped: 0, offset, first_row, rows });
             first_row = first_row.saturating_add(rows);
@@ -142,8 +142,8 @@ impl Reader {
         folders
     }
 
-    /// Selects the columns with these names, or all, and the rows that pass the filter. `folders` are the columns from the
-    /// file's path.
+    /// Selects the columns in `names` (all if it is empty), and the rows that pass the filter. `folders` are the
+    /// partition columns from the file's path.
     pub(crate) fn select(
         &mut self,
         (names, scan): (&[String], &Scan),
@@ -186,7 +186,7 @@ impl Reader {
         (self.mask, self.roots) = (ProjectionMask::roots(self.metadata.parquet_schema(), roots.clone()), roots);
         let typed = Vec::from_iter(folders.iter().map(|folder| self.partition.typed(folder)));
         let is_excluded = scan.batch_rows == Some(0) || scan.excludes(&folders) || scan.excludes(&typed);
-        // Damaged statistics exclude nothing.
+        // If damaged statistics cause a panic, keep the row group.
         let may_pass = |group: &Group| {
             catch_unwind(AssertUnwindSafe(|| prune::may_pass(&scan.filter, &self.metadata, group.number)))
                 .unwrap_or(true)
@@ -196,7 +196,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Of the selected columns, decodes only those with these names, and those that the filter tests.
+    /// Restricts decoding to the columns in `names` and the columns that the filter tests. The other selected columns
+    /// become all-null.
     pub(crate) fn decode_only(&mut self, names: &[String]) {
         let whole = Arc::new(self.clone());
         let name = |n: usize| whole.metadata.schema().field(whole.roots[n]).name();
@@ -235,8 +236,8 @@ impl Reader {
         guarded(&file, build).ok()
     }
 
-    /// Divides large row groups into slices, if `files` files like this one would have too few groups to share among
-    /// tasks.
+    /// Divides large row groups into slices, if the job would otherwise have too few groups to spread over its tasks.
+    /// `files` is the number of input files, each assumed to have as many groups as this file.
     pub(crate) fn slice(&mut self, files: usize) {
         if files.saturating_mul(self.metadata.metadata().num_row_groups()) >= ENOUGH_GROUPS {
             return;
@@ -306,7 +307,7 @@ impl Reader {
         })
     }
 
-    /// The decoded columns of a group.
+    /// Decodes a group into batches that contain only the decoded columns.
     fn decode(&self, file: &Windows, group: &Group) -> Result<bands::Batches, ParquetError> {
         let (chunks, schema) = (self.decoded(group), self.metadata.parquet_schema());
         let all = u64::try_from(self.metadata.metadata().row_group(group.number).num_rows()).unwrap_or(0);

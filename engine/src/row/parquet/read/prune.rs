@@ -1,4 +1,5 @@
-//! Applies a filter: to row groups by their statistics, and to the rows of a batch.
+//! Applies a filter. Skips whole row groups based on their statistics, and removes the rows of a batch that do not
+//! pass.
 
 use arrow_array::{Array as _, BooleanArray};
 use arrow_select::filter::filter_record_batch;
@@ -19,7 +20,8 @@ fn may_hold(condition: &Condition, file: &ArrowReaderMetadata, group: usize) -> 
     let statistics = StatisticsConverter::try_new(&condition.column, file.schema(), file.parquet_schema()).ok()?;
     let (leaf, group) = (statistics.parquet_column_index()?, file.metadata().row_group(group));
     let (column, order) = (group.column(leaf), file.metadata().file_metadata().column_order(leaf));
-    // Old writers compared all values as signed numbers or signed bytes: see `Statistics` in parquet.thrift.
+    // Old writers computed bounds by comparing all values as signed numbers or signed bytes, so their bounds are valid
+    // only for signed numbers. See `Statistics` in parquet.thrift.
     let is_number =
         matches!(column.column_type(), Physical::INT32 | Physical::INT64 | Physical::FLOAT | Physical::DOUBLE);
     let is_ordered =
@@ -30,7 +32,8 @@ fn may_hold(condition: &Condition, file: &ArrowReaderMetadata, group: usize) -> 
     (!least.is_empty() && !most.is_empty()).then(|| condition.may_hold(&bound(&*least), &bound(&*most)))
 }
 
-/// The rows of `batch` that pass a filter. `tested` has the same rows, with a column for each of its conditions.
+/// The rows of `batch` that pass a filter. `tested` has the same rows, with one column for each condition of the
+/// filter.
 pub(super) fn passing(filter: &[Vec<Condition>], tested: &Batch, batch: Batch) -> Result<Batch, String> {
     let (mut passes, mut columns) = (vec![false; batch.len()], 0..);
     for all in filter {

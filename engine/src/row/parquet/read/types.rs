@@ -47,7 +47,8 @@ pub(super) fn corrected(metadata: ArrowReaderMetadata) -> Result<ArrowReaderMeta
     let mut stored = metadata.parquet_schema().columns().iter().map(|leaf| leaf.physical_type());
     let mut written = written_leaves(&metadata).into_iter().flatten();
     let fields = with_leaves(metadata.schema().fields(), &mut |leaf| match (leaf, stored.next(), written.next()) {
-        // The timestamps of Spark and Hive. As nanoseconds, those before 1677 and after 2262 silently wrap around.
+        // Spark and Hive write timestamps as `INT96`. Read them as microseconds, because nanoseconds silently wrap
+        // around before 1677 and after 2262.
         (DataType::Timestamp(_, zone), Some(Physical::INT96), _) => {
             DataType::Timestamp(TimeUnit::Microsecond, zone.clone())
         }

@@ -1,5 +1,5 @@
-//! Columns that a job selects, but needs only for error messages. They are not decoded: a batch has nulls in their
-//! place, and can read a whole row again from its file.
+//! Columns that a job selects, but needs only for error messages. They are not decoded, and a batch has nulls in their
+//! place. If an error must show a whole row, that row is read again from the file.
 
 use std::fmt;
 use std::sync::Arc;

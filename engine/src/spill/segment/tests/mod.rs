@@ -100,10 +100,10 @@ fn sorted(mut records: Vec<Record>) -> Vec<Record> {
     records
 }
 
-/// Records over few letters, so that keys repeat and share prefixes.
+/// Generates records whose keys often come from a small alphabet, so that keys repeat and share prefixes.
 fn some_records() -> impl Strategy<Value = Vec<Record>> {
     let key = prop_oneof![vec(0u8..3, 0..6), vec(any::<u8>(), 0..300)];
-    // Each drawn number gives 64 bytes, since proptest is slow at drawing single bytes.
+    // Expand each random number into 64 bytes, because proptest is slow at generating single bytes.
     let bits = (vec(any::<u64>(), 1..80), 0usize..64).prop_map(|(words, less)| {
         let bytes = words.iter().flat_map(|word| (0..64).map(move |n| (word >> n & 1) as u8));
         bytes.take(words.len() * 64 - less).collect::<Vec<u8>>()
@@ -112,7 +112,8 @@ fn some_records() -> impl Strategy<Value = Vec<Record>> {
     vec((key, value), 0..200).prop_map(sorted)
 }
 
-/// Two compressible blocks and one that is not, small enough to flip every bit.
+/// A segment with two compressible blocks and an incompressible one. It is small enough for a test to flip each of its
+/// bits.
 fn three_blocks() -> (Vec<Record>, Vec<u8>) {
     let noise = (0..200u32).map(|n| (crc32c::crc32c(&n.to_le_bytes()) >> 9) as u8).collect();
     let records = vec![
@@ -294,7 +295,7 @@ proptest! {
         prop_assert!(read(&bytes).1.is_err());
     }
 
-    /// With valid checksums, all records that the decoder accepts are in order.
+    /// Even for arbitrary blocks with valid checksums, the reader never returns records out of order.
     #[test]
     fn arbitrary_raw_blocks_never_panic(
         raw in vec(prop_oneof![0u8..4, any::<u8>()], 1..60),
