@@ -267,7 +267,7 @@ impl<S: Copy> Table<S> {
                     while !(*at).is_empty() && at < end {
                         at = at.add(1);
                     }
-                    full |= !(*at).is_empty();
+                    full |= at == end;
                     std::ptr::copy_nonoverlapping(entry, at, 1);
                     (*at).key = key;
                 }
@@ -456,6 +456,18 @@ mod tests {
         let want = fill(&mut table, &keys);
         assert_eq!(content(table.iter()), want);
         assert_eq!(table.used, want.len());
+    }
+
+    #[test]
+    fn a_rebuild_leaves_the_last_entry_empty() {
+        let mut table = Table::new();
+        let has_last_home = |key: &Vec<u8>| key_of(key, Seed::STABLE).tag >> table.shift == table.homes as u64 - 1;
+        let keys = Vec::from_iter((0_u32..).map(|n| n.to_le_bytes().to_vec()).filter(has_last_home).take(3));
+        let want = fill(&mut table, &keys);
+        // These keys would fill the last home and both entries of the slack.
+        table.rebuild(table.homes, 2, Seed::STABLE);
+        assert!(table.all().last().unwrap().is_empty());
+        assert_eq!(content(table.iter()), want);
     }
 
     #[test]
