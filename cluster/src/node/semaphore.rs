@@ -53,14 +53,19 @@ impl Drop for Permit {
     fn drop(&mut self) {
         let Some(semaphore) = self.0.take() else { return };
         loop {
-            let Some(next) = semaphore.lock().waiting.pop_front() else { break };
+            // Free the permit under the same lock that finds the queue empty. Otherwise a new waiter could miss it.
+            let mut slots = semaphore.lock();
+            let Some(next) = slots.waiting.pop_front() else {
+                slots.free += 1;
+                return;
+            };
+            drop(slots);
             match next.send(Permit(Some(semaphore.clone()))) {
                 Ok(()) => return,
                 // The waiter was cancelled. Empty its permit before dropping it, or `drop` would recurse.
                 Err(mut permit) => drop(permit.0.take()),
             }
         }
-        semaphore.lock().free += 1;
     }
 }
 
