@@ -1,7 +1,7 @@
-//! The identity of a folder: a random node id that is created with it, and the cluster that it belongs to.
+//! The identity of a node's folder: a random node id, generated when the folder is created, and the id of its cluster.
 //!
-//! No other folder ever gets the same id. A node that lost its folder returns under a new id, so that no other node
-//! relies on its forgotten promises. The identity is written last, so a folder that has one is complete.
+//! Node ids are never reused. A node that lost its folder rejoins under a new id, so that no other node relies on the
+//! votes and entries that it has forgotten. The identity file is written last, so a folder that has one is complete.
 
 use crate::disk::{self, Files};
 
@@ -84,7 +84,7 @@ fn parse(bytes: &[u8]) -> Result<Identity, String> {
     if version != "1" {
         return Err(format!("unknown format {version:?}; this release reads format 1"));
     }
-    // The text is a function of the identity, so any difference means damage.
+    // Encode the parsed values again, checksum included. Any difference from the file means that it is damaged.
     if text == identity.text() { Ok(identity) } else { Err("checksum mismatch".to_string()) }
 }
 

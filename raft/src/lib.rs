@@ -1,4 +1,4 @@
-//! An embedded replicated log that loses nothing: opaque bytes, replicated with openraft, kept in sled.
+//! An embedded, durable, replicated log of opaque commands. It uses openraft for replication and sled for storage.
 //!
 //! This crate lets a few processes agree on a sequence of commands without an external service. It does not know what
 //! the commands mean: the caller provides a state machine. Disk, network and runtime are traits, so that a simulator
@@ -31,7 +31,7 @@ pub use openraft_rt as runtime;
 pub use openraft_rt_tokio as tokio;
 pub use snapshot::Error as SnapshotError;
 
-/// An error and all its causes in one line, for messages that cross a boundary as text.
+/// Formats an error and all its causes as one line, for places that can only pass an error on as text.
 pub(crate) fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut next = error.source();

@@ -21,8 +21,8 @@ use crate::types::{LogId, Payload, Reply, SnapshotMeta, StoredMembership, Types}
 /// The replicated state. The same commands in the same order must give the same state and the same replies on every
 /// node: no clock, no randomness, no iteration in an undefined order.
 pub trait StateMachine: Send + 'static {
-    /// The state at one moment, as chunks that [`StateMachine::restore`] reads. Taking it must be cheap. Its chunks (at
-    /// most 1 MiB each) are computed elsewhere, while further commands are applied.
+    /// A point-in-time view of the state, which yields the chunks that [`StateMachine::restore`] reads. Creating a view
+    /// must be cheap. Its chunks (at most 1 MiB each) are computed in another task, while further commands are applied.
     type View: Iterator<Item = Vec<u8>> + Send + 'static;
 
     /// Applies the command at `index` and returns the reply for its proposer. An invalid command must change nothing. A
@@ -30,8 +30,8 @@ pub trait StateMachine: Send + 'static {
     ///
     /// # Errors
     ///
-    /// If this build does not understand a command that others may understand. Skipping it would silently make this
-    /// node differ from them, so the node ends and applies nothing further.
+    /// If this build does not understand the command. Other nodes may understand it, so skipping it would make the
+    /// replicas diverge silently. Instead, the node stops and applies nothing further.
     fn apply(&mut self, index: u64, command: &[u8]) -> io::Result<Vec<u8>>;
 
     /// A view of the current state.
@@ -54,7 +54,7 @@ pub(crate) struct Applied<S> {
     unsaved_bytes: u64,
 }
 
-/// The newest snapshot, with the entries that it covers.
+/// The newest snapshot and its metadata, if there is one.
 type Current<F> = Option<(SnapshotMeta, Sealed<F>)>;
 
 struct Shared<S, F> {

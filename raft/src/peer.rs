@@ -24,8 +24,8 @@ use crate::net::{self, Net, Peer};
 use crate::snapshot::Sealed;
 use crate::types::{Member, StoredMembership, Types};
 
-/// Addresses of all members in the newest membership that this node knows. openraft keeps its connections to members
-/// and does not report changed addresses.
+/// Addresses of all members in the newest membership that this node knows. Connections look up the address here for
+/// each call, because openraft keeps a connection even if the member's address changes.
 #[derive(Clone, Default)]
 pub(crate) struct Addresses(Arc<Mutex<BTreeMap<u64, String>>>);
 
@@ -47,7 +47,8 @@ pub(crate) struct Peers<N> {
     pub(crate) net: N,
     pub(crate) identity: Identity,
     pub(crate) addresses: Addresses,
-    /// Timeout of a message with entries. openraft suggests less than a heartbeat, but the follower has to sync them.
+    /// Timeout for a message that carries entries. openraft's own timeout is less than a heartbeat interval, which is
+    /// too short because the follower must sync the entries to disk.
     pub(crate) append_within: Duration,
 }
 
@@ -58,7 +59,7 @@ pub(crate) struct Connection<Rt, N, F> {
     kinds: std::marker::PhantomData<fn() -> (Rt, F)>,
 }
 
-/// [`Peers`] for a runtime and a kind of files.
+/// Wraps [`Peers`] with the runtime and file types that openraft's network factory needs.
 pub(crate) struct Factory<Rt, N, F> {
     pub(crate) peers: Peers<N>,
     pub(crate) kinds: std::marker::PhantomData<fn() -> (Rt, F)>,

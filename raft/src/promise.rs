@@ -1,8 +1,8 @@
-//! The promises that nodes make when they answer each other, for tests and simulators that observe the messages.
+//! Extracts durability promises from Raft messages, so that tests and simulators can check that nodes keep them.
 //!
-//! An answer that grants a vote or accepts entries binds its node for ever: the vote or the entries must be on its
-//! disk, whatever happens to its process (Ongaro and Ousterhout, "In search of an understandable consensus algorithm",
-//! 2014, Figure 2, "updated on stable storage before responding").
+//! By granting a vote or accepting entries, a node promises that the vote or the entries are on its disk and will
+//! survive any crash (Ongaro and Ousterhout, "In search of an understandable consensus algorithm", 2014, Figure 2,
+//! "updated on stable storage before responding").
 
 use prost::Message as _;
 
@@ -21,8 +21,8 @@ pub struct Ballot {
 }
 
 impl Ballot {
-    /// Whether a node may have this vote after it had `before`. Within a term, a vote for another candidate may only
-    /// follow if that candidate has won the election.
+    /// Whether a node may change its vote from `before` to this one. Within a term, it may only switch to another
+    /// candidate if that candidate has won the election.
     pub fn may_follow(self, before: Self) -> bool {
         let same = self.node == before.node && self.committed >= before.committed;
         self.term > before.term || (self.term == before.term && (same || (self.committed && !before.committed)))
@@ -40,15 +40,15 @@ pub struct Promise {
     pub last: Option<EntryId>,
 }
 
-/// A request to a node.
+/// The fields of a request that determine what the recipient promises by accepting it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PromiseRequest {
-    /// The node's id.
+    /// The recipient's node id.
     pub node: u64,
     /// The sender's vote. A leader of a later term may make the node truncate entries that it had promised to an
     /// earlier one.
     pub vote: Ballot,
-    /// The last entry that the request contains, if it has any.
+    /// For an append: the last entry in the request or, if it has none, the entry that it follows.
     last: Option<EntryId>,
     /// Whether the request asks for a vote. Otherwise it sends entries.
     pub is_vote: bool,
@@ -60,7 +60,7 @@ impl From<&Vote> for Ballot {
     }
 }
 
-/// Reads a request. Returns `None` if no answer to it can promise anything.
+/// Parses a request. Returns `None` if it is invalid, or if answering it promises nothing, as with a pre-vote.
 pub fn request(request: &[u8]) -> Option<PromiseRequest> {
     let request = Request::decode(request).ok()?;
     let node = request.to;

@@ -38,7 +38,7 @@ pub struct Report {
     pub identity: Identity,
     /// Entries in the log.
     pub entries: u64,
-    /// Bytes of their payloads.
+    /// Total size of the entries' payloads, in bytes.
     pub payload_bytes: u64,
     /// The last entry that was purged.
     pub purged: Option<Place>,
@@ -50,9 +50,9 @@ pub struct Report {
     pub committed: Option<Place>,
     /// Term and candidate of the last vote, and whether a quorum granted it.
     pub vote: Option<(u64, u64, bool)>,
-    /// Batches written.
+    /// Number of batches written to the database.
     pub write: u64,
-    /// Number of the last batch that the mark records, outside of the database. Never more than `write`.
+    /// Number of the last batch according to the high-water mark, which is kept outside the database. At most `write`.
     pub marked_write: u64,
     /// Members with a vote, from the newest membership in the log or snapshot.
     pub voters: Vec<Peer>,

@@ -19,7 +19,7 @@ const MAGIC: &[u8; 8] = b"GRSNAP1\n";
 const HEADER_BYTES: u64 = 16;
 const TRAILER_BYTES: u64 = 40;
 
-/// Largest meta, in bytes: enough for a membership of a few hundred members.
+/// Maximum size of the metadata, in bytes: enough for a membership of a few hundred nodes.
 const MAX_META_BYTES: usize = 1 << 16;
 
 /// Bytes that are read at a time.
@@ -297,7 +297,7 @@ fn number(bytes: &[u8], at: usize) -> Option<u32> {
     bytes.get(at..at + 4).and_then(|b| b.try_into().ok()).map(u32::from_be_bytes)
 }
 
-/// The names sort in the order of the entries that the snapshots cover.
+/// File name of a snapshot that ends at entry `last`. The names sort from the oldest snapshot to the newest.
 fn file_name(last: Option<&LogId>) -> String {
     let (term, index) = last.map_or((0, 0), |id| (id.committed_leader_id().term, id.index()));
     format!("{PREFIX}{index:016x}-{term:016x}")

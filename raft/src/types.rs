@@ -23,7 +23,7 @@ pub(crate) type Membership = openraft::Membership<u64, Member>;
 pub(crate) type StoredMembership = openraft::StoredMembership<Committed, Membership>;
 pub(crate) type SnapshotMeta = openraft::SnapshotMeta<Committed, Membership>;
 
-/// The address of a member of the cluster. Its node id identifies it.
+/// Data stored for each member of the cluster. Members are identified by node id, not by address.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Member {
     /// Network address, such as `host:port`.

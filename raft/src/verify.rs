@@ -1,4 +1,5 @@
-//! The folders of production nodes: opens one, checks one before its node starts, and inspects one without changing it.
+//! Opens, checks and inspects node folders on a real disk. The check runs before a node starts, and inspection leaves
+//! the folder unchanged.
 //!
 //! sled may panic or abort on a damaged database. The check therefore runs first in a child process of the same program
 //! (a hidden subcommand that calls [`child`]).
@@ -20,7 +21,7 @@ const LOG: &str = "log";
 /// Exit code of a child that rejects the folder. Its standard error says why.
 const REFUSED: u8 = 3;
 
-/// Largest part of a child's standard error that is read, in bytes.
+/// Maximum number of bytes to read from a child's standard error.
 const MAX_WORDS_BYTES: u64 = 64 << 10;
 
 /// Interval between checks whether a child has ended.
@@ -58,7 +59,7 @@ pub fn folder(folder: &Path) -> Result<Option<Report>, Error> {
 }
 
 impl Disks<SledKv, Folder> {
-    /// Whether an interrupted creation may have left this folder. The creation is then repeated.
+    /// Whether the folder holds at most the leftovers of an interrupted creation. If so, the node creates it again.
     fn files_are_new(&self) -> Result<bool, Error> {
         crate::log::open::is_new(&self.kv, &self.files).map_err(|source| Error::Log { node: None, source })
     }
@@ -134,7 +135,8 @@ fn verdict(status: Option<ExitStatus>, words: &str, within: Duration) -> Result<
 /// The errors of [`report::check`]; [`Error::Disk`] if a process uses the folder or there is none.
 pub fn inspect(folder: &Path, scratch: &Path) -> Result<Report, Error> {
     let files = Folder::open_to_read(folder)?;
-    // Check this before the database: a folder that does not belong to a node has none.
+    // Check the identity first. A folder that does not belong to a node has no database, so copying would fail with a
+    // less helpful error.
     Identity::read(&files)?.ok_or(IdentityError::None)?;
     let copy = scratch.join(format!("gristmill-inspect-{}", std::process::id()));
     let copied = copy_folder(&folder.join(LOG), &copy);

@@ -1,5 +1,5 @@
-//! Observes the leader's assignments. Records the marks that are visible only in messages and job plans, and injects
-//! the faults that wait for a step.
+//! Observes the tasks that the leader assigns. Records the coverage marks that are visible only in messages and job
+//! plans, and injects the faults that are scheduled for the start of a step.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,14 +24,14 @@ use crate::marks::sometimes;
 use crate::observation::Observation;
 use crate::runtime::now;
 
-/// Tasks of a job whose inputs are looked up in its plan.
+/// Only this many tasks of each job have their inputs looked up in the job's plan.
 const EXAMINED_TASKS: u32 = 64;
 
 #[derive(Default)]
 pub(crate) struct Assignments {
     /// When the newest job or pass got its first task.
     pub(crate) newest: Duration,
-    /// The build of each job and pass.
+    /// The app build that each job or pass last ran with, by job number.
     builds: BTreeMap<u64, String>,
     /// The version of each input that a worker was last assigned to map, by the worker's incarnation and the input's
     /// name.
@@ -43,7 +43,8 @@ impl Assignments {
         match observation {
             Observation::Poll(poll) => polled(poll, cluster),
             Observation::Answer(worker, answer) => {
-                // The low 16 bits count how often the current leader has rebuilt the list.
+                // The low 16 bits of `list` count how often the current leader has rebuilt the list of segment
+                // locations.
                 if answer.segments.iter().any(|update| update.list as u16 > 0) {
                     sometimes("a list of maps is rebuilt");
                 }

@@ -28,7 +28,7 @@ pub(crate) struct Assignment {
     pub(crate) incarnation: u64,
 }
 
-/// End of an attempt as its worker reported it.
+/// The outcome of an attempt, as reported by its worker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Ended {
     Done { digest: Vec<u8>, length: u64 },
@@ -47,8 +47,8 @@ pub(crate) struct Attempts {
     only_map: BTreeSet<u64>,
     /// The accepted attempt of each task that writes a part, by job, epoch and partition.
     counted: BTreeMap<(u64, u32, u32), AttemptId>,
-    /// Attempts that a removed worker first reported as ended in the poll whose answer fenced it. They must never be
-    /// accepted.
+    /// Attempts that finished too late: their worker first reported them in a poll that the leader answered by fencing
+    /// the worker. They must never be accepted.
     dead: BTreeSet<AttemptId>,
     /// The attempt whose output was published, by job name and partition.
     published: BTreeMap<(String, u32), AttemptId>,
@@ -208,7 +208,7 @@ impl Attempts {
     }
 }
 
-/// Attempts that an answer accepts: settled and not discarded.
+/// The attempts that the leader accepts in this answer: those listed as settled but not as discarded.
 pub(crate) fn counted_in(answer: &wire::PollAnswer) -> impl Iterator<Item = AttemptId> {
     answer.settled.iter().filter(|attempt| !answer.discard.contains(attempt)).map(|attempt| id(*attempt))
 }

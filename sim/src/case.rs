@@ -12,10 +12,10 @@ use crate::run::{Outcome, run};
 /// A saved run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Case {
-    /// Description for readers.
+    /// Human-readable description of the case.
     #[serde(default)]
     pub about: String,
-    /// Determines everything that the plan leaves open.
+    /// Seed for all random choices that the plan does not fix.
     pub seed: u64,
     /// Whether the plan was made with a subset of the kinds of faults.
     pub swarm: bool,
@@ -67,7 +67,7 @@ impl Case {
     }
 
     /// Lets proptest simplify the plan as long as the run still breaks one of the same invariants. After each run,
-    /// `more` gets the number of faults left and returns whether to continue.
+    /// `more` is called with the number of remaining faults, and shrinking stops if it returns `false`.
     ///
     /// # Errors
     /// If the run breaks no invariant, or if the plan is not the one that its seed generates: only generated plans can

@@ -17,7 +17,7 @@ use crate::runtime::{NodeId, now};
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Cause {
-    /// A master dies, pauses, hands over, or has a faulty disk.
+    /// A master dies, pauses, transfers its leadership, or has a faulty disk.
     Master,
     /// A worker dies.
     Worker,
@@ -26,9 +26,9 @@ pub(crate) enum Cause {
     Store,
     /// A worker's disk is full or loses files.
     Scratch,
-    /// Somebody drains a worker, or changes its pool.
+    /// A worker is drained, or the settings of its pool change.
     Drain,
-    /// Workers are pods, which the leader may drain without any fault.
+    /// Workers run as pods. This is not a fault, but it explains drains, because the leader scales pools down.
     Pool,
     /// A wall clock jumps.
     Clock,
@@ -46,7 +46,7 @@ pub(crate) enum Cause {
 pub(crate) const OF_THE_LEADER: [Cause; 2] = [Cause::Master, Cause::Silence];
 /// Faults that change the set of workers, or the leader's knowledge of it.
 pub(crate) const OF_NODES: [Cause; 5] = [Cause::Master, Cause::Silence, Cause::Worker, Cause::Drain, Cause::Pool];
-/// All faults of machines.
+/// All infrastructure faults: those of nodes, the network, workers' disks and the store.
 pub(crate) const OF_MACHINES: [Cause; 7] =
     [Cause::Master, Cause::Silence, Cause::Worker, Cause::Drain, Cause::Pool, Cause::Store, Cause::Scratch];
 
@@ -58,7 +58,7 @@ pub(crate) struct Causes(Arc<Mutex<Record>>);
 struct Record {
     /// When each kind of fault first began.
     first: BTreeMap<Cause, Duration>,
-    /// Nodes that were asked to end, or whose disk has failed.
+    /// Nodes that have a reason to exit: they were asked to stop, or their disk has failed.
     may_exit: BTreeSet<NodeId>,
 }
 
@@ -88,8 +88,8 @@ impl Causes {
 }
 
 impl Fault {
-    /// The causes that this fault adds when it is injected. Upgrades and faults that wait for a point or a step add
-    /// theirs later, when they take effect.
+    /// The causes to record when this fault is injected. Empty for upgrades and for faults that are triggered by a code
+    /// point or a step: their causes are recorded when they take effect.
     pub(crate) fn causes(&self) -> &'static [Cause] {
         match self {
             Self::Kill { who: Target::W(_), .. } | Self::Wipe { who: Target::W(_), .. } | Self::KillRack { .. } => {
@@ -122,7 +122,7 @@ impl DiskFault {
     }
 }
 
-/// The cause that a fault at `point` adds. `None` unless it is one of the simulator's own points.
+/// The cause to record when the fault at `point` fires. `None` unless `point` is one of the simulator's own points.
 pub(crate) fn of_point(point: &str) -> Option<Cause> {
     match point {
         VOTE_GRANTED | ENTRIES_TAKEN | COPYING | NUMBERING => Some(Cause::Master),

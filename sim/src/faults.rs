@@ -1,5 +1,5 @@
 //! Carries out a plan: injects each fault at its time and ends it after its duration. At the end, [`heal`] ends the
-//! faults that still last.
+//! faults that are still active.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -18,9 +18,9 @@ use crate::store::StoreWeather;
 
 /// Downtime of a master whose disk is damaged or loses writes. The damage is detected when the master starts again.
 const DOWN: Duration = Duration::from_millis(500);
-/// Interval between checks for map output to delete.
+/// How often a `SegmentsLost` fault checks whether the worker has map output to delete.
 const SOON: Duration = Duration::from_millis(20);
-/// Interval between checks for a snapshot that is being stored. Storing one takes up to 3 ms.
+/// How often a `SnapshotCut` fault checks whether the master is storing a snapshot, which takes up to 3 ms.
 const INSTANT: Duration = Duration::from_micros(500);
 /// Timeout of an operator's request to hand over leadership.
 const HANDOVER: Duration = Duration::from_secs(2);
@@ -36,7 +36,7 @@ pub(crate) async fn inflict(cluster: &Arc<Cluster>, plan: &Plan) {
         let at = begun + ms(timed.at);
         SimRuntime::sleep(at.saturating_sub(crate::runtime::now())).await;
         let (cluster, fault) = (cluster.clone(), timed.fault.clone());
-        // Faults may overlap.
+        // Run each fault in its own task, because faults may overlap.
         drop(spawn_on(OUTSIDE, async move { one(&cluster, fault).await }));
     }
 }
@@ -61,7 +61,7 @@ pub(crate) fn heal(cluster: &Arc<Cluster>) {
     }
 }
 
-/// Injects the faults that wait for a step.
+/// Injects the faults that are scheduled for the start of `step`, each after its delay.
 pub(crate) fn begin_step(cluster: &Arc<Cluster>, step: usize) {
     for (_, after, fault) in lock(&cluster.in_step).extract_if(.., |waiting| waiting.0 == step) {
         let cluster = cluster.clone();

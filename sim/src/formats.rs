@@ -12,7 +12,8 @@ pub(crate) fn gzip(text: &str) -> Vec<u8> {
     encoder.write_all(text.as_bytes()).and_then(|()| encoder.finish()).expect("memory takes all bytes")
 }
 
-/// Encodes `text` as CSV with one column, `text`. Each cell has two lines, so that many line breaks do not end a row.
+/// Encodes `text` as CSV with one column, `text`. Each quoted cell holds two lines, so that half of the line breaks are
+/// inside a row.
 pub(crate) fn csv(text: &str) -> Vec<u8> {
     let lines = Vec::from_iter(text.lines());
     let rows = lines.chunks(2).map(|cell| format!("\"{}\"\n", cell.join("\n")));
@@ -73,7 +74,7 @@ pub(crate) mod parquet {
     /// Encodes `text` as Parquet with one column, `text`, and a row for each line.
     pub(crate) fn of(text: &str) -> Result<Vec<u8>> {
         let schema = Arc::new(parse_message_type("message lines { required binary text (STRING); }")?);
-        // With a dictionary, the file would be too small for several tasks.
+        // Disable dictionary encoding, which would make the file too small to be split into several tasks.
         let plain = WriterProperties::builder().set_dictionary_enabled(false).build();
         let mut file = SerializedFileWriter::new(Vec::new(), schema, plain.into())?;
         for lines in Vec::from_iter(text.lines().map(ByteArray::from)).chunks(GROUP) {

@@ -1,4 +1,5 @@
-//! Draws the small values of [knobs](gristmill_engine::knob). Each knob has its own random stream.
+//! Randomly shrinks [knobs](gristmill_engine::knob), the limits and timeouts that the simulator can override. Each knob
+//! has its own random stream.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -8,13 +9,13 @@ use gristmill_engine::knob::{self, Knob, Small};
 
 use crate::random::{Stream, below, stream};
 
-/// Knobs that are small in every run with knobs. They limit the number and the duration of small tasks, and keep waits
-/// shorter than a run.
+/// Knobs that are always shrunk in a run that uses knobs. They limit the number and the duration of tiny tasks, and
+/// keep timeouts shorter than a run.
 const ALWAYS: [&str; 6] =
     ["MAX_TASKS", "MAX_CHOSEN_PARTS", "MIN_CHARGED_BYTES", "SET_ASIDE", "LONGEST_SECONDS", "STUCK"];
 
-/// Runs `work` with the knob values that `seed` draws for `input` bytes of input, or with the usual values if it is
-/// `None`. Also returns the small values that `work` has read.
+/// Runs `work` with knob values drawn from `seed`, or with the defaults if `seed` is `None`. Sizes are scaled to an
+/// input of `input` bytes. Also returns the shrunk knobs that `work` has read, as `NAME = value`.
 pub(crate) fn with<R>(seed: Option<u64>, input: u64, work: impl FnOnce() -> R) -> (R, Vec<String>) {
     let read = Rc::<RefCell<BTreeMap<Knob, Option<u64>>>>::default();
     let draw = seed.map(|seed| -> knob::Draw {

@@ -1,12 +1,13 @@
 //! Simulates a whole cluster in one process and one thread. The real masters, workers, replicated log, control plane
 //! and data plane run over a simulated network, disks and clocks with injected faults.
 //!
-//! [`Test`] runs a job of your own there, and finds mistakes in its functions.
+//! [`Test`] runs your own job on such a cluster, and finds mistakes in its functions.
 //!
-//! A run is defined by a seed and a [`plan::Plan`]: the same two give the same [`run::Outcome`], including the trace
-//! hash, on any machine. The runtime (`runtime`) has virtual time and picks among ready tasks. `net`, `store` and
-//! raft's disk model replace gRPC, buckets and sled. `cluster` plays the machines and the operator, `faults` injects
-//! faults, `workload` plays the users with the jobs of `apps`, and `invariants` checks the results from outside.
+//! A run is defined by a seed and a [`plan::Plan`]: the same seed and plan give the same [`run::Outcome`], including
+//! the trace hash, on any machine. The runtime (`runtime`) has virtual time and picks among ready tasks. `net`, `store`
+//! and raft's disk model replace gRPC, buckets and sled. `cluster` simulates the machines and the operator, `faults`
+//! injects faults, `workload` simulates users who submit the jobs in `apps`, and `invariants` checks the results from
+//! outside.
 //!
 //! `scale` runs a large cluster. `paper` runs the scheduler alone on modelled machines, to predict how long jobs take on clusters of any size.
 //!

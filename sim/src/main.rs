@@ -269,7 +269,7 @@ fn campaign(of: &Campaign) -> Result<ExitCode, String> {
             }
             if let Some(file) = &of.resume {
                 let text = serde_json::to_string_pretty(&*progress).map_err(|e| e.to_string())?;
-                // Replace the file by renaming, so that a killed campaign resumes from the last complete one.
+                // Replace the file by renaming, so that killing the campaign never leaves it half written.
                 let new = file.with_extension("new");
                 let written = std::fs::write(&new, text).and_then(|()| std::fs::rename(&new, file));
                 written.map_err(|e| format!("cannot write {}: {e}", file.display()))?;

@@ -1,5 +1,5 @@
-//! The network between simulated nodes and clients outside the cluster. Messages take time, get lost, arrive twice or
-//! out of order, and links can be cut in one direction.
+//! The simulated network, which connects the nodes to each other and to clients outside the cluster. Messages can be
+//! delayed, lost, duplicated or reordered, and a link can be cut in one direction.
 //!
 //! A request goes to the process that runs at the address when it arrives, which may have been started after the
 //! request was sent. The node's production code handles it.
@@ -30,18 +30,18 @@ use crate::random::{Stream, below, stream};
 use crate::runtime::{NodeId, OUTSIDE, SimRuntime, here, mix, spawn_on, stopwatch};
 use crate::world::World;
 
-/// Quality of links that are not cut. Shares are in thousandths of all messages.
+/// Latency and failure rates of the links that are not cut. Rates are per 1,000 messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Weather {
     /// Shortest and longest latency, in microseconds.
     pub latency_us: (u32, u32),
-    /// Messages that take up to `spike_ms` longer.
+    /// Rate of latency spikes, which delay a message by up to `spike_ms` more.
     pub spikes: u32,
     /// Longest extra latency, in milliseconds.
     pub spike_ms: u32,
-    /// Messages that are lost.
+    /// Rate of lost messages.
     pub lost: u32,
-    /// Requests that arrive twice.
+    /// Rate of duplicated requests.
     pub doubled: u32,
 }
 
@@ -168,8 +168,8 @@ impl Network {
         let number = u64::from(from.0) << 32 | u64::from(to.0);
         let random = fates.entry((from, to)).or_insert_with(|| stream(*seed, Stream::Network, number));
         let (low, high) = weather.latency_us;
-        // Each message draws the same number of random values, so that a change of weather affects as few messages as
-        // possible.
+        // Each message draws the same number of random values, so that changing the `Weather` does not shift the random
+        // stream for later messages.
         let latency = u64::from(low) + below(random, u64::from(high.saturating_sub(low)) + 1);
         let spikes = below(random, 1000) < u64::from(weather.spikes);
         let spike = below(random, u64::from(weather.spike_ms) * 1000 + 1);
@@ -193,7 +193,8 @@ impl Network {
         fate.is_doubled
     }
 
-    /// Sends a request. `serve` answers it for the process that runs at the target when the request arrives.
+    /// Sends a request to node `to`. On arrival, `serve` is called with the process that is running there, and computes
+    /// the answer.
     async fn exchange<F, A>(
         self,
         to: NodeId,
@@ -407,8 +408,8 @@ impl rpc::Net for Network {
         async move {
             let node = node.ok_or_else(|| CallError::NotSent(format!("unknown address {address}")))?;
             let serving = network.clone();
-            // For some polls, notify the master when the caller stops waiting, as gRPC does if the connection is
-            // intact.
+            // For some polls (those of even length), cancel the master's handler when the caller stops waiting, as gRPC
+            // does if the connection is intact.
             let (_waits, has_left) = oneshot::channel::<()>();
             let has_left = has_left.shared();
             let answer = network.exchange(node, request, move |offer, request| {
@@ -446,7 +447,7 @@ impl rpc::Net for Network {
     }
 }
 
-/// A worker's answers to a reducer or to a helper.
+/// Serves a request from a reducer or a helper on `worker`, and returns the stream of answers.
 fn answers(worker: Worker<World>, method: Method, request: Bytes) -> BoxStream<'static, Result<Bytes, CallError>> {
     if method == Method::Fetch {
         return worker.fetch(request);

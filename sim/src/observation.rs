@@ -10,11 +10,11 @@ use crate::runtime::NodeId;
 /// lost.
 #[derive(Debug, Clone)]
 pub(crate) enum Observation {
-    /// A worker that offers these apps has registered as this incarnation.
+    /// A worker has registered. Holds its new incarnation and the apps that it offers.
     Registered(u64, Vec<wire::AppOffer>),
     /// A worker polls the leader.
     Poll(wire::Poll),
-    /// The leader answers the worker with this incarnation.
+    /// The leader answers a poll. The number is the worker's incarnation.
     Answer(u64, wire::PollAnswer),
     /// A raft member receives a request.
     Request(PromiseRequest),

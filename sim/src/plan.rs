@@ -64,16 +64,16 @@ pub enum Fault {
     KillMasters { death: Death, down: u32 },
     /// Every second worker loses power at the same time.
     KillRack {
-        /// Whether the first worker survives.
+        /// If true, workers 1, 3, … (counted from 0) lose power. Otherwise workers 0, 2, … do.
         odd: bool,
         down: u32,
     },
-    /// Injects the fault of a point in the code into the next node that reaches it. At the engine's own points, the
-    /// node dies.
+    /// Arms a named fault point in the code, so that its fault hits a node that reaches it. At the points that the
+    /// engine defines, the node dies. The simulator's own points have other effects, such as lost messages or files.
     Point {
         /// Name of the point, such as `publish-copy`.
         point: String,
-        /// Number of nodes that pass the point unharmed first.
+        /// How many times the point is reached without effect before the fault fires.
         after: u8,
     },
     /// A process is paused and then continues.
@@ -102,13 +102,13 @@ pub enum Fault {
     /// A monotonic clock runs faster than true time.
     Drift {
         who: Target,
-        /// Deviation in millionths; negative: slower.
+        /// Drift in parts per million. A negative value makes the clock run slower.
         millionths: i32,
     },
     /// A wall clock jumps.
     WallStep {
         who: Target,
-        /// Milliseconds; negative: backwards.
+        /// Size of the jump in milliseconds. A negative value sets the clock back.
         by: i32,
     },
     /// The disk of a master fails.
@@ -122,7 +122,7 @@ pub enum Fault {
     SnapshotCut {
         /// A master's number.
         master: u8,
-        /// How long to wait for a snapshot.
+        /// How long to wait for the master to store a snapshot. If it stores none, nothing happens.
         time: u32,
     },
     /// A master or worker loses its disk and restarts with an empty one.
@@ -133,7 +133,7 @@ pub enum Fault {
         worker: u8,
         /// Flip this bit of each file; `None`: delete the files.
         rots: Option<u16>,
-        /// How long to wait for map output.
+        /// How long to wait for the worker to have map output. If it has none by then, nothing happens.
         time: u32,
     },
     /// All writes to a worker's scratch fail for lack of space.
@@ -152,14 +152,14 @@ pub enum Fault {
         #[serde(default)]
         outage: u32,
     },
-    /// A node of a plan with a [`Plan::level`] restarts with the new release: the highest feature level, and another build
-    /// of the apps.
+    /// A node restarts with the new release, which has the highest feature level and a different build of the apps. Has
+    /// an effect only in plans that set [`Plan::level`].
     Upgrade { who: Target },
-    /// Another fault, which begins with a step of a job.
+    /// Injects `fault` when a step of a job begins.
     InStep {
-        /// Number of the step, from 1. A job without steps has one.
+        /// The step's number, starting at 1. A job without steps has only step 1.
         step: usize,
-        /// Time from the next assignment of one of its tasks to the fault.
+        /// Delay of the fault, measured from the next time that a task of this step is assigned.
         after: u32,
         fault: Box<Fault>,
     },
@@ -195,7 +195,7 @@ pub struct Plan {
     /// Bytes per message when a reducer fetches a segment.
     #[serde(default = "large")]
     pub piece: u32,
-    /// Entries that the masters' log has at the start, to simulate a cluster that is not new.
+    /// Number of no-op entries written to the masters' log at the start, to simulate a cluster that is not new.
     #[serde(default)]
     pub age: u16,
     /// Whether outputs are published by copying, as in an object store, instead of renaming.
@@ -210,23 +210,23 @@ pub struct Plan {
     /// Concurrent tasks per user; 0: unlimited.
     #[serde(default)]
     pub cores: u8,
-    /// Whether users submit jobs that want the output name of a running job.
+    /// Whether users submit jobs with the same output name as a running job.
     #[serde(default)]
     pub rivals: bool,
     /// Whether the first job of the first user has steps.
     #[serde(default)]
     pub steps: bool,
-    /// Whether bounds and thresholds are small. The seed chooses which ones, and their values.
+    /// Whether limits and timeouts (knobs) are shrunk. The seed chooses which ones, and their values.
     #[serde(default)]
     pub knobs: bool,
-    /// If set, all nodes start with an earlier release of this feature level. They are upgraded at the latest when the
-    /// faults end.
+    /// If set, all nodes start with an earlier release, whose highest feature level is this value. Nodes that no fault
+    /// has upgraded are upgraded when the faults end.
     #[serde(default)]
     pub level: Option<u32>,
     /// Whether workers are the pods of a pool, which the leader scales.
     #[serde(default)]
     pub pool: bool,
-    /// Whether somebody changes inputs while jobs run.
+    /// Whether a simulated writer adds and replaces input files while jobs run.
     #[serde(default)]
     pub writer: bool,
     /// Whether an auditor makes the API calls that users do not, such as those for logs, backups and pools.
@@ -268,7 +268,8 @@ fn time() -> impl Strategy<Value = u32> {
     prop_oneof![1..50_u32, 50..500_u32, 500..2_000_u32, 1_900..2_700_u32, 2_000..6_000_u32]
 }
 
-/// A fault at one of these points. Up to `after - 1` nodes pass the point unharmed first.
+/// Generates a fault at one of these points. It fires after the point has been reached up to `after - 1` times without
+/// effect.
 fn points(points: &[&str], after: u8) -> BoxedStrategy<Fault> {
     let points: Vec<String> = points.iter().map(ToString::to_string).collect();
     (prop::sample::select(points), 0..after).prop_map(|(point, after)| Fault::Point { point, after }).boxed()
@@ -306,7 +307,7 @@ fn disk_fault() -> impl Strategy<Value = DiskFault> {
     ]
 }
 
-/// A fault of one kind.
+/// Generates faults of the given kind, which is a number below `KINDS`.
 fn fault(kind: usize) -> BoxedStrategy<Fault> {
     use gristmill_cluster::node::point::Point;
     match kind {
@@ -361,7 +362,7 @@ fn fault(kind: usize) -> BoxedStrategy<Fault> {
     }
 }
 
-/// Plans with only these kinds of faults, one bit for each. For `large`, see [`tree`].
+/// Generates plans. `kinds` is a bit mask of the kinds of faults that they may contain. For `large`, see [`tree`].
 fn plans(kinds: u32, large: bool) -> BoxedStrategy<Plan> {
     if large {
         let large = |plan| Plan { masters: 3, workers: 8, ..plan };
@@ -388,7 +389,7 @@ fn plans_of(kinds: u32, time: u32) -> impl Strategy<Value = Plan> {
     let masters = prop_oneof![1 => Just(1_u8), 6 => Just(3), 1 => Just(5)];
     // Most clusters are slow, because faults rarely hit a fast cluster in the middle of a task.
     let speed = prop_oneof![3 => Just(200_u32), 1 => Just(2_000), 1 => Just(100_000)];
-    // Sometimes close to 256, the first log index that needs a second byte.
+    // Sometimes start the log just below index 256, so that the run crosses the first index that needs a second byte.
     let age = prop_oneof![7 => Just(0_u16), 1 => 200..256_u16];
     let piece = prop_oneof![1 => Just(large()), 1 => 200..1_000_u32];
     let cluster = (masters, 1..8_u8, 1..3_u8, speed, piece, age, any::<bool>());
@@ -427,8 +428,8 @@ fn plans_of(kinds: u32, time: u32) -> impl Strategy<Value = Plan> {
     })
 }
 
-/// Generates the plan of a seed, with the tree of simpler plans below it. With `swarm`, it has about a third of all
-/// kinds of faults. With `large`, it has three masters and eight workers and takes 20 seconds.
+/// Generates the plan for a seed, as a proptest tree that can shrink it. With `swarm`, the plan uses only about a third
+/// of all kinds of faults. With `large`, it has three masters, eight workers and 20 seconds of faults.
 pub fn tree(seed: u64, swarm: bool, large: bool) -> Box<dyn ValueTree<Value = Plan>> {
     let mut random = stream(seed, Stream::Plan, 0);
     let mut has = || !swarm || random.next_u32().is_multiple_of(3);

@@ -1,5 +1,6 @@
-//! Points in the code at which a plan can inject a fault. At the engine's own points the node dies. At the points
-//! defined here, power, messages or files are lost, or the store is slow.
+//! Fault points: named places in the code at which a plan can inject a fault. At the points that the engine defines,
+//! the node dies. The points defined here have other effects, such as a power loss, lost messages or files, or a slow
+//! store.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -11,34 +12,34 @@ pub(crate) const VOTE_GRANTED: &str = "vote-granted";
 pub(crate) const ENTRIES_TAKEN: &str = "entries-taken";
 /// While a user submits a job, the leader is cut off from the other masters.
 pub(crate) const SUBMITTING: &str = "submitting";
-/// A reducer requests segments: the leader briefly receives nothing from the other masters. It steps down, and then
-/// leads the same term again.
+/// When a reducer requests segments, the leader briefly stops receiving messages from the other masters. It steps down,
+/// and then resumes leading in the same term.
 pub(crate) const SHUFFLING: &str = "shuffling";
-/// On submission, the new job gets a number that starts with that of a running job (213 and 21), to find code that
-/// matches jobs by prefix.
+/// When a job is submitted, it gets a number that starts with the digits of a running job's number (210 for job 21).
+/// This exposes code that matches jobs by prefix.
 pub(crate) const NUMBERING: &str = "numbering";
-/// A reducer requests segments from a worker: the output of all finished maps there is deleted.
+/// When a reducer requests segments from a worker, all finished map output on that worker is deleted.
 pub(crate) const SEGMENTS_GONE: &str = "segments-gone";
-/// A reducer requests segments from a worker: the output of all finished maps there is damaged.
+/// When a reducer requests segments from a worker, all finished map output on that worker is corrupted.
 pub(crate) const SEGMENTS_DAMAGED: &str = "segments-damaged";
-/// A task has written its output: all finished output on its worker is damaged.
+/// When a task has written its output, all finished output on its worker is corrupted.
 pub(crate) const OUTPUT_DAMAGED: &str = "output-damaged";
-/// A reducer requests segments from a worker: the worker begins to drain.
+/// When a reducer requests segments from a worker, that worker begins to drain.
 pub(crate) const SEGMENTS_MOVED: &str = "segments-moved";
-/// A worker has sent a piece of a segment: its process dies.
+/// A worker's process dies right after it has sent a piece of a segment.
 pub(crate) const PIECE_SENT: &str = "piece-sent";
-/// A worker has finished a task: it stalls before reporting it, long enough for a backup attempt to finish or for its
+/// A worker stalls between finishing a task and reporting it, long enough for a backup attempt to finish or for its
 /// lease to expire.
 pub(crate) const FINISHED: &str = "finished";
-/// A master copies an output part to its published name: the store continues the copy for a second, but the master
-/// dies.
+/// A master dies while it copies an output part to its published name. The store carries on with the copy, which takes
+/// a second.
 pub(crate) const COPYING: &str = "copying";
-/// A master stores the history of an ended job: the store takes a second longer.
+/// Storing the history of an ended job takes an extra second.
 pub(crate) const ARCHIVING: &str = "archiving";
-/// The leader creates a pod: Kubernetes refuses it.
+/// Kubernetes rejects the leader's request to create a pod.
 pub(crate) const POD_CREATED: &str = "pod-created";
 
-/// Points whose fault is pending, each with the number of nodes that pass it unharmed first.
+/// The armed points, each with the number of times that it must still be reached before its fault fires.
 #[derive(Clone)]
 pub(crate) struct Points(Arc<Mutex<Vec<(String, u8)>>>, Causes);
 
@@ -47,7 +48,7 @@ impl Points {
         Self(Arc::default(), causes)
     }
 
-    /// Schedules the fault of a point for the next node that reaches it after `after` others.
+    /// Arms a point. It can be reached `after` times without effect, and its fault fires the next time.
     pub(crate) fn arm(&self, point: &str, after: u8) {
         self.lock().push((point.to_string(), after));
     }

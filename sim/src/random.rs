@@ -21,7 +21,7 @@ pub(crate) enum Stream {
     Plan,
     /// Actions of the administrator.
     Administrator,
-    /// Small values of bounds, by knob.
+    /// Shrunk values of knobs, by knob.
     Knobs,
     /// Changes of the inputs.
     Writer,
@@ -31,8 +31,9 @@ pub(crate) enum Stream {
     Pools,
 }
 
-/// Creates the stream of a purpose and a number. The generator is portable (O'Neill, "PCG", 2014): a saved plan gives
-/// the same run on other machines and with later releases of `rand`.
+/// Creates the stream for purpose `of`. `number` selects the node, link, user or knob within that purpose. The
+/// generator is portable (O'Neill, "PCG", 2014): a saved plan gives the same run on other machines and with later
+/// releases of `rand`.
 pub(crate) fn stream(seed: u64, of: Stream, number: u64) -> Pcg64Mcg {
     let purpose = (of as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     Pcg64Mcg::seed_from_u64(seed ^ purpose ^ number.wrapping_mul(0xd1b5_4a32_d192_ed03))

@@ -59,7 +59,7 @@ impl std::fmt::Display for Event {
     }
 }
 
-/// Runs a plan. The seed determines everything that the plan leaves open.
+/// Runs a plan. The seed determines all random choices that the plan does not fix.
 #[cfg(feature = "campaigns")]
 pub fn run(seed: u64, plan: &Plan) -> Outcome {
     run_workload(seed, plan, &crate::apps::workload(seed, plan))
@@ -113,7 +113,8 @@ pub(crate) fn simulate(seed: u64, plan: &Plan, workload: &Workload) -> Outcome {
     let jobs = (ledger.jobs.len(), completed);
     drop(ledger);
     let (hash, time, polls, restarts) = (ended.hash, ended.time, ended.polls, cluster.restarts());
-    // Tasks hold handles that refer to each other. Stopping the machines drops the tasks, and with them these cycles.
+    // Break reference cycles, which would leak memory: tasks hold handles that refer to each other, and stopping the
+    // machines drops the tasks.
     cluster.machines.iter().for_each(|machine| cluster.stop(machine.node, crate::plan::Death::Process));
     *lock(&store) = None;
     Outcome { hash, violations, time, polls, jobs, restarts, marks: ended.marks, events }
@@ -151,7 +152,8 @@ async fn story(
         if users.ledger().busy == 0 {
             cluster.kubernetes.iter().for_each(|pools| pools.remove_spot());
         }
-        // Check twice: a late put can arrive while the list is fetched, and its object stays until the next sweep.
+        // Call `rests` again at the end: a delayed write can reach the store while the job list is fetched, and its
+        // object then stays until the next sweep.
         if rests() && users.list().await && users.take_census().await && rests() {
             record("all jobs have ended and are cleaned up");
             users.ledger().has_rested = true;

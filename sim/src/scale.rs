@@ -1,5 +1,5 @@
-//! Runs a large cluster with faults and all invariants, and measures the work of its leader. Tasks are tiny, so that the time goes
-//! into the control plane.
+//! Runs a large cluster with faults and all invariants, and measures the work of its leader. Tasks are tiny, so that
+//! most of the time is spent in the control plane.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -20,8 +20,8 @@ const TASK_BYTES: u64 = 64;
 /// Number of map tasks for each reducer of a job.
 const MAPS_OF_A_PART: u64 = 250;
 
-/// Runs 20 jobs with about this many map tasks in all, and with the faults of the seed's large plan. Also returns the
-/// time spent in leading masters, measured by `clock`.
+/// Runs 20 jobs with about `tasks` map tasks in total, and with the faults that `--large` generates for this seed. Also
+/// returns the time spent in leading masters, measured by `clock`.
 pub fn run(seed: u64, workers: u32, tasks: u32, clock: fn() -> Duration) -> (Outcome, Duration) {
     let (age, quota, cores, level, pool, writer, auditor) = Default::default();
     let plan = Plan { age, quota, cores, level, pool, writer, auditor, ..tree(seed, false, true).current() };

@@ -1,7 +1,7 @@
 //! The object store that all simulated nodes share: the engine's in-memory store behind a slow and unreliable network.
 //!
-//! The caller of a failed call does not know whether it was carried out. It may also be carried out later, when the
-//! caller is dead.
+//! The caller of a failed call does not know whether it was carried out. The call may even take effect later, after the
+//! caller has died.
 //!
 //! Copies can be asynchronous, as in Azure: the target is empty until the copy ends, and stays empty if it fails. `copy` waits until the
 //! copy has ended, and also for an earlier copy to the same target. It deletes the target of a failed copy.
@@ -27,20 +27,20 @@ use crate::random::{Stream, below, stream};
 use crate::runtime::{NodeId, OUTSIDE, SimRuntime, boots, here, kill, mix, record, spawn_on};
 use crate::world::true_ms;
 
-/// Quality of the store's service. Shares are in thousandths of all calls.
+/// Latency and failure rates of the store. Rates are per 1,000 calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreWeather {
     /// Shortest and longest duration of a call, in microseconds.
     pub latency_us: (u32, u32),
-    /// Calls that fail and do nothing.
+    /// Rate of calls that fail without any effect.
     pub failed: u32,
-    /// Calls that are carried out, and whose answer is lost.
+    /// Rate of calls that take effect, but whose answer is lost.
     pub unanswered: u32,
-    /// Calls whose answer is lost and that are carried out up to `late_ms` later.
+    /// Rate of calls whose answer is lost, and that take effect up to `late_ms` later.
     pub late: u32,
-    /// Longest delay of late calls and duration of asynchronous copies, in milliseconds.
+    /// Upper bound in milliseconds, both for the delay of a late call and for the duration of an asynchronous copy.
     pub late_ms: u32,
-    /// Copies that are asynchronous. They take up to `late_ms`, and one in four fails.
+    /// Rate of asynchronous copies, per 1,000 copies. They take up to `late_ms`, and one in four fails.
     #[serde(default)]
     pub pending: u32,
 }
@@ -56,9 +56,9 @@ const RENEWAL: u32 = 32;
 /// Poll interval for asynchronous copies.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Duration of a copy whose caller dies.
+/// Duration of the copy during which the `copying` fault kills the caller.
 const COPIED: Duration = Duration::from_secs(1);
-/// Extra time for storing a history at the point `archiving`.
+/// Extra time that storing a job's history takes when the `archiving` fault fires.
 const LATE: Duration = Duration::from_secs(1);
 
 /// Listing a prefix that contains this word always fails, with this word as the error message.
@@ -85,7 +85,8 @@ pub struct SharedStore {
     publish: Publish,
     weather: Arc<Mutex<StoreWeather>>,
     fate: Arc<Mutex<Pcg64Mcg>>,
-    /// Held by a call that renews the process's credentials. All other calls wait for it, as with a bucket.
+    /// Held by a call that renews the process's credentials. The process's other calls wait meanwhile, as they do with
+    /// a real bucket's client.
     credentials: Arc<futures_util::lock::Mutex<()>>,
     /// Asynchronous copies by target: `None` while the copy runs, then the version of the empty target if the copy
     /// failed.
@@ -143,7 +144,7 @@ impl SharedStore {
         Self { fate, credentials: Arc::default(), ..self.clone() }
     }
 
-    /// The store for a process outside of the cluster, which no plan kills.
+    /// A handle for a process outside the cluster. Fault points never fire for it.
     pub(crate) fn without_points(&self) -> Self {
         Self { points: Points::new(Default::default()), credentials: Arc::default(), ..self.clone() }
     }
@@ -185,7 +186,7 @@ impl SharedStore {
             sometimes("a call of the store takes effect late");
         }
         let memory = self.memory.clone();
-        // The work belongs to the store, so it continues if the caller dies.
+        // Run the operation as a task outside the caller's node, so that it continues if the caller dies.
         let work = spawn_on(OUTSIDE, async move {
             SimRuntime::sleep(Duration::from_micros(wait)).await;
             done(memory).await
@@ -197,7 +198,7 @@ impl SharedStore {
         work.await.map_err(|_| lost())?
     }
 
-    /// Duration of the next copy if it is asynchronous.
+    /// Decides at random whether the next copy is asynchronous. If so, returns its duration.
     fn pends(&self) -> Option<Duration> {
         let weather = *lock(&self.weather);
         if weather.pending == 0 || self.publish == Publish::Rename {
@@ -208,7 +209,7 @@ impl SharedStore {
         (part < weather.pending).then_some(Duration::from_micros(micros))
     }
 
-    /// If the plan has a fault at this copy, schedules the caller's death during the copy, and returns the copy's
+    /// If the `copying` fault fires for this copy, schedules the caller's death during the copy, and returns the copy's
     /// duration.
     fn dies_copying(&self) -> Option<Duration> {
         if self.publish == Publish::Rename || !self.points.reached(COPYING) {
@@ -291,7 +292,8 @@ impl Store for SharedStore {
         let done = self.change(change, move |memory| async move {
             let Some(pending) = pending else {
                 memory.copy(&from, &target).await?;
-                // An earlier, failed copy to this target has been deleted by now.
+                // The copy succeeded, so the empty target of any earlier failed copy must have been deleted. Forget
+                // that copy.
                 lock(&copies).remove(&target);
                 return Ok(());
             };
@@ -301,7 +303,7 @@ impl Store for SharedStore {
             sometimes("the store copies in the background");
             lock(&copies).insert(target.clone(), None);
             SimRuntime::sleep(pending).await;
-            // Deleting the target ends its copy.
+            // If the target was deleted in the meantime, the copy is aborted.
             let version = memory.head(&target).await.inspect_err(|_| _ = lock(&copies).remove(&target))?.version;
             if pending.as_micros().is_multiple_of(4) {
                 lock(&copies).insert(target, Some(version));

@@ -26,7 +26,7 @@ pub(crate) struct Timeline {
     pub(crate) attempts: BTreeMap<AttemptId, Attempt>,
     /// The attempts of each task, in the order in which they were seen.
     pub(crate) tasks: BTreeMap<TaskId, Vec<AttemptId>>,
-    /// By incarnation.
+    /// The workers, by incarnation.
     pub(crate) workers: BTreeMap<u64, Worker>,
     pub(crate) notes: Vec<(Duration, NodeId, Note)>,
 }
@@ -51,7 +51,7 @@ pub(crate) struct Attempt {
     pub(crate) void: Duration,
     /// When its worker first reported that its segments are in the store.
     pub(crate) moved: Duration,
-    /// Time and value, in parts per million, of each increase in its reported progress.
+    /// Each increase in the attempt's reported progress: when it was reported, and the new value in parts per million.
     pub(crate) progress: Vec<(Duration, u32)>,
 }
 
@@ -69,7 +69,7 @@ impl Attempt {
         self.progress.last().map_or(0, |(_, ppm)| *ppm)
     }
 
-    /// The time until which it has certainly run.
+    /// When the attempt was reported as ended or became void, whichever came first. `NEVER` while it is still running.
     pub(crate) fn ran_until(&self) -> Duration {
         self.reported.min(self.void)
     }
@@ -82,7 +82,8 @@ pub(crate) struct Worker {
     pub(crate) apps: Vec<wire::AppOffer>,
     /// Its newest poll.
     pub(crate) poll: wire::Poll,
-    /// Whether it had a free slot, from each of these times on.
+    /// History of the worker's availability. Each entry says whether it had a free slot from that time until the next
+    /// entry.
     free: Vec<(Duration, bool)>,
     /// Its attempts that the leader has not settled.
     open: BTreeSet<AttemptId>,

@@ -15,7 +15,7 @@ const MAX_EVENTS: usize = 100_000;
 
 impl Default for Trace {
     fn default() -> Self {
-        // FNV-1a's basis and prime (Fowler, Noll, Vo).
+        // The offset basis of FNV-1a (Fowler, Noll, Vo). `mix` uses its prime.
         Self { hash: 0xcbf2_9ce4_8422_2325, events: Vec::new() }
     }
 }

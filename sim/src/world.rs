@@ -31,13 +31,14 @@ use crate::store::SharedStore;
 
 /// Wall-clock time at which each simulation starts, in milliseconds since 1970.
 const BEGINNING_MS: u64 = 1_700_000_000_000;
-/// How long a worker stalls at the point `finished`: either less than its lease, or a little longer than it.
+/// Possible durations of a worker's stall when the `finished` fault fires: one shorter than its lease, and one a little
+/// longer.
 const STALLS: [Duration; 2] = [Duration::from_millis(1_300), Duration::from_millis(2_150)];
 /// Fixed time that each piece of work takes, in addition to the time that depends on its size.
 const WORK: Duration = Duration::from_micros(200);
-/// Minimum number of bytes for which work on data is charged.
+/// Work on fewer bytes than this takes as much simulated time as work on this many.
 const MIN_CHARGED_BYTES: u64 = 64 << 10;
-/// On average, one of this many pieces of work is slow.
+/// On average, one in this many pieces of work is slow.
 const SLOW: u64 = 8;
 /// Maximum extra time of slow work, as a multiple of its usual duration.
 const TIMES: u64 = 12;
@@ -71,11 +72,11 @@ pub(crate) struct Inner {
     pub(crate) death: Cause,
     /// How far the machine's wall clock is ahead, in milliseconds.
     pub(crate) wall_offset_ms: Arc<AtomicI64>,
-    /// Incarnation of the running worker if its scratch has lost nothing, else 0.
+    /// The incarnation of the running worker. 0 if no worker is registered, or if its scratch disk has lost files.
     pub(crate) intact: Arc<AtomicU64>,
 }
 
-/// Runs slices one after the other, on the simulation's thread.
+/// An `Exec` that runs the parallel slices of a computation sequentially, on the simulation's thread.
 pub(crate) struct Inline;
 
 impl Exec for Inline {
@@ -108,7 +109,7 @@ impl Inner {
         let (intact, causes) = (self.intact.clone(), self.causes.clone());
         let done = SimRuntime::spawn(async move {
             SimRuntime::sleep(takes).await;
-            // Apps may panic. The caller reports the panic, which is not a defect of the node.
+            // Catch panics of app code. They are not bugs of the node, and the caller reports them.
             let done = blocking::run(work).await;
             if killer::has_struck() {
                 record("is killed by its task");
@@ -209,7 +210,8 @@ impl Env for World {
             record(format!("is killed at point '{}'", point.name()));
             debug_assert_eq!(here(), self.0.node);
             self.0.causes.add(self.0.death);
-            // The next process clears the scratch before it registers with the leader.
+            // Mark the worker's scratch files as lost: the restarted worker deletes them before it registers with the
+            // leader.
             self.0.intact.store(0, Relaxed);
             kill(self.0.node);
         } else if matches!(point, Point::Mapped | Point::Uploaded) && self.0.points.reached(FINISHED) {

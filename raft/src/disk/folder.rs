@@ -1,7 +1,7 @@
-//! [`Files`] as a real folder.
+//! Implements [`Files`] on a folder of the file system.
 //!
-//! One thread makes small durable writes (the mark), another makes long ones (snapshots), so that a snapshot does not
-//! delay acknowledgements.
+//! Small durable writes (the high-water mark) and long writes (snapshots) run on separate threads, so that writing a
+//! snapshot does not delay acknowledgements.
 
 use std::collections::HashMap;
 use std::fs::{self, File, OpenOptions};
@@ -18,10 +18,10 @@ use super::{Error, FileInfo, Files};
 /// own syncs.
 const SYNC_EVERY_BYTES: u64 = 4 << 20;
 
-/// Locked for as long as a process uses the folder.
+/// Name of the lock file, which stays locked while a process uses the folder.
 const LOCK: &str = "lock";
 
-/// A folder of the file system, for one process at a time.
+/// A folder of the file system. Only one process can use it at a time.
 #[derive(Clone, Debug)]
 pub struct Folder {
     inner: Arc<Inner>,
@@ -35,7 +35,7 @@ struct Inner {
     /// Keeps other processes out. `None` once the folder is closed: another process may use it, so nothing may be
     /// written.
     lock: RwLock<Option<FolderLock>>,
-    /// Files that are kept open between writes in place.
+    /// Cached handles of the files that are overwritten in place, by name.
     open: Mutex<HashMap<String, Arc<File>>>,
     /// Bytes appended since the last sync, by name.
     unsynced: Mutex<HashMap<String, u64>>,
@@ -159,8 +159,8 @@ impl Inner {
     }
 }
 
-/// The locked lock file. It is unlocked explicitly, because closing it is not enough: a child process that is being
-/// started holds a copy of every open file until it executes its program, and with it the lock (flock(2), "NOTES").
+/// Guard of the lock file. It unlocks the file explicitly, because closing it is not enough: a forked child process
+/// holds a copy of every file descriptor until it calls `exec`, and that copy keeps the lock (flock(2), "NOTES").
 #[derive(Debug)]
 struct FolderLock(File);
 
@@ -187,7 +187,7 @@ fn busy(error: fs::TryLockError) -> io::Error {
     }
 }
 
-/// Locks a map. No holder leaves it half changed, so a panic in another thread does not matter.
+/// Locks a map, ignoring poisoning: no code leaves a map half updated, even if it panics.
 fn lock<T>(map: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     map.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -269,7 +269,7 @@ impl Files for Folder {
 
     fn close(&self) -> impl Future<Output = ()> + Send + 'static + use<> {
         let inner = self.inner.clone();
-        // Wait behind queued writes of a snapshot.
+        // Use the snapshot thread, so that its queued writes finish before the lock is released.
         let work = self.long.run(move || drop(inner.lock.write().unwrap_or_else(PoisonError::into_inner).take()));
         async move {
             let _ = work.await;

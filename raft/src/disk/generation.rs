@@ -1,7 +1,7 @@
-//! Chooses the valid database among several numbered folders after a crash at any moment.
+//! Manages the numbered folders (generations) of the database, so that a valid one can be found after any crash.
 //!
-//! Each database has a numbered folder. When it is complete and durable, the file `whole` is created in it, in one
-//! step. The folder with this file and the highest number is valid. All others are remains of databases that were being
+//! Once a database is complete and durable, a marker file named `whole` is created atomically in its folder. The
+//! highest-numbered folder with a marker is the valid one. All others are leftovers of databases that were being
 //! created or removed during a crash.
 
 use std::fs::{self, File};
@@ -43,7 +43,7 @@ pub(super) fn finish(folder: &Path) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         File::open(entry?.path())?.sync_all()?;
     }
-    // The folder names must be durable before the file that marks the database as valid.
+    // Sync the directory entries first: they must be durable before the marker file is.
     for above in folder.ancestors().take(3).filter(|above| !above.as_os_str().is_empty()) {
         File::open(above)?.sync_all()?;
     }

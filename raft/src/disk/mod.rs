@@ -1,8 +1,8 @@
 //! The interface to the disk: an ordered key-value store for the log, and plain files for everything outside of it.
 //!
-//! [`Kv`] is the database, [`Files`] the folder around it (high-water mark, sealed snapshots, identity). Production
-//! uses sled and a real folder (`SledKv`, [`Folder`]), the simulator uses [`crate::model`]. [`crate::suite`] tests the
-//! behaviour that all implementations must have.
+//! [`Kv`] is the database. [`Files`] is the node's folder, which holds the high-water mark, the snapshots and the
+//! identity. Production uses sled and a real folder (`SledKv`, [`Folder`]), the simulator uses [`crate::model`].
+//! [`crate::suite`] tests the behaviour that all implementations must have.
 
 mod folder;
 #[cfg(feature = "sled")]
@@ -21,7 +21,7 @@ use std::io;
 use std::sync::Arc;
 
 /// Largest value of a [`Kv`], in bytes. sled moves pages beyond about 128 KiB into blob files, which it never syncs. A
-/// leaf holds at most 17 values, so values of 4 KiB keep it below that.
+/// leaf holds at most 17 values, so with values of at most 4 KiB no page reaches that size.
 pub const MAX_VALUE_BYTES: usize = 4096;
 
 /// A failed disk operation, with the path or store. The cause is in `source`.
@@ -89,12 +89,12 @@ pub type Pair = (Vec<u8>, Vec<u8>);
 
 /// An ordered store of bytes with atomic batches and a durability barrier.
 ///
-/// The order of batches and barriers is the order of the *calls*; the returned futures only report completion and need
-/// not be polled for the work to go on. After an error of `write` or `barrier` the store must not be used again: the
-/// content of the disk is unknown then, and a later success would prove nothing.
+/// Batches and barriers take effect in the order of the *calls*. The returned futures only report completion: the work
+/// proceeds even if they are never polled. After `write` or `barrier` fails, the store must not be used again, because
+/// the content of the disk is unknown and a later success would not prove that earlier writes are durable.
 pub trait Kv: Clone + Send + Sync + 'static {
-    /// Applies `batch` as a whole, after every batch before it. It is readable when the future is done, durable after
-    /// the next [`Kv::barrier`]. A crash may lose the newest batches, but leaves each batch complete or absent.
+    /// Applies `batch` atomically, after all earlier batches. It is readable once the future completes, and durable
+    /// after the next [`Kv::barrier`]. A crash may lose the newest batches, but leaves each batch complete or absent.
     ///
     /// # Errors
     ///
@@ -129,8 +129,8 @@ pub trait Kv: Clone + Send + Sync + 'static {
     /// If the disk fails.
     fn bytes_on_disk(&self) -> Result<u64, Error>;
 
-    /// Copies everything into a new store, which takes only the bytes that it needs, and switches to it durably. Reads
-    /// continue meanwhile. A crash leaves either the old store or the new one.
+    /// Compacts the store: copies all pairs into a new store, and durably switches to it. Reads continue meanwhile. A
+    /// crash leaves either the old store or the new one.
     ///
     /// # Errors
     ///
@@ -150,10 +150,10 @@ pub struct FileInfo {
     pub bytes: u64,
 }
 
-/// The files of one flat folder. As with [`Kv`], work starts with the call, and after a failed write the folder must
-/// not be used again.
+/// The files of one folder, without subfolders. As with [`Kv`], an operation starts when it is called, not when its
+/// future is polled, and the folder must not be used again after a failed write.
 pub trait Files: Clone + Send + Sync + 'static {
-    /// Up to `bytes` bytes of the file from `offset` on; fewer at its end. `None` if there is no such file.
+    /// Reads `bytes` bytes at `offset`, or fewer if the file ends first. Returns `None` if there is no such file.
     ///
     /// # Errors
     ///
@@ -167,8 +167,8 @@ pub trait Files: Clone + Send + Sync + 'static {
     /// If the disk fails.
     fn list(&self) -> Result<Vec<FileInfo>, Error>;
 
-    /// Writes `bytes` over the file at `offset`, creating it if need be. Durable when done; a crash before that may
-    /// leave any mixture of old and new bytes in this range, and changes nothing outside of it.
+    /// Writes `bytes` at `offset`, creating the file if needed. The write is durable once the future completes. An
+    /// earlier crash may leave any mixture of old and new bytes in this range, but changes nothing outside of it.
     ///
     /// # Errors
     ///

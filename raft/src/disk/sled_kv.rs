@@ -1,10 +1,10 @@
-//! [`Kv`] as a sled database. No other file uses sled.
+//! Implements [`Kv`] with sled. No other file uses sled.
 //!
 //! Defects of sled 0.34 and their workarounds: `flush()` ends in `sync_file_range`, which does not protect against a
 //! power loss, so a barrier adds `fdatasync` on the database file. Large pages go to blob files that are never synced,
 //! so values are short and `blobs/` must stay empty. The background flusher is off. The file never shrinks, so
-//! [`Kv::rebuild`] writes a new one (`generation`). sled may panic or silently drop corrupt data at open: the log's own
-//! checks ([`crate::log`]) and [`crate::verify`] detect that.
+//! [`Kv::rebuild`] writes a new one (see the module `generation`). sled may panic or silently drop corrupt data at
+//! open: the log's own checks ([`crate::log`]) and [`crate::verify`] detect that.
 
 use std::fs::{self, File, OpenOptions};
 use std::future::Future;
@@ -21,12 +21,12 @@ use super::{Batch, Error, Kv, Op, Pair, check_values};
 /// in-memory tail.
 const CACHE_BYTES: u64 = 32 << 20;
 
-/// Pairs that a rebuild copies at a time: up to 1 MiB.
+/// Number of key-value pairs that a rebuild copies in one batch (at most 1 MiB).
 const PAIRS_COPIED_AT_A_TIME: usize = 256;
 
-/// Maximum number of checks whether sled's threads have released a closed database.
+/// How many times to poll for sled's threads to release the lock of a closed database.
 const CLOSING_LOOKS: usize = 5000;
-/// Interval between these checks.
+/// Interval between polls of a closed database's lock.
 const CLOSING_LOOK_EVERY: Duration = Duration::from_millis(1);
 
 /// A sled database in a folder of its own.
@@ -38,7 +38,7 @@ pub struct SledKv {
 
 #[derive(Debug)]
 struct Inner {
-    /// The folder of all generations.
+    /// The parent folder, which has one subfolder for each generation of the database.
     path: PathBuf,
     open: RwLock<Option<Open>>,
 }
@@ -55,7 +55,7 @@ struct Open {
 impl SledKv {
     /// Opens the database in the folder `path`, creating it if need be. Only one process can have it open.
     ///
-    /// sled may panic if the database is damaged, and it writes while it opens. [`crate::verify`] therefore tries it in
+    /// sled may panic if the database is damaged, and it writes while it opens. [`crate::verify`] therefore opens it in
     /// a child process first.
     ///
     /// # Errors
@@ -115,7 +115,7 @@ impl Inner {
             copy(&old.db, &new.db)?;
             new.sync()?;
             new.close()?;
-            // Compare what a restart would read, not what sled has in memory.
+            // Reopen the copy before verifying it, so that the comparison reads the disk and not sled's cache.
             let new = Open::at(path)?;
             compare(&old.db, &new.db)?;
             generation::finish(&new.path)?;
@@ -153,7 +153,8 @@ impl Open {
         self.no_blobs()
     }
 
-    /// Closes the database and waits until sled's threads have released it too, because they share its lock.
+    /// Closes the database and waits until its file is unlocked. sled's background threads may hold the lock briefly
+    /// after the database is dropped.
     fn close(self) -> io::Result<()> {
         drop(self.db);
         for _ in 0..CLOSING_LOOKS {

@@ -22,10 +22,11 @@ const CRC_AT: usize = 36;
 /// Identifies a frame and all frames before it.
 pub(crate) type Hash = [u8; 16];
 
-/// Previous hash of the first frame of a log, and of the first frame after a gap that a snapshot filled.
+/// Value of the "previous hash" field when a frame has no predecessor: at the start of a log, and after a snapshot that
+/// ended beyond the log's last entry.
 pub(crate) const NO_HASH: Hash = [0; 16];
 
-/// The place of a frame in the chain.
+/// The log id and hash of a frame, which together identify its position in the hash chain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Tip {
     pub(crate) id: LogId,
@@ -108,7 +109,7 @@ pub(crate) fn key(index: u64, chunk: u16) -> [u8; 11] {
     key
 }
 
-/// Sorts after the keys of all entries.
+/// Exclusive upper bound for range scans: sorts after the keys of all entries.
 pub(crate) const END_OF_KEYS: &[u8] = b"m";
 
 /// The index and chunk number of a key, or `None` if the key does not belong to an entry.

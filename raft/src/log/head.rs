@@ -20,7 +20,7 @@ pub(crate) const KEY: &[u8] = b"head";
 pub(crate) struct Head {
     /// Id of the node that owns the log.
     pub(crate) node: u64,
-    /// Number of this batch, counted from 1.
+    /// Sequence number of the batch that wrote this head, starting at 1.
     pub(crate) write: u64,
     pub(crate) vote: Option<Vote>,
     /// The last entry; if the log is empty, the last purged entry.
@@ -42,7 +42,7 @@ impl Head {
         next(self.last.as_ref())
     }
 
-    /// The hash that the next frame refers to.
+    /// Hash of the last entry, which the next frame stores as its previous hash.
     pub(crate) fn last_hash(&self) -> Hash {
         self.last.as_ref().map_or(NO_HASH, |tip| tip.hash)
     }
@@ -82,7 +82,8 @@ impl Head {
 
     /// Fails unless this head, read from the database, includes everything that `mark` records as acknowledged.
     pub(crate) fn check_against(&self, mark: &Head) -> Result<(), Error> {
-        // Votes for different nodes in the same term are unordered, so the comparison treats the marked vote as lost.
+        // Votes are only partially ordered. If the two votes are for different nodes in the same term, `>=` is false,
+        // and the vote in the mark is reported as lost.
         let vote_kept = match (&mark.vote, &self.vote) {
             (Some(marked), Some(found)) => found >= marked,
             (marked, _) => marked.is_none(),
@@ -96,7 +97,7 @@ impl Head {
     }
 }
 
-/// The index after a tip.
+/// The index that follows `tip`, or 0 if there is no tip.
 pub(super) fn next(tip: Option<&Tip>) -> u64 {
     tip.map_or(0, |tip| tip.id.index() + 1)
 }

@@ -1,7 +1,8 @@
 //! The high-water mark: a copy of the head outside of the database, durable before anything is acknowledged.
 //!
-//! The database can lose its last writes together with its own record of them. The mark still has that record. Two
-//! slots are written in turn, each with a count and a CRC, so that a torn write leaves the previous mark intact.
+//! If the database silently loses its last writes, its head is rolled back with them, so only an outside copy can
+//! reveal the loss. The file has two slots that are written alternately, each with a sequence number and a CRC, so that
+//! a torn write leaves the previous mark intact.
 
 use prost::Message;
 
@@ -12,10 +13,10 @@ use crate::disk::Files;
 /// Name of the file.
 pub(crate) const FILE: &str = "mark";
 
-/// Each slot has a page of its own.
+/// Distance between the two slots, in bytes. It puts them on separate disk pages.
 const SLOT_BYTES: u64 = 4096;
 
-/// Longest content of a slot: a head is below 200 bytes.
+/// Maximum size of a slot's content, in bytes. An encoded head takes less than 200.
 const MAX_CONTENT_BYTES: usize = 1024;
 
 /// Reads and writes the mark.
@@ -54,9 +55,9 @@ impl<F: Files> Mark<F> {
         Ok((Self { files, count }, newest.map(|(_, head)| head)))
     }
 
-    /// Makes the mark that was read durable, because the previous process may have been killed before its sync. This
-    /// must happen before the other slot is written: a power loss may tear everything that is not durable, and one slot
-    /// must survive. `head` is the content of that mark.
+    /// Rewrites and syncs the current mark, whose content is `head`, because the previous process may have been killed
+    /// before syncing it. This must happen before the other slot is written. Otherwise neither slot would be durable,
+    /// and a power loss could tear both.
     pub(crate) async fn settle(&mut self, head: &Head) -> Result<(), Error> {
         // Write the same bytes to the same place, so that a torn write cannot change them.
         self.count = self.count.saturating_sub(1);

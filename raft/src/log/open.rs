@@ -1,7 +1,7 @@
 //! Creates a log, or checks one and opens it.
 //!
-//! Everything that was acknowledged must be there, or the log is rejected: a node that forgot something could make a
-//! quorum forget it (Ongaro, "Consensus: bridging theory and practice", 2014, §3.8).
+//! A log that is missing any acknowledged data is rejected, because a node that forgets a vote or an entry could make
+//! the cluster lose committed entries (Ongaro, "Consensus: bridging theory and practice", 2014, §3.8).
 
 use openraft_rt::AsyncRuntime;
 
@@ -68,7 +68,7 @@ pub(crate) fn is_new<K: Kv, F: Files>(kv: &K, files: &F) -> Result<bool, Error> 
 }
 
 /// Reads and checks the whole log and compares it with the mark. Writes nothing. Rejects a folder that combines files
-/// of two nodes, because each may have made promises that the other does not know.
+/// of two nodes, because one node's files do not record the votes and entries that the other acknowledged.
 pub(crate) fn check<K: Kv, F: Files>(kv: &K, files: &F, node: u64) -> Result<Checked, Error> {
     let (_, marked) = Mark::open(files.clone())?;
     let found = match kv.get(head::KEY)? {

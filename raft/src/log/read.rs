@@ -6,7 +6,7 @@ use super::Error;
 use super::frame::{self, Frame, Hash};
 use crate::disk::Kv;
 
-/// Chunks fetched at a time: up to 1 MiB.
+/// Number of chunks that one database query fetches (at most 1 MiB).
 const CHUNKS_AT_A_TIME: usize = 256;
 
 /// Reads the frames of a range of indices, one after another.
@@ -17,7 +17,7 @@ pub(crate) struct Reader<'a, K> {
     next: u64,
     /// The index after the last frame.
     end: u64,
-    /// Hash that the next frame must refer to; `None` if it is unknown.
+    /// Expected "previous hash" of the next frame, or `None` if it is unknown.
     expected: Option<Hash>,
     /// Chunks that were fetched but not used yet, in reverse order.
     fetched: Vec<(u64, u16, Vec<u8>)>,
@@ -52,7 +52,7 @@ impl<'a, K: Kv> Reader<'a, K> {
         Ok(Some(frame))
     }
 
-    /// The bytes of the frame at `index`, from all its chunks.
+    /// Reassembles the frame at `index` from its chunks.
     fn gather(&mut self, index: u64) -> Result<Vec<u8>, Error> {
         let mut bytes = Vec::new();
         let mut chunks = 0_u16;

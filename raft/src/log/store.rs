@@ -1,9 +1,9 @@
-//! The log for openraft: appended entries can be read from memory at once, and the writer reports when they are
-//! durable.
+//! Implements openraft's log storage. Appended entries can be read from memory at once, and the writer reports when
+//! they are durable.
 //!
-//! The newest entries are kept in memory, in the tail: at least all that are not in the database yet. Entries older
-//! than the tail are read from the database. All changes go through the writer's queue, in the order in which openraft
-//! makes them.
+//! The *tail* is an in-memory cache of the newest entries. It includes every entry that is not in the database yet.
+//! Entries older than the tail are read from the database. All changes go through the writer's queue, in the order in
+//! which openraft makes them.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -27,14 +27,14 @@ use crate::disk::Kv;
 use crate::message;
 use crate::types::{Entry, LogId, Types, Vote};
 
-/// Largest size of the tail, in bytes, as long as its oldest entries are in the database. It serves followers and the
-/// state machine.
+/// Size limit of the in-memory tail, in bytes. The tail exceeds it if necessary to hold entries that are not in the
+/// database yet. Replication to followers and the state machine both read from the tail.
 const MAX_TAIL_BYTES: usize = 16 << 20;
 
-/// A read that may return fewer entries than requested stops after this many bytes.
+/// Approximate limit in bytes for reads that are allowed to return fewer entries than requested.
 const MAX_SHORT_READ_BYTES: usize = 1 << 20;
 
-/// The log, for openraft and for the node.
+/// Handle to the log, used by both openraft and the node.
 pub(crate) struct Store<Rt: AsyncRuntime, K> {
     kv: K,
     pub(super) shared: Arc<Shared>,
@@ -55,24 +55,24 @@ pub(crate) struct Shared {
 
 #[derive(Debug)]
 struct State {
-    /// The log after all of openraft's changes, including those that are not written yet.
+    /// The head after all of openraft's changes, including those that are not written yet.
     head: Head,
     /// The most recent durable head.
     synced: Head,
-    /// Consecutive entries up to the last one.
+    /// The newest entries, without gaps, ending with the last entry of the log.
     tail: VecDeque<TailEntry>,
     tail_bytes: usize,
     /// Entries before this index are in the database.
     written: u64,
-    /// Counts truncations and purges. A read that overlaps with one may have to be repeated.
+    /// Incremented by each truncation or purge. A failed read is retried if this changed while it ran.
     epoch: u64,
     ended: Option<String>,
     /// Bytes of the frames in the database.
     used: u64,
     /// Number of rebuilds of the database.
     rebuilds: u64,
-    /// Whether an empty log may start at any index, and the index at which it did. Only openraft's test suite needs
-    /// this: in production it would mean that entries are missing.
+    /// Whether the first entry of an empty log may have any index, which is then stored in `gap_until`. Only openraft's
+    /// test suite needs this: in production it would mean that entries are missing.
     gap_allowed: bool,
     gap_until: u64,
 }
@@ -236,7 +236,7 @@ impl<Rt: AsyncRuntime, K: Kv> Store<Rt, K> {
         stored.await.unwrap_or_else(|_| Err(Error::Ended("its writer has stopped".to_string())))
     }
 
-    /// The tip of the entry at `index`, which is in the log or is the last purged one.
+    /// The log id and hash of the entry at `index`, which must be in the log or be the last purged entry.
     fn tip_at(&self, index: u64) -> Result<Tip, Error> {
         let state = self.shared.lock();
         if let Some(purged) = state.head.purged.as_ref().filter(|tip| tip.id.index() == index) {

@@ -2,8 +2,8 @@
 //!
 //! It takes all waiting writes, writes them as one batch, makes the batch durable, updates the mark, and only then
 //! reports success, in order. A failed write or sync ends the writer for good: the content of the disk is unknown then,
-//! and a retry that succeeds would prove nothing (Rebello et al., "Can applications recover from fsync failures?", ATC
-//! 2020).
+//! and a successful retry would not prove that the data is durable (Rebello et al., "Can applications recover from
+//! fsync failures?", ATC 2020).
 
 use std::future::Future;
 use std::sync::Arc;
@@ -25,15 +25,15 @@ use crate::types::{Types, Vote};
 /// Largest number of queued writes; beyond it, openraft waits.
 pub(crate) const MAX_WAITING_WRITES: usize = 1024;
 
-/// A group takes no further writes after this many bytes of frames. A single write may be larger.
+/// A group of writes is closed once its frames reach this many bytes. A single write may be larger.
 const MAX_GROUP_BYTES: usize = 4 << 20;
 
-/// Keys of purged entries that one batch removes, so that removal does not delay commits for long. A batch that adds
-/// many keys removes more, so that removal keeps pace.
+/// Number of keys of purged entries to delete per batch, kept small so that deletion does not delay commits for long.
+/// Large batches delete more keys, so that deletion keeps up with appends.
 const KEYS_REMOVED_AT_A_TIME: usize = 256;
 
-/// The database is rebuilt only when it takes this many times the size of its content. A rebuild then writes only a
-/// fraction of what was written since the last one.
+/// The database is rebuilt only when its size on disk exceeds this multiple of its live data. A rebuild then copies
+/// only a fraction of the bytes that were written since the previous rebuild.
 const REBUILD_FACTOR: u64 = 4;
 
 fn keys_removed_at_a_time() -> usize {
@@ -120,7 +120,7 @@ impl Size {
         Self { used, floor, rebuilt: 0 }
     }
 
-    /// Largest size of the database on disk, once old entries have been removed. Beyond it, a rebuild pays off.
+    /// Size on disk, in bytes, above which the database is rebuilt. Checked after purged entries have been removed.
     fn bound(&self) -> u64 {
         // At least twice the size after the last rebuild. Otherwise a database with much overhead per key would be
         // rebuilt again and again.
@@ -179,7 +179,7 @@ impl<Rt: AsyncRuntime, K: Kv, F: Files> Writer<Rt, K, F> {
         }
     }
 
-    /// The next write, or `None` if none is queued and purged entries must still be removed.
+    /// Waits for the next write. If purged entries still need to be removed, returns `None` instead of waiting.
     async fn next(&mut self) -> Result<Option<Write<Rt>>, Disconnected> {
         if !self.leftovers {
             return self.queue.recv().await.map(Some).ok_or(Disconnected);
@@ -207,14 +207,14 @@ impl<Rt: AsyncRuntime, K: Kv, F: Files> Writer<Rt, K, F> {
         Ok(())
     }
 
-    /// Writes the batch. Also makes it durable and notifies the callers, if a caller waits for it or if it records a
-    /// new purge. Purged entries can only be removed once the purge is durable.
+    /// Writes the batch. If a caller is waiting for it, or if it records a new purge, also syncs it and notifies the
+    /// callers. A purge needs the sync because its entries can only be removed once it is durable.
     async fn finish_group(&mut self) -> Result<(), Error> {
         let written = self.write();
         if self.waiting.is_empty() && self.purged == self.head.purged {
             return written.await;
         }
-        // Queue both at once. The disk carries them out in this order.
+        // Queue the barrier without waiting for the write. The disk carries them out in order.
         let synced = self.kv.barrier();
         written.await?;
         synced.await?;
@@ -288,8 +288,8 @@ impl<Rt: AsyncRuntime, K: Kv, F: Files> Writer<Rt, K, F> {
         }
     }
 
-    /// Adds the removal of some purged entries to the batch, but only of those that the durable head records as purged.
-    /// Returns whether these were the last ones.
+    /// Adds deletions of some purged entries to the batch. Only deletes entries that the durable head records as
+    /// purged. Returns `true` if no such entries remain.
     fn remove_leftovers(&mut self) -> Result<bool, Error> {
         let to = frame::key(head::next(self.purged.as_ref()), 0);
         let is_durable = self.purged == self.head.purged;
@@ -316,7 +316,8 @@ impl<Rt: AsyncRuntime, K: Kv, F: Files> Writer<Rt, K, F> {
         }
     }
 
-    /// Writes the batch with its head, but does not make it durable. Work begins with the call.
+    /// Writes the batch with its head, but does not make it durable. The write starts immediately, before the future is
+    /// polled.
     fn write(&mut self) -> impl Future<Output = Result<(), Error>> + Send + use<Rt, K, F> {
         self.head.write += 1;
         // Cap the commit index at the last entry: a commit index without its entries would make the next start fail.

@@ -85,7 +85,7 @@ impl From<Vote> for types::Vote {
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Membership {
-    /// One set of voters, or two while they change.
+    /// One set of voters, or two during a membership change (joint consensus).
     #[prost(message, repeated, tag = "1")]
     pub(crate) voters: Vec<Voters>,
     /// All members, learners included, sorted by id.

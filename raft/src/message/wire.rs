@@ -1,7 +1,7 @@
-//! Messages between nodes: one request and one response, each of several kinds.
+//! Messages between nodes. There is one request type and one response type, each with a variant for every kind of call.
 //!
-//! Every request names the cluster and both nodes, so that a node that took over an address is not mistaken for the
-//! previous one.
+//! Every request carries the ids of the cluster, the sender and the recipient. A node that has taken over another
+//! node's address can therefore reject requests meant for that node.
 
 use bytes::Bytes;
 use openraft::raft::{
@@ -166,14 +166,14 @@ impl Appended {
         let outcome = match result {
             Ok(accepted) if accepted == last => Outcome::Success(Nothing {}),
             Ok(accepted) => Outcome::Partial(Partial { last: accepted.as_ref().map(Into::into) }),
-            // Without openraft's hint, the leader finds the common prefix by binary search.
+            // openraft's conflict hint is not sent, so the leader finds the common prefix of the logs by binary search.
             Err(AppendError::Conflict { .. }) => Outcome::Conflict(Nothing {}),
             Err(AppendError::HigherVote(vote)) => Outcome::HigherVote((&vote).into()),
         };
         Self { outcome: Some(outcome) }
     }
 
-    /// The result of the request that this answers.
+    /// Converts this answer to openraft's result. `request` is the request that was answered.
     pub(crate) fn result_of<Rt: AsyncRuntime>(
         self,
         request: &AppendEntriesRequest<Types<Rt>>,
@@ -196,8 +196,8 @@ pub(crate) struct Ballot {
     pub(crate) vote: Option<Vote>,
     #[prost(message, optional, tag = "2")]
     last: Option<LogId>,
-    /// Whether `transfer_from` is set. Only masters of earlier releases read this. Their own transfers lack
-    /// `transfer_from`, and are treated as ordinary elections.
+    /// Whether `transfer_from` is set. Only masters of earlier releases read this flag. Those masters never send
+    /// `transfer_from`, so their leadership transfers are treated as ordinary elections.
     #[prost(bool, tag = "3")]
     transfer: bool,
     /// The vote of the leader that hands its leadership to the candidate.
@@ -289,10 +289,10 @@ impl<Rt: AsyncRuntime> TryFrom<Transfer> for TransferLeaderRequest<Types<Rt>> {
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Transferred {
-    /// Set if the vote is not the one that the old leader expects.
+    /// Set if the transfer was rejected because the recipient's vote differs from the one that the old leader expects.
     #[prost(message, optional, tag = "1")]
     changed: Option<ChangedVote>,
-    /// Set if the log is not durable up to the expected entry.
+    /// Set if the transfer was rejected because the recipient's log is not yet durable up to the expected entry.
     #[prost(message, optional, tag = "2")]
     behind: Option<Behind>,
 }

@@ -17,7 +17,8 @@ pub(super) struct State {
     now: BTreeMap<String, Vec<u8>>,
     /// Content that certainly survives a power loss.
     durable: BTreeMap<String, Vec<u8>>,
-    /// Durable operations in progress, by number. A power loss may leave each of them done, half done or undone.
+    /// Overwrites and seals in progress, by sequence number. A power loss may apply each of them fully, partly or not
+    /// at all.
     running: BTreeMap<u64, Work>,
     begun: u64,
     /// Removed files that may reappear after a power loss.
@@ -128,7 +129,7 @@ fn put(content: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
     }
 }
 
-/// [`Files`] of a modelled disk, for one run of a program.
+/// One process's handle to the [`Files`] of a modelled disk.
 pub struct ModelFiles<Rt> {
     handle: Handle,
     runtime: PhantomData<fn() -> Rt>,

@@ -16,15 +16,15 @@ pub(super) struct State {
     bytes: u64,
     /// Bytes on the disk that no longer hold data. As in a real store, only a rebuild frees them.
     waste: u64,
-    /// Batches that no barrier covers, oldest first.
+    /// Batches that no barrier has made durable yet, oldest first.
     pending: VecDeque<Written>,
-    /// Batches that the last barriers covered, oldest first.
+    /// The batches that each recent barrier made durable, oldest first. Kept to simulate rollbacks.
     covered: VecDeque<Vec<Written>>,
-    /// Counts batches.
+    /// Number of batches written so far.
     written: u64,
 }
 
-/// An applied batch, with the value before each change to undo it.
+/// Undo record of an applied batch: the previous value of each key that it changed.
 #[derive(Debug)]
 struct Written {
     number: u64,
@@ -122,7 +122,7 @@ impl State {
     }
 }
 
-/// [`Kv`] of a modelled disk, for one run of a program.
+/// One process's handle to the [`Kv`] of a modelled disk.
 pub struct ModelKv<Rt> {
     handle: Handle,
     runtime: PhantomData<fn() -> Rt>,

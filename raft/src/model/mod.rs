@@ -22,26 +22,27 @@ use crate::disk::Error;
 
 /// Number of barriers that [`Disk::roll_back`] can undo.
 const REMEMBERED_BARRIERS: usize = 64;
-/// Longest duration of a write that need not be durable yet.
+/// Maximum duration of a write that does not sync.
 const MAX_WRITE_TIME: Duration = Duration::from_millis(5);
 
 /// Faults of the disk. By default there are none.
 #[derive(Debug, Clone, Default)]
 pub struct Faults {
-    /// Every write fails with this.
+    /// If set, every write fails with this error.
     pub write_error: Option<io::ErrorKind>,
-    /// Every barrier and seal fails with this.
+    /// If set, every barrier and seal fails with this error.
     pub sync_error: Option<io::ErrorKind>,
-    /// Every rebuild of the database fails with this: there may be space for further writes but not for a second
-    /// database.
+    /// If set, every rebuild of the database fails with this error. Models a disk that has space for further writes,
+    /// but not for a second copy of the database.
     pub rebuild_error: Option<io::ErrorKind>,
     /// Writes fail with `StorageFull` if more than this many bytes would be stored.
     pub capacity_bytes: Option<u64>,
-    /// Shortest duration of a durable operation.
+    /// Minimum duration of an operation that syncs.
     pub sync_min: Duration,
-    /// Longest duration of a durable operation.
+    /// Maximum duration of an operation that syncs.
     pub sync_max: Duration,
-    /// After a crash, some changes of the first lost batch may remain.
+    /// Whether a crash may leave a batch partly applied. This affects only the oldest of the batches that the crash
+    /// loses.
     pub torn_batches: bool,
     /// Barriers and durable writes report success without being durable.
     pub lying_sync: bool,
@@ -67,12 +68,12 @@ struct Inner {
     files: files::State,
     faults: Faults,
     random: Random,
-    /// Counts starts of the machine. Handles of earlier starts fail.
+    /// Incremented at each start, kill or crash. Handles that carry an older value fail.
     boot: u64,
 }
 
 impl<Rt: AsyncRuntime> Disk<Rt> {
-    /// An empty disk whose random faults follow from `seed`.
+    /// Creates an empty disk. `seed` determines its random choices.
     pub fn new(seed: u64) -> Self {
         let inner = Inner { random: Random(seed), ..Inner::default() };
         Self { inner: Arc::new(Mutex::new(inner)), runtime: PhantomData }
@@ -92,7 +93,7 @@ impl<Rt: AsyncRuntime> Disk<Rt> {
         lock(&self.inner).faults = faults;
     }
 
-    /// Simulates a power loss: of all writes that no barrier covered, only some prefix survives.
+    /// Simulates a power loss: only a random prefix of the unsynced writes survives.
     pub fn crash(&self) {
         let mut inner = lock(&self.inner);
         let Inner { kv, files, faults, random, boot } = &mut *inner;
@@ -126,8 +127,8 @@ impl<Rt: AsyncRuntime> Disk<Rt> {
         inner.kv.roll_back(barriers);
     }
 
-    /// Stores one value of the database under another key too. Returns a description, or `None` if the database has
-    /// fewer than two values.
+    /// Simulates a misdirected write: overwrites the value of a random key with the value of a random key. Returns a
+    /// description, or `None` if the database has fewer than two values.
     pub fn misdirect(&self) -> Option<String> {
         let mut inner = lock(&self.inner);
         let Inner { kv, random, .. } = &mut *inner;
@@ -181,7 +182,7 @@ impl Handle {
         })
     }
 
-    /// Duration of an operation that need not be durable yet: a quarter of a sync.
+    /// Duration of a write that does not sync: a quarter of a sync, but at most `MAX_WRITE_TIME`.
     fn write_time(&self) -> Duration {
         self.with("write to", |inner| Ok(inner.sync_time() / 4)).unwrap_or_default().min(MAX_WRITE_TIME)
     }
@@ -207,8 +208,8 @@ impl Inner {
     }
 }
 
-/// SplitMix64 (Steele, Lea, Flood: "Fast splittable pseudorandom number generators", 2014): small, and it never
-/// changes, so that recorded failures can be replayed.
+/// SplitMix64 (Steele, Lea, Flood: "Fast splittable pseudorandom number generators", 2014). It is small, and its output
+/// must never change, so that recorded failures can be replayed.
 #[derive(Debug, Default)]
 struct Random(u64);
 
@@ -226,7 +227,7 @@ impl Random {
     }
 }
 
-/// Finds the stored byte number `at` of a map and flips `bit` in it.
+/// Flips `bit` in the byte at offset `at`, counted across all values of the map in key order.
 fn flip_in<K>(map: &mut BTreeMap<K, Vec<u8>>, mut at: u64, bit: u8, name: impl Fn(&K) -> String) -> Option<String> {
     for (key, value) in map {
         if at < value.len() as u64 {

@@ -13,7 +13,8 @@ use std::time::Duration;
 use bytes::Bytes;
 pub use openraft_rt::BoxStream;
 
-/// Largest message or chunk, in bytes: a read of entries stops after 1 MiB, and one more entry may have the same size.
+/// Maximum size of a message or chunk, in bytes. A read of log entries stops once it has passed 1 MiB, and its last
+/// entry can add another 1 MiB.
 pub const MAX_MESSAGE_BYTES: usize = (2 << 20) + (64 << 10);
 
 /// Another node: its id and its address.
@@ -21,7 +22,7 @@ pub const MAX_MESSAGE_BYTES: usize = (2 << 20) + (64 << 10);
 pub struct Peer {
     /// The node's id.
     pub id: u64,
-    /// The address that its membership names.
+    /// The node's address, as recorded in the cluster's membership.
     pub address: String,
 }
 
@@ -54,7 +55,7 @@ pub trait Net: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<Bytes, Error>> + Send + 'static + use<Self>;
 
     /// Sends chunks no faster than the other node accepts them, and returns the answer of [`crate::Node::receive`]
-    /// there. Fails if no chunk is accepted for as long as `stall`.
+    /// there. Fails if the other node accepts no chunk within `stall`.
     ///
     /// # Errors
     ///
@@ -72,7 +73,7 @@ pub trait Net: Clone + Send + Sync + 'static {
     }
 }
 
-/// The requests that a node serves, for networks that connect nodes of several types.
+/// The server side of a node. It is a trait so that one network can connect nodes of different concrete types.
 pub trait Service: Send + Sync + 'static {
     /// Answers a call.
     fn handle(&self, request: Bytes) -> openraft_rt::BoxFuture<'static, Result<Bytes, Error>>;

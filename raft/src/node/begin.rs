@@ -20,19 +20,19 @@ use crate::types::{LogId, Member, Membership, SnapshotMeta, StoredMembership, Vo
 /// Settings of a cluster that starts with an existing state.
 #[derive(Debug, Clone)]
 pub struct Beginning {
-    /// Id of the cluster. No other cluster may have it or have had it.
+    /// Id of the new cluster. It must never have been used by another cluster.
     pub cluster: u64,
     /// Address at which other members reach the node.
     pub address: String,
-    /// The term of the state's last command. Every leader of the cluster has a later one.
+    /// Term assigned to the last command in the initial state. All leaders of the new cluster have higher terms.
     pub term: u64,
-    /// The index of the state's last command, below 2^63. Every command of the cluster has a later one.
+    /// Log index assigned to the last command in the initial state, below 2^63. All new commands get higher indexes.
     pub index: u64,
 }
 
-/// Creates a node in an empty folder that starts a cluster with `state`, given as the chunks of a state machine's
-/// snapshot. The node is then started from the folder like any other. The identity is written last: if this is
-/// interrupted, the folder has none and must be emptied before it is used.
+/// Initializes an empty folder for the first node of a cluster that starts from `state`, the chunks of a state
+/// machine's snapshot. The node can then be started from the folder as usual. The identity is written last, so an
+/// interrupted call leaves a folder without one. Such a folder must be emptied before it is used.
 ///
 /// # Errors
 ///

@@ -13,8 +13,8 @@ use crate::net::Peer;
 use crate::types::Member;
 
 impl<E: Env, S: StateMachine> Node<E, S> {
-    /// Creates a new cluster of these nodes, one of which must be this one. Call it once, on one node, when all of them
-    /// are reachable and empty. The caller must make sure of that.
+    /// Creates a new cluster from `members`, which must include this node. The caller must ensure that this is called
+    /// once, on one node, while all members are reachable and have empty logs.
     ///
     /// # Errors
     ///
@@ -31,8 +31,8 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         })
     }
 
-    /// Adds a node: first as a learner, until it has the log, then as a voter. If it is a member already, updates its
-    /// address. Repeating the call does no harm.
+    /// Adds a node: first as a learner, until it has caught up with the log, then as a voter. If it is a member
+    /// already, updates its address. Repeating the call does no harm.
     ///
     /// # Errors
     ///
@@ -47,7 +47,7 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         changed.map(drop).map_err(|error| self.write_error(error))
     }
 
-    /// Adds a node that gets the log and does not vote, and waits until it is up to date.
+    /// Adds a learner, which receives the log but does not vote, and waits until it has caught up.
     ///
     /// # Errors
     ///
@@ -57,7 +57,7 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         let member = Member { address: peer.address.clone() };
         let known = self.member(peer.id);
         let added = if known.as_ref().is_some_and(|known| *known != member) {
-            // A known id means the same node: update its address and keep its vote.
+            // The node is already a member, with another address. Update the address without changing whether it votes.
             let moved = ChangeMembers::SetNodes(BTreeMap::from([(peer.id, member)]));
             self.inner.raft.change_membership(moved, true).await
         } else {
@@ -79,13 +79,14 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         self.inner.raft.metrics().borrow_watched().membership_config.voter_ids().any(|voter| voter == id)
     }
 
-    /// Waits until a node has the log up to `index`. openraft considers a node up to date much earlier. But if a node
-    /// votes while it still needs a snapshot, the cluster may have to wait for that snapshot.
+    /// Waits until `node` has replicated the log up to `index`. openraft's own check for an up-to-date node passes much
+    /// earlier. It could let a node become a voter while it still needs a snapshot, and the cluster might then have to
+    /// wait for that snapshot.
     async fn caught_up(&self, node: u64, index: u64) -> Result<(), Error> {
         let mut metrics = self.inner.raft.metrics();
         let seen = metrics.wait_until(|m| match &m.replication {
             Some(matched) => matched.get(&node).and_then(|id| id.map(|id| id.index())) >= Some(index),
-            // This node no longer leads.
+            // This node has lost its leadership.
             None => true,
         });
         let seen = seen.await.map_err(|_| Error::Ended(self.ended().unwrap_or_default()))?;

@@ -41,7 +41,7 @@ pub trait Env: Send + Sync + 'static {
     type Net: Net;
     /// The database of the log.
     type Kv: Kv;
-    /// The folder around the database.
+    /// The node's folder, for the files outside the database.
     type Files: Files;
 }
 
@@ -94,7 +94,7 @@ pub enum Error {
     Disk(#[from] disk::Error),
 }
 
-/// A node's id, for messages to people.
+/// Formats a node's id for human-readable messages.
 pub(crate) fn id(node: u64) -> String {
     format!("node {node:016x}")
 }
@@ -175,13 +175,13 @@ impl<E: Env, S: StateMachine> Node<E, S> {
                 Error::Unknown("leadership changed while the command was being replicated".to_string())
             }
             RaftError::APIError(refused) => Error::Refused(refused.to_string()),
-            // The node may have ended before, while or after it wrote and sent the entry.
+            // The node may have stopped before or after it wrote and sent the entry, so the outcome is unknown.
             RaftError::Fatal(fatal) => Error::Unknown(self.why_ended(&fatal)),
         }
     }
 
-    /// Reads the state. It contains every command whose proposal had succeeded anywhere when this was called
-    /// (ReadIndex; Ongaro's thesis §6.4). Only the leader can do this, after asking a quorum.
+    /// Reads the state linearizably: it reflects every proposal that had succeeded on any node before this call
+    /// (ReadIndex; Ongaro's thesis §6.4). Only the leader can do this, after a quorum has confirmed its leadership.
     ///
     /// # Errors
     ///
@@ -196,13 +196,13 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         Ok(self.inner.machine.look(look))
     }
 
-    /// Reads the local state, which may be old.
+    /// Reads the local state, which may be stale.
     pub fn read_stale<T>(&self, look: impl FnOnce(&S) -> T) -> T {
         self.inner.machine.look(look)
     }
 
-    /// Waits until this node has recovered everything that it may have served before a restart. Await this before
-    /// serving anything from [`Node::read_stale`].
+    /// Waits until this node's state is at least as recent as any state that it may have served before a restart. Await
+    /// this before serving anything from [`Node::read_stale`].
     ///
     /// # Errors
     ///
@@ -238,14 +238,14 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         state.err().map(|fatal| self.why_ended(&fatal))
     }
 
-    /// The log's own error if the log has failed, because it says more than openraft's.
+    /// Describes why the node has stopped. Prefers the log's own error, which is more specific than openraft's.
     fn why_ended(&self, fatal: &openraft::errors::Fatal<Types<E::Rt>>) -> String {
         self.inner.store.ended().unwrap_or_else(|| crate::chain(fatal))
     }
 
     /// Stops the node: it rejects all further requests, writes all appended entries, and releases the folder.
     pub async fn stop(&self) {
-        // Both may have ended already, which does not matter here.
+        // Ignore errors: openraft and the log may have stopped already.
         let _ = self.inner.raft.shutdown().await;
         let _ = self.inner.store.stop().await;
         self.inner.files.close().await;

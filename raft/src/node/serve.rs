@@ -21,7 +21,7 @@ use crate::net::{Error, Service};
 use crate::snapshot::{Kind, Unfinished};
 use crate::types::Types;
 
-/// A snapshot may stall for this many times the longest election timeout.
+/// How long to wait for the next chunk of an incoming snapshot, as a multiple of the longest election timeout.
 const STALL: u32 = 20;
 
 fn refused(error: &dyn std::error::Error) -> Error {
@@ -33,7 +33,7 @@ fn bad(error: Invalid) -> Error {
 }
 
 impl<E: Env, S: StateMachine> Node<E, S> {
-    /// Answers a request of another node. The caller must have checked who sent it.
+    /// Answers a request from another node. The caller must have authenticated the sender.
     ///
     /// # Errors
     ///
@@ -83,7 +83,7 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         Ok(())
     }
 
-    /// Receives a snapshot from the leader: a head, then the bytes of its file.
+    /// Receives a snapshot from the leader: a header chunk, followed by the bytes of the snapshot file.
     ///
     /// # Errors
     ///
@@ -112,8 +112,8 @@ impl<E: Env, S: StateMachine> Node<E, S> {
     }
 }
 
-/// Writes chunks to the file as they arrive. Gives up if none arrives for `stall`, because no other snapshot can be
-/// received meanwhile.
+/// Writes chunks to the file as they arrive. Gives up if none arrives for `stall`, because a stalled transfer blocks
+/// all other incoming snapshots.
 async fn fill<Rt: AsyncRuntime, F: crate::disk::Files>(
     file: &mut Unfinished<F>,
     chunks: &mut BoxStream<'static, Bytes>,

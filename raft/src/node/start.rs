@@ -41,16 +41,17 @@ pub struct Options {
     pub election_max: Duration,
     /// Bytes of commands after which a snapshot is written.
     pub snapshot_bytes: u64,
-    /// Entries kept although a snapshot covers them, so that a follower that was briefly unreachable needs no snapshot.
+    /// Number of entries to keep in the log after a snapshot covers them, so that a follower that was briefly
+    /// unreachable can catch up without a snapshot.
     pub kept_entries: u64,
-    /// The log's database is rebuilt once it takes more than this on the disk and more than four times the size of its
-    /// content. (sled's file grows and does not shrink by itself.)
+    /// The log's database is rebuilt once its size on disk exceeds both this many bytes and four times its live data.
+    /// (sled's file grows and does not shrink by itself.)
     pub rebuild_above_bytes: u64,
 }
 
 impl Options {
-    /// The defaults for a cluster whose machines do nothing else: a heartbeat of 20 ms, an election after 100 to 150
-    /// ms, a snapshot after 64 MiB.
+    /// The defaults for a cluster on dedicated machines: a heartbeat of 20 ms, an election after 100 to 150 ms, a
+    /// snapshot after 64 MiB.
     pub fn new(cluster: u64) -> Self {
         Self {
             cluster,
@@ -71,7 +72,8 @@ impl Options {
             heartbeat_interval: heartbeat,
             election_timeout_min: ms(self.election_min),
             election_timeout_max: ms(self.election_max),
-            // Enough for the other node to store and restore the whole snapshot. `Net::stream` uses it to limit stalls.
+            // Enough for the other node to store and restore the whole snapshot. The stall timeout of `Net::stream` is
+            // derived from it.
             install_snapshot_timeout: ms(self.election_max) * 20,
             max_payload_entries: knob!(MAX_ENTRIES_IN_A_MESSAGE, 2, 8),
             replication_lag_threshold: self.kept_entries.max(knob!(SNAPSHOT_AFTER_ENTRIES, 20, 100)) * 2,
@@ -94,11 +96,11 @@ impl Options {
 pub struct Disks<K, F> {
     /// The database of the log.
     pub kv: K,
-    /// The folder around the database.
+    /// The node's folder, for the files outside the database.
     pub files: F,
 }
 
-/// The identity of the folder. If the folder is new, creates one, with an empty log.
+/// Reads the folder's identity. If the folder is new, creates an identity and an empty log.
 async fn identify<Rt: AsyncRuntime, K: Kv, F: Files>(disks: &Disks<K, F>, cluster: u64) -> Result<Identity, Error> {
     if let Some(identity) = Identity::read(&disks.files)? {
         return Ok(identity.check(cluster)?);
@@ -195,7 +197,8 @@ async fn snapshot_by_size<E: Env, S: StateMachine>(
             openraft_rt::Select2::First(Ok(_)) if raft.trigger().snapshot().await.is_ok() => {}
             _ => return,
         }
-        // Wait for the next update of the byte count, which restarts at the new snapshot.
+        // The new snapshot resets the byte count. Wait for the count to change, so that its old value does not trigger
+        // another snapshot.
         if unsaved.changed().await.is_err() {
             return;
         }

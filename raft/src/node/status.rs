@@ -35,9 +35,9 @@ pub enum Role {
     Follower,
     /// Stands for election.
     Candidate,
-    /// Leads.
+    /// Leads the cluster.
     Leader,
-    /// Has ended.
+    /// The node has stopped.
     Ended,
 }
 
@@ -48,11 +48,11 @@ pub struct Metrics {
     pub leadership: Leadership,
     /// The index of the last entry in its log.
     pub last: Option<u64>,
-    /// The index up to which it knows entries to be committed.
+    /// Index of the last entry that the node knows to be committed.
     pub committed: Option<u64>,
-    /// The index up to which they are applied.
+    /// Index of the last entry that was applied to the state machine.
     pub applied: Option<u64>,
-    /// The index that the newest snapshot covers.
+    /// Index of the last entry that the newest snapshot covers.
     pub snapshot: Option<u64>,
     /// Bytes of the newest snapshot.
     pub snapshot_bytes: u64,
@@ -64,8 +64,8 @@ pub struct Metrics {
     pub voters: Vec<Peer>,
     /// The members without a vote.
     pub learners: Vec<Peer>,
-    /// On a leader: the index up to which each member is known to have the log, by id. Members that have not answered
-    /// yet are left out.
+    /// On a leader: the last index that each member is known to have replicated, by node id. Members that have not
+    /// answered yet are left out.
     pub matched: BTreeMap<u64, u64>,
     /// Size of the log's database in bytes; 0 if it cannot be read.
     pub log_bytes: u64,
@@ -111,8 +111,9 @@ fn peer(members: &StoredMembership, id: u64) -> Peer {
     Peer { id, address: member.map(|member| member.address.clone()).unwrap_or_default() }
 }
 
-/// A node knows a leader once the committed vote for that leader is on its disk. A former leader that restarts still
-/// has such a vote for itself, but openraft reports no leader in that case.
+/// Derives the leadership from openraft's metrics. A leader is known once a committed vote for it is on this node's
+/// disk and openraft also reports it as the leader. The vote alone is not enough: a restarted former leader still has a
+/// committed vote for itself.
 fn leadership_of<Rt: AsyncRuntime>(server: &RaftServerMetrics<Types<Rt>>, me: u64) -> Leadership {
     let elected = server.vote.committed.then_some(server.vote.leader_id.voted_for);
     let leader = elected.filter(|id| server.current_leader == Some(*id));
@@ -132,14 +133,15 @@ fn matched<Rt: AsyncRuntime>(metrics: &openraft::RaftMetrics<Types<Rt>>) -> BTre
 }
 
 impl<E: Env, S: StateMachine> Node<E, S> {
-    /// Watches who leads.
+    /// Returns a watcher for changes of leadership.
     pub fn watch(&self) -> Watch<E::Rt> {
         Watch { server: self.inner.raft.server_metrics(), me: self.inner.identity.node, seen: None }
     }
 
-    /// Waits until a leader is known, for at most `within`. An election takes up to two of the longest timeouts.
+    /// Waits until a leader is known, for at most `within`. An election takes up to twice the longest election timeout.
     pub async fn led(&self, within: Duration) {
-        // In a new cluster a follower can know the leader's id before the membership that has its address.
+        // Wait for the address too: in a new cluster, a follower can learn the leader's id before it receives the
+        // membership entry with the leader's address.
         let is_known = |m: &openraft::RaftMetrics<Types<E::Rt>>| {
             m.current_leader.is_some_and(|id| m.membership_config.get_node(&id).is_some())
         };
@@ -164,7 +166,8 @@ impl<E: Env, S: StateMachine> Node<E, S> {
     }
 
     /// Whether this node has a quorum as the leader, or a leader has replicated to it within twice the longest election
-    /// timeout. A restarted node remembers its leader, but that leader may be unable to reach it.
+    /// timeout. Knowing a leader is not enough: a restarted node remembers its leader, but that leader may be unable to
+    /// reach it.
     pub fn is_replicated(&self) -> bool {
         let at = *self.inner.replicated_at.lock().unwrap_or_else(PoisonError::into_inner);
         self.has_quorum() || at.is_some_and(|at| at.elapsed() < self.inner.election * 2)

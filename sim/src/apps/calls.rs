@@ -29,16 +29,19 @@ use crate::observation::{Call, CallEvent, Observation};
 use crate::random::below;
 use crate::runtime::{SimRuntime, blocking, here};
 
-/// Pools treat an app of this name as a program, which only workers with `runs_programs` may run.
+/// The app's name. Pools treat an app named `python` as a program (user code), which only workers with `runs_programs`
+/// may run.
 pub(crate) const NAME: &str = "python";
 /// Interval at which waiting code polls for a result and checks its stop flag.
 const LOOK: Duration = Duration::from_millis(50);
-/// Makes a line too long to be offered to helpers, in runs with a small limit.
+/// Padding for an input line. In runs that shrink the size limit for offered work, such a line is too long to be
+/// offered to helpers.
 pub(crate) const LONG: &str = "a-record-with-more-bytes-than-the-smallest-bound-of-a-piece";
 /// Marks a line whose call fails four times out of five.
 pub(crate) const FLAKY: &str = "flaky";
 
-/// Builds the test. Each input line has the duration of its call (in units of `LOOK`), a kind, and a unique name.
+/// Builds the test. Each input line consists of the duration of its call (in units of `LOOK`), a word such as `slow` or
+/// `flaky`, and a unique name.
 pub(super) fn test(random: &mut Pcg64Mcg) -> Test {
     let job =
         || RunnerJob::new(Box::<Calls>::default(), Shape::Text(Text::default().into()), Reduces::Identity, None, false);
@@ -138,7 +141,7 @@ struct Mapper<'m> {
     /// Input lines that have not been offered to helpers yet.
     input: String,
     tickets: VecDeque<u64>,
-    /// The call of each ticket.
+    /// The calls that were offered to helpers, in the same order as `tickets`.
     offered: VecDeque<Call>,
     results: BTreeSet<String>,
 }
@@ -163,7 +166,8 @@ impl Mapper<'_> {
         self.offered.push_back(Call { job, map, attempt, line: line.into() });
     }
 
-    /// Takes a helper's result, makes a call, or waits.
+    /// Does one step of work: collects a helper's result, makes a call itself, or sleeps if neither is possible.
+    /// Returns `None` on failure.
     fn advance(&mut self) -> Option<()> {
         let (call, result) = match self.offers.next(&mut self.tickets, 1).0 {
             Next::Nothing => {

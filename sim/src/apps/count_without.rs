@@ -1,4 +1,5 @@
-//! Test app that rejects records with a given word as bad and counts how often each other record occurs.
+//! Test app that rejects records that contain a given word as bad records, and counts the occurrences of all other
+//! records.
 
 use gristmill_engine::app::{App, Chunk, Emit, Output, Shuffle, Values};
 use gristmill_engine::registry::Entry;

@@ -11,7 +11,7 @@ thread_local! {
     static HAS_STRUCK: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Whether the work that has just run should kill its process. Resets the flag.
+/// Whether this app's map has just run on this thread, in which case the caller must kill the worker. Resets the flag.
 pub(crate) fn has_struck() -> bool {
     HAS_STRUCK.take()
 }

@@ -24,7 +24,7 @@ pub(crate) use workload::workload;
 use crate::harness::{Expected, Files};
 use crate::random::below;
 
-/// The input that changes while jobs run.
+/// Name of the input whose files are added and replaced while jobs run.
 pub(crate) const CHANGING: &str = "changing";
 /// Name of an input without files, for jobs that test a missing input.
 pub(crate) const ABSENT: &str = "absent";
@@ -51,7 +51,7 @@ pub(crate) fn text(random: &mut Pcg64Mcg, bytes: usize, kinds: u64) -> String {
     text
 }
 
-/// Strips the folder or bucket from a stored input's name, which gives its name in [`Files`].
+/// Converts an input's name in the store to its name in [`Files`], by removing everything before `in/`.
 fn plain_name(stored: &str) -> &str {
     &stored[stored.find("in/").unwrap_or(0)..]
 }
@@ -65,7 +65,7 @@ fn words(line: &str) -> impl Iterator<Item = &str> {
     line.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty())
 }
 
-/// Each distinct text with the number of its occurrences.
+/// The expected output of a counting job: one line for each distinct text, with its number of occurrences.
 fn counted<'t>(texts: impl Iterator<Item = &'t str>) -> Expected {
     let mut texts: Vec<&str> = texts.collect();
     texts.sort_unstable();

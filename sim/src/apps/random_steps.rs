@@ -1,5 +1,6 @@
 //! Test app with a random graph of steps. Each step's result maps words to numbers. Some steps fail or reject records.
-//! Others add random noise that later steps remove, which works only if they all read the same run of the noisy step.
+//! Others add random noise that later steps remove, which works only if they all read the output of the same execution
+//! of the noisy step.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -17,18 +18,20 @@ use crate::marks::sometimes;
 use crate::random::below;
 use crate::runtime::SimRuntime;
 
-/// Maximum rounds of a step.
+/// Maximum number of rounds of a repeated step.
 const ROUNDS: u64 = 4;
-/// The counter that ends the rounds when it stays zero. Its name sorts after the names in `COUNTERS`.
+/// Counts the numbers that a round changes. Repetition stops after a round that leaves it at zero. Its name sorts after
+/// all names in `COUNTERS`.
 const SHRUNK: &str = "shrunk";
-/// More counters than a cluster keeps below feature level 4.
+/// Names of 130 filler counters, which is more than a cluster below feature level 4 keeps.
 static COUNTERS: LazyLock<Vec<String>> = LazyLock::new(|| (0..130).map(|n| format!("counter-{n}")).collect());
 
 type Dataset = chain::Dataset<u64>;
 type Out<'o> = Pairs<'o, u64>;
 type Numbers = BTreeMap<String, u64>;
 
-/// An operation on the result of the previous step. A `usize` is the index of a second step that it reads.
+/// An operation on the result of the previous step. A `usize` field is the index of an earlier step whose result is the
+/// second input.
 #[derive(Clone, Debug)]
 enum Step {
     /// Sums the numbers of words that share their first three bytes.
@@ -38,9 +41,9 @@ enum Step {
     LookUp(usize),
     /// Adds the counts of the job's input again, by a sorted join.
     Reread,
-    /// Divides large numbers until a counter stays zero.
+    /// Repeatedly divides large numbers by 4, until a round leaves the counter `SHRUNK` at zero.
     UntilZero,
-    /// Divides large numbers until a round changes nothing.
+    /// Repeatedly divides large numbers by 4, until a round's result equals that of the previous round.
     UntilStable,
     /// Adds a random salt to each number, and also emits the salt under another key, with or without a shuffle. Two
     /// more steps read the result, and subtract the salt.
@@ -96,7 +99,7 @@ impl Step {
                 name,
                 last.map(move |word, n, out: &mut Out<'_>| {
                     match failures.fetch_update(Relaxed, Relaxed, |n| n.checked_sub(1)) {
-                        // Unlike `panic!`, this prints nothing.
+                        // Unlike `panic!`, `resume_unwind` does not print a message.
                         Ok(_) => std::panic::resume_unwind(Box::new(OUTAGE)),
                         Err(_) => out.emit(word, n),
                     }

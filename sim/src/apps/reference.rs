@@ -1,4 +1,5 @@
-//! Tests of the built-in apps. Their results are computed by the simplest possible code, which shares nothing with the engine.
+//! Tests of the built-in apps. Their expected results are computed by the simplest possible code, which shares nothing
+//! with the engine.
 
 use std::collections::{BTreeMap, BTreeSet};
 

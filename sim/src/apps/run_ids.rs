@@ -1,5 +1,5 @@
-//! Test app whose maps emit a new random number in each run. The output shows which run of each map it was made from,
-//! for invariant 6.
+//! Test app for invariant 6. Each execution of a map emits a new random number, so the output reveals which execution
+//! each reducer read.
 
 use gristmill_engine::app::{App, Chunk, Emit, Output, Shuffle, Values};
 use gristmill_engine::registry::Entry;
@@ -11,7 +11,7 @@ use crate::runtime::SimRuntime;
 
 pub(crate) const NAME: &str = "run-ids";
 
-/// Keys per chunk, enough to reach every partition.
+/// Number of keys emitted for each input chunk, enough for every partition to get some.
 pub(crate) const KEYS: u32 = 16;
 
 /// Write for each key which run of its map emitted it

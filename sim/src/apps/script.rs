@@ -1,6 +1,6 @@
 //! Test app that runs like a script, but without a process. It ships a code file. Its mapper copies the input, logs,
-//! updates a counter, and writes a side file for each input. It prints its environment variables, and requires the
-//! secret that its job names.
+//! updates a counter, and writes a side file for each input. It prints its environment variables, and fails unless it
+//! receives the secret exactly when its job requests it.
 
 use std::path::Path;
 
@@ -19,9 +19,9 @@ pub(crate) const NAME: &str = "script";
 /// A counter that is decremented for each line.
 const BALANCE: &str = "balance";
 
-/// A job with this flag names the secret [`KEY`].
+/// App flag that says that the job requests the secret [`KEY`].
 pub(crate) const NEEDS_KEY: &str = "--needs-key";
-/// The name and the value of a secret that all users may name.
+/// The name and the value of a secret that all users may request for their jobs.
 pub(crate) const KEY: (&str, &str) = ("KEY", "s3cr3t-of-a-service");
 
 struct Script {
@@ -57,7 +57,7 @@ impl Runner for Script {
 }
 
 struct Mapper<'m> {
-    /// The name of the input, if the mapper reads its beginning.
+    /// The name of the input file, if this mapper's split starts at offset 0. Only that mapper writes the side file.
     input: Option<&'m str>,
     counters: Counters,
 }

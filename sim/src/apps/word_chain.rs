@@ -11,7 +11,7 @@ use super::reference::in_order;
 use super::{lines, words};
 use crate::harness::{Expected, Files, Test};
 
-/// Rounds in which words pass their scores on.
+/// Number of rounds in which each word passes its score to the words that follow it.
 const ROUNDS: u64 = 2;
 /// The input whose words are counted.
 pub(super) const COUNTED: &str = "counted";
@@ -34,7 +34,7 @@ fn build(_: Flags, chain: &mut Chain) {
     let keep = |word: &[u8], sum, out: &mut Pairs<'_, u64>| out.emit(word, sum);
     let words = counted.map(|chunk, out: &mut Pairs<'_, u64>| chunk.words(|word| out.emit(word, 1)));
     let counts = chain.fold("counts", words, add, keep);
-    // Either source may be the smaller one.
+    // Depending on the run's inputs, either side of this join may be the smaller one.
     let links =
         chain.inner_join("links", linked.map(neighbours), counts, |word, next, n, out: &mut Pairs<'_, Bytes>| {
             if n % 4 != 0 {
@@ -47,8 +47,8 @@ fn build(_: Flags, chain: &mut Chain) {
         });
         chain.fold("scores", passed, add, keep)
     });
-    // The second round changes nothing. Using the length of the first neighbour makes the result depend on the order of
-    // values.
+    // This loop converges in its second round. The mark includes the length of a word's first neighbour, so the result
+    // is wrong if values arrive out of order.
     chain.repeat(scores, Rounds::until(|before: u64, after: u64| before == after, 5), |chain, scores| {
         chain.join("marked", scores, linked.map(neighbours), |word, score, next, out: &mut Pairs<'_, u64>| {
             let mark = next.iter().next().map_or(0, |first| first.len() + next.len()) as u64;

@@ -1,4 +1,4 @@
-//! Draws the jobs of a run, and their inputs.
+//! Randomly generates the jobs of a run, and their inputs.
 
 use std::sync::Arc;
 
@@ -35,7 +35,8 @@ pub(crate) fn workload(seed: u64, plan: &Plan) -> Workload {
         }
         _ => reading(random_steps::test(random), CHANGING, changing),
     });
-    // Older clusters have no attached buckets.
+    // The folder or bucket that holds the inputs. Runs that start on an earlier release use neither, because those
+    // clusters have no attached buckets.
     let root = ["shared/", "s3://lake/"].get(below(random, 6) as usize).filter(|_| plan.level.is_none()).unwrap_or(&"");
     let slow = calls::test(random);
     let mut job = || {
@@ -44,7 +45,7 @@ pub(crate) fn workload(seed: u64, plan: &Plan) -> Workload {
             0 => reference::grep(word),
             1 => reference::sort(),
             2 => reference::distinct(),
-            // The index's output contains the names of its inputs, so it matches its reference only without a root.
+            // The output of `index` contains input names, and its reference assumes that they have no `root` prefix.
             3 if root.is_empty() => reference::index(),
             4..=6 => run_ids::test(),
             7 => count_without::test(word),
@@ -69,14 +70,15 @@ pub(crate) fn workload(seed: u64, plan: &Plan) -> Workload {
     let mut tests = Vec::from_iter((0..JOBS).map(|_| job()));
     if below(random, 10) == 0 {
         tests[..JOBS / 4].fill(reading(killer::test(), "deadly", &[&small]));
-        // Add jobs with helpers, to test that no helper runs beside a task that is suspected of killing workers.
+        // Add jobs with slow calls, which use helpers. They test that no helper runs on the same worker as a task that
+        // is suspected of killing workers.
         tests[JOBS / 2..].fill(slow);
     }
     let followers = [reference::sort(), reference::word_count(), reference::distinct(), reference::grep("w1")];
     Workload::varied(tests, with_steps, followers.into(), root)
 }
 
-/// Sorts lines that are not stored as UTF-8.
+/// A sort job whose input is encoded as Latin-1 instead of UTF-8.
 fn latin() -> Test {
     let mut test =
         reference::sort().input("latin", b"th\xe9\ncaf\xe9\n").reference(|_| ["thé", "café"].into_iter().collect());
@@ -89,7 +91,7 @@ fn encoded(text: &Arc<Vec<u8>>, choice: u64) -> Test {
     let text = String::from_utf8_lossy(text).into_owned();
     let (name, format, content, column) = match choice {
         0 => ("csv", "csv", formats::csv(&text), None),
-        // The app sees each row as JSON.
+        // The app sees each Parquet row as JSON, so it also counts the column name `text` once per row.
         1 => ("parquet", "", formats::parquet::of(&text).expect("memory takes all bytes"), Some("text")),
         _ => ("gzip", "", formats::gzip(&text), None),
     };

@@ -26,15 +26,15 @@ pub(crate) struct Machine {
     pub(super) wall_offset_ms: Arc<AtomicI64>,
     /// Maximum time by which the machine's wall clock was ahead of true time, in milliseconds.
     wall_ahead_ms: AtomicI64,
-    /// Whether the operator restarts its process.
+    /// Whether the operator should restart this machine's process when it is down.
     pub(super) is_wanted: AtomicBool,
     /// Whether its next process runs the earlier release.
     pub(super) is_old: AtomicBool,
-    /// Whether its folder is being replaced.
+    /// Whether the operator is replacing this master's data folder with an empty one.
     pub(super) is_replaced: AtomicBool,
     /// Whether its last process died in a power loss, as when a spot node is reclaimed.
     pub(super) has_lost_power: AtomicBool,
-    /// Incarnation of the running worker if its scratch has lost nothing, else 0.
+    /// The incarnation of the running worker. 0 if no worker is registered, or if its scratch disk has lost files.
     pub(super) intact: Arc<AtomicU64>,
     pub(super) kind: Kind,
 }
@@ -42,11 +42,11 @@ pub(crate) struct Machine {
 pub(super) enum Kind {
     Master {
         disk: Disk<SimRuntime>,
-        /// Raft member id of its folder, once started.
+        /// The Raft member id stored in the master's data folder. `None` until the master has started.
         member: Mutex<Option<u64>>,
-        /// Why the last start rejected its folder.
+        /// The error with which the master rejected its data folder at its last start, if it did.
         refused: Mutex<Option<String>>,
-        /// Raft member ids of earlier folders that were not removed from the cluster yet.
+        /// Member ids of this machine's earlier data folders that still have to be removed from the Raft cluster.
         gone: Mutex<Vec<u64>>,
     },
     Worker {
@@ -54,7 +54,7 @@ pub(super) enum Kind {
         is_full: Arc<AtomicBool>,
         /// The files of its input cache that were fetched completely.
         cached: Arc<Mutex<BTreeSet<String>>>,
-        /// The machine's latest worker, and that process's view of the scratch.
+        /// The machine's latest worker process, and the wrapper that tracks which scratch files it has memory-mapped.
         process: Mutex<Option<(Worker<World>, Arc<Watched>)>>,
     },
 }
@@ -133,8 +133,8 @@ impl Machine {
         }
     }
 
-    /// Deletes the output of finished maps and the parts that wait for their upload, or flips a bit in each file.
-    /// Returns `false` if the worker has no such file.
+    /// Deletes the worker's finished map outputs and its parts that are not uploaded yet. If `rots` is set, flips that
+    /// bit in each file instead. Returns `false` if the worker has no such file.
     pub(crate) fn lose_segments(&self, rots: Option<u64>) -> bool {
         let Kind::Worker { scratch, .. } = &self.kind else { return false };
         let files = scratch.list("jobs/").unwrap_or_default().into_iter().map(|(name, _)| name);
@@ -153,12 +153,12 @@ impl Machine {
         true
     }
 
-    /// Whether this incarnation runs here and its scratch has lost nothing.
+    /// Whether this worker incarnation is running on this machine and has lost no scratch files.
     pub(crate) fn is_intact(&self, incarnation: u64) -> bool {
         incarnation != 0 && self.intact.load(Relaxed) == incarnation
     }
 
-    /// Whether this file on a worker's scratch is a whole object of its input cache.
+    /// Whether this scratch file is a completely fetched entry of the worker's input cache.
     pub(crate) fn has_cached(&self, file: &str) -> bool {
         matches!(&self.kind, Kind::Worker { cached, .. } if lock(cached).contains(file))
     }
@@ -178,7 +178,7 @@ impl Machine {
     }
 }
 
-/// A disk without faults, with realistic sync times.
+/// Settings of a healthy disk: realistic sync times and no errors. A power loss may still tear a batch.
 pub(crate) fn calm() -> Faults {
     let us = Duration::from_micros;
     Faults { sync_min: us(200), sync_max: us(3_000), torn_batches: true, ..Faults::default() }

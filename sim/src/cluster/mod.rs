@@ -1,7 +1,8 @@
 //! Masters and workers as simulated machines: starts, kills, pauses and replaces their processes.
 //!
-//! The processes run the production code of the engine and of raft. This module plays the machines and the operator: it
-//! restarts processes that ended, and if a master rejects its folder, it replaces the folder and the raft member.
+//! The processes run the production code of the engine and of raft. This module simulates the machines and their
+//! operator. The operator restarts processes that exit. If a master rejects its data folder, the operator gives it an
+//! empty folder and replaces its raft member.
 
 mod machine;
 mod pods;
@@ -47,7 +48,7 @@ pub(crate) use machine::{Machine, calm};
 pub(crate) use pods::{POOL, REASONS};
 
 pub(crate) const CLUSTER: u64 = 0x6715_7311;
-/// A capability of every second worker that is not a pod, and of the second pool.
+/// A worker capability that jobs can require. Every second worker has it or, if workers are pods, the second pool.
 pub(crate) const LARGE: &str = "large";
 /// Initial password of the first user.
 pub(crate) const FIRST_PASSWORD: &str = "the first password";
@@ -76,18 +77,19 @@ pub(crate) struct Cluster {
     /// When the cluster was initialized.
     ready: Mutex<Duration>,
     pub(crate) machines: Vec<Machine>,
-    /// The apps of the earlier release and of the new one, each first without and then with the apps that are programs.
+    /// The apps of a process, indexed as `[is new release][runs programs]`. A worker that does not run programs lacks
+    /// the `python` app.
     apps: [[Arc<Apps>; 2]; 2],
     /// The feature level of the earlier release.
     pub(crate) old_level: u32,
-    /// Starts the workers, if they are pods.
+    /// The simulated Kubernetes, in runs whose workers are pods.
     pub(crate) kubernetes: Option<Arc<Kubernetes>>,
-    /// Faults that wait for a step, each with the step's number and its delay in milliseconds.
+    /// Faults to inject when a step begins: the step's number, the delay in milliseconds, and the fault.
     pub(crate) in_step: Mutex<Vec<(usize, u32, Fault)>>,
-    /// Set when the run ends all faults. A delayed fault is then dropped.
+    /// Set once all faults have been healed. Faults that are still waiting for their delay are then dropped.
     pub(crate) is_healed: AtomicBool,
-    /// Masters that may have lost data, with the number of disk faults in progress. No other master may lose data at
-    /// the same time.
+    /// Masters that may have lost data and have not recovered yet, each with its number of ongoing disk faults. While
+    /// one is listed, no other master may lose data.
     forgetful: Mutex<BTreeMap<NodeId, u32>>,
     /// Errors of masters that rejected their folder although no fault had damaged it.
     pub(crate) surprises: Mutex<Vec<String>>,
@@ -97,8 +99,8 @@ pub(crate) struct Cluster {
 thread_local!(static CURRENT: RefCell<Weak<Cluster>> = RefCell::default());
 
 impl Cluster {
-    /// Creates machines without processes. `changed` is called for each attempted change of the store, with whether it
-    /// happened.
+    /// Creates the machines, but starts no processes. `changed` is called for each attempted change of the store, with
+    /// a flag that says whether it succeeded.
     pub(crate) fn new(
         seed: u64,
         plan: &Plan,
@@ -172,7 +174,7 @@ impl Cluster {
             [self.machines.binary_search_by_key(&node, |machine| machine.node).expect("a node of this cluster")]
     }
 
-    /// The node that a plan refers to. `None` if there is no leader.
+    /// Resolves the target of a fault to a node. Returns `None` if the target is the leader and there is none.
     pub(crate) fn find(&self, who: Target) -> Option<NodeId> {
         let (masters, workers) = (self.masters().count(), self.workers().count());
         match who {
@@ -230,12 +232,12 @@ impl Cluster {
         }))
     }
 
-    /// Kubernetes, if it starts the processes of this machine.
+    /// The simulated Kubernetes if this node is a worker pod, otherwise `None`.
     fn kubernetes_of(&self, node: NodeId) -> Option<&Arc<Kubernetes>> {
         self.kubernetes.as_ref().filter(|_| self.disk(node).is_none())
     }
 
-    /// Starts the machine's process, unless it is running already or needs a new pod.
+    /// Starts the machine's process, unless it is already running. Does nothing for pods, which only Kubernetes starts.
     pub(crate) fn start(self: &Arc<Self>, node: NodeId) {
         if !is_alive(node) && self.kubernetes_of(node).is_none() {
             self.boot(node);
@@ -266,8 +268,8 @@ impl Cluster {
     fn boot(self: &Arc<Self>, node: NodeId) {
         let machine = self.machine(node);
         machine.is_wanted.store(true, Relaxed);
-        // A process that was killed at a point leaves its handle behind. Drop it, or an upgrade would stop that handle
-        // instead of the new process.
+        // A process that was killed at a fault point is still registered with the network. Drop its handle, or an
+        // upgrade would stop the dead process instead of the new one.
         let stale = self.network.withdraw(node);
         in_node(node, || drop(stale));
         revive(node);
@@ -408,18 +410,18 @@ impl Cluster {
         }
         self.causes.allow_exit(node);
         disk.wipe();
-        // Start the new release, because the feature level may rise while this master is not a member.
+        // Upgrade the master too: the feature level may rise beyond its old release while it is not a member.
         machine.is_old.store(false, Relaxed);
-        // The error was about the old folder.
+        // Clear the recorded start error, which concerned the old folder.
         lock(refused).take();
         record(format!("{} gets an empty folder", machine.address));
         self.start(node);
         if !is_first {
-            // An earlier call is still in progress, and will add the new member.
+            // An earlier call of `replace` for this node is still running, and will add the new member.
             return;
         }
-        // Retry until a leader accepts the change. Members of folders that were replaced in the meantime are removed
-        // too.
+        // Retry until a leader accepts the change. If the folder is replaced again in the meantime, also remove the
+        // member id that it had.
         loop {
             SimRuntime::sleep(POLL_INTERVAL * 4).await;
             let (Some(new), Some(leader)) = (*lock(member), self.leader()) else { continue };
@@ -487,7 +489,7 @@ impl Cluster {
         record(format!("the cluster is ready after {:?}", now()));
     }
 
-    /// Appends `age` audit entries that change nothing, so that the run begins with a used log.
+    /// Appends `age` no-op entries, so that the run does not begin with an almost empty log.
     async fn grow_old(&self) {
         for _ in 0..self.age {
             self.write_nothing().await;
@@ -500,14 +502,14 @@ impl Cluster {
         self.network.ask(leader, CALL_TIMEOUT, nothing).await;
     }
 
-    /// Whether a fault may make this master lose data. Only one master may at a time, and only if there are at least
-    /// three.
+    /// Whether a fault that loses data may be injected into this master. That requires at least three masters, and that
+    /// no other master is still recovering from such a fault.
     pub(crate) fn may_forget(&self, node: NodeId) -> bool {
         let forgetful = lock(&self.forgetful);
         self.masters().count() > 2 && forgetful.keys().all(|other| *other == node)
     }
 
-    /// Records one more fault that may make this master lose data.
+    /// Records the start of a fault that may make this master lose data.
     pub(crate) fn forgetting(&self, node: NodeId) {
         *lock(&self.forgetful).entry(node).or_default() += 1;
     }

@@ -29,8 +29,8 @@ const SPECIAL: &str = "special";
 const SPOT: &str = "spot";
 /// The reasons that this model of Kubernetes reports for pods that wait, end or are refused.
 pub(crate) const REASONS: [&str; 5] = ["Unschedulable", "Forbidden", "Error", "Terminated", OUT_OF_MEMORY];
-/// Machines beyond a pool's maximum: one for the worker that the auditor adds, and one for the replacement of an
-/// outdated pod. Without a free machine for the replacement, an upgrade stalls.
+/// Number of machines that a pool has beyond its maximum size: one for the worker that the auditor adds, and one for
+/// the pod that replaces an outdated pod. Without a free machine for the replacement, an upgrade stalls.
 const SPARE_MACHINES: u32 = 2;
 /// Duration of an API call, and the interval at which the leader is notified of changes.
 const LATENCY: Duration = Duration::from_millis(100);
@@ -60,7 +60,7 @@ fn reason(word: &str) -> Reason {
 }
 
 impl Kubernetes {
-    /// Draws the pools of a run. Unless `is_varied`, there is only [`POOL`].
+    /// Randomly chooses the pools of a run. If `is_varied` is false, the only pool is [`POOL`].
     pub(super) fn new(seed: u64, plan: &Plan, is_varied: bool, points: Points) -> Self {
         let random = &mut stream(seed, Stream::Pools, 0);
         let mut roll = |n: u32| below(random, n.into()) as u32;
@@ -74,7 +74,8 @@ impl Kubernetes {
             pools.push(Pool { capabilities, priority: roll(3) as i32 - 1, ..pool(SPECIAL, 1 + roll(2)) });
             pools[0].runs_programs = is_reserved || roll(2) == 0;
         }
-        // Without knobs, the leader would wait for this pool for minutes.
+        // Add the `SPOT` pool only if knobs shorten the timeouts. Otherwise the leader would wait minutes for its
+        // workers.
         if is_varied && plan.knobs && plan.level.is_none() && roll(2) == 0 {
             pools.push(Pool { priority: 2, ..pool(SPOT, 100) });
         }
@@ -94,7 +95,7 @@ impl Kubernetes {
         pools[usize::from(node.0 - FIRST_WORKER >= pools[0].max + SPARE_MACHINES)].clone()
     }
 
-    /// Gives the pools a new generation, as a new image does.
+    /// Increments the generation of each pool, as a new container image would.
     pub(super) fn change_pools(&self) {
         for pool in &mut *lock(&self.pools) {
             pool.generation += 1;

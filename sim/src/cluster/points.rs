@@ -20,11 +20,13 @@ use crate::runtime::{NodeId, OUTSIDE, SimRuntime, now, pause, record, resume, sp
 /// How long a leader is partitioned while it accepts a job: long enough for a new election, short enough that the
 /// client still waits.
 const CUT_OFF: Duration = Duration::from_millis(1_500);
-/// How long a leader receives nothing from its followers during a shuffle: long enough to lose its quorum.
+/// How long messages from the followers to the leader are dropped during a shuffle: long enough for the leader to lose
+/// its quorum.
 const UNHEARD: Duration = Duration::from_millis(950);
-/// How long a leader must be suspended to step down.
+/// How long a leader without followers is paused instead: long enough to make it step down.
 const SUSPENDED: Duration = Duration::from_millis(2_400);
-/// Maximum number of empty log entries written to give a job a chosen number, which is the index of its log entry.
+/// Maximum number of no-op log entries to write so that the next job gets a chosen number. A job's number is the index
+/// of its log entry.
 const MAX_EMPTY_ENTRIES: u64 = 1_000;
 /// Number of empty entries written concurrently.
 const MAX_CONCURRENT: u64 = 50;
@@ -142,8 +144,9 @@ impl Cluster {
         }));
     }
 
-    /// Called before each submission. The plan may ask for a job number that starts with that of a running job, such as
-    /// 213 and 21, to find code that matches jobs by prefix. This then fills the log until the next index is that number.
+    /// Called before each submission. If the plan has the `NUMBERING` fault, pads the log with no-op entries so that
+    /// the next job's number starts with the digits of a running job's number (210 for job 21). This exposes code that
+    /// matches jobs by prefix.
     pub(crate) async fn numbering(&self) {
         if !self.points.reached(NUMBERING) {
             return;

@@ -1,4 +1,4 @@
-//! The scratch as one worker process sees it. Tracks which files the process still has mapped.
+//! Wraps the scratch disk of one worker process, and tracks which files the process still has memory-mapped.
 
 use std::io::Write;
 use std::path::PathBuf;

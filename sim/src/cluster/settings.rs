@@ -1,4 +1,5 @@
-//! The settings of simulated masters, workers and pools. Each must differ from its usual value in some run (`marks/uses.rs`).
+//! The settings of simulated masters, workers and pools. For coverage, each setting must differ from its usual value in
+//! at least one run (`marks/uses.rs`).
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -18,7 +19,7 @@ use crate::apps::script::KEY;
 
 /// Percentage of the slots that reducers may use while maps still run: enough for one reducer in a small cluster.
 const EARLY_PERCENT: u64 = 60;
-/// Small limits of the log, so that each run takes snapshots and purges entries.
+/// This and `KEPT_ENTRIES` are far below the Raft log's defaults, so that each run takes snapshots and purges entries.
 const SNAPSHOT_BYTES: u64 = 4 << 10;
 const KEPT_ENTRIES: u64 = 10;
 /// How long histories are kept. This exceeds any clock jump, so only histories from before the run expire.
@@ -60,7 +61,7 @@ pub(crate) fn leader() -> Config {
         sweep: ms(10_000),
         pool_pause: ms(100),
         level_interval: ms(500),
-        // Both timeouts are longer than the faults of a run last.
+        // `unserved` and `outage` are longer than the period in which a run injects faults.
         unserved: ms(45_000),
         outage: ms(25_000),
         slow_start_percent: knob!(usual.slow_start_percent, 0, 100),
@@ -93,7 +94,7 @@ pub(super) fn master(level: u32, pods: Option<Arc<dyn Pods>>) -> master::Options
     master::Options { log, leader: leader(), accounts, pods }
 }
 
-/// The secrets of all nodes: one for the users, and one that guests may not name.
+/// The job secrets configured on every node: one that the simulated users may request, and one that only operators may.
 pub(super) fn secrets() -> Vec<JobSecret> {
     let secret = |name: &str, role: &str| {
         JobSecret::new(name.into(), vec![role.into()]).with_value(|| Ok(KEY.1.to_string().into()))

@@ -23,9 +23,9 @@ use super::{Expected, SHRINKING_RUNS, Test, file_name};
 use crate::knobs;
 use crate::world::Inline;
 
-/// Number of whole runs with small knobs.
+/// Number of extra runs of the job with shrunk limits (knobs). Each must give the same result as the normal run.
 const VARIED_RUNS: u64 = 8;
-/// Maximum lines of an input or a result in a message.
+/// Maximum number of lines of an input or result that an error message quotes.
 const SHOWN_LINES: usize = 12;
 
 /// Evidence that the job gives two different results for the same input.
@@ -87,7 +87,7 @@ impl Test {
         Ok(other.map(|other| Finding { suspects, results: [usual, other] }))
     }
 
-    /// Runs the job with the knobs of a seed, or with the usual ones.
+    /// Runs the job once. `knobs` is the seed from which shrunk limits are drawn, or `None` for the default limits.
     fn run(&self, knobs: Option<u64>) -> Result<Expected, String> {
         let output = Collected::default();
         let run = |job: &dyn Job, inputs: Vec<Vec<Input>>, options: &Options, context: &Context<'_>| {
@@ -186,7 +186,7 @@ fn quoted<'l>(title: &str, mut lines: impl Iterator<Item = &'l str>) -> String {
     }
 }
 
-/// The bytes of an output.
+/// A writer that collects a job's output in memory. Clones share the buffer.
 #[derive(Clone, Default)]
 struct Collected(Arc<Mutex<Vec<u8>>>);
 

@@ -53,7 +53,7 @@ pub struct Test {
     pub(crate) inputs: BTreeMap<String, Vec<Arc<Vec<u8>>>>,
     /// The paths that were given as inputs.
     paths: Vec<PathBuf>,
-    /// The format of its inputs on a cluster; empty for the app's default.
+    /// The input format in the job's spec when it runs on a cluster; empty for the app's default.
     pub(crate) format: &'static str,
     pub(crate) encoding: &'static str,
     pub(crate) skip_bad_records: u64,
@@ -73,9 +73,9 @@ pub struct Expected {
     pub(crate) bad_records: u64,
     /// Expected values of some of the map counters.
     pub(crate) counters: BTreeMap<&'static str, i64>,
-    /// The sorted lines of some of its steps, by their names.
+    /// The expected output of some of the job's steps, as sorted lines, by step name.
     pub(crate) steps: BTreeMap<String, Vec<String>>,
-    /// The files that its tasks leave in the output.
+    /// The side files that the job's tasks must write to the output folder, by name.
     pub(crate) side_files: BTreeMap<String, Vec<u8>>,
     /// The largest number of values of any key. Only set for apps that do not combine values.
     pub(crate) most_values: Option<u64>,
@@ -83,7 +83,7 @@ pub struct Expected {
     pub(crate) excuse: Option<&'static str>,
 }
 
-/// Which lines of an output are sorted.
+/// How an output must be sorted: not at all, within each part, or across all parts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Order {
     #[default]
@@ -129,14 +129,15 @@ impl Test {
         }
     }
 
-    /// Adds flags of the app.
+    /// Adds command-line arguments for the app.
     pub fn args<S: Into<String>>(mut self, arguments: impl IntoIterator<Item = S>) -> Self {
         self.arguments.extend(arguments.into_iter().map(Into::into));
         self
     }
 
     /// Adds a file to an input. `name` is a path that a dataset reads, or the input's name in a job with steps. For
-    /// other jobs, any name will do. If a dataset's path is given no file, the test reads the real files at that path.
+    /// other jobs, any name will do. If you add no file for a path that the dataset reads, the test reads the real
+    /// files at that path.
     pub fn input(mut self, name: &str, content: impl AsRef<[u8]>) -> Self {
         self.paths.push(name.into());
         self.inputs.entry(input_name(name.as_ref())).or_default().push(Arc::new(content.as_ref().into()));
@@ -154,8 +155,8 @@ impl Test {
         Self { reference: Some(Arc::new(expected)), ..self }
     }
 
-    /// Runs one cluster for each of these seeds; by default 0 to 49. A seed determines the size of the cluster, the bounds
-    /// of the engine, the faults, and all timing.
+    /// Runs one cluster for each of these seeds; by default 0 to 49. A seed determines the size of the cluster, the
+    /// engine's limits, the faults, and all timing.
     pub fn seeds(self, seeds: Range<u64>) -> Self {
         Self { seeds, ..self }
     }
@@ -225,8 +226,8 @@ impl Test {
         })
     }
 
-    /// Takes the cluster and the faults from the seed's plan, with a single user who submits the job. Each fault is
-    /// tied to the start of one of the job's steps.
+    /// Builds the plan for `seed`. The cluster and the faults come from the seed's random plan, but a single user
+    /// submits just this job, and each fault is tied to the start of one of the job's steps.
     fn plan(&self, seed: u64, steps: usize) -> Plan {
         let drawn = tree(seed, true, false).current();
         let timed = |step, after, fault| Timed { at: 0, fault: Fault::InStep { step, after, fault: Box::new(fault) } };
@@ -286,7 +287,7 @@ impl fmt::Debug for Test {
     }
 }
 
-/// Describes a failed run, which was shrunk to `needed` of its `all` faults.
+/// Describes a failed run for the user. The run had `all` faults, of which `needed` remain after shrinking.
 fn story(seed: u64, (needed, all): (usize, usize), outcome: &Outcome) -> String {
     let mut text = format!("the job fails on the cluster of seed {seed}; repeat it with .seeds({seed}..{})", seed + 1);
     outcome.violations.iter().for_each(|violation| _ = write!(text, "\n  {}", violation.what));

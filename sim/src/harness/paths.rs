@@ -13,7 +13,7 @@ use super::Test;
 const MAX_BYTES: u64 = 64 << 20;
 
 impl Test {
-    /// Reads the local files at each path of the dataset that was given no [`Test::input`].
+    /// For each path of the dataset that has no [`Test::input`], reads the real files at that path.
     pub(super) fn with_files_of_paths(mut self) -> Result<Self, String> {
         for path in self.entry.paths() {
             if let Entry::Vacant(input) = self.inputs.entry(input_name(path)) {

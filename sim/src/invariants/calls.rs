@@ -1,6 +1,7 @@
-//! Invariant 26: Calls of users' functions may cost money. Their results reach the checkpoint within seconds, and a
-//! saved call is not repeated. Concurrent calls stay within the job's limit and the user's quota. Idle slots help slow
-//! tasks, except on a worker that runs a suspect: a task that may have killed workers.
+//! Invariant 26: Calls of user functions may cost money, so their results must reach the checkpoint within seconds, and
+//! a call whose result is saved must not be repeated. Concurrent calls stay within the job's limit and the user's
+//! quota. Idle slots take over calls from slow tasks, except on a worker that runs a *suspect*: a task that may have
+//! killed workers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,20 +23,20 @@ use crate::runtime::{NodeId, here, now};
 use crate::store::Change;
 use crate::timeline::{Attempt, NEVER, Timeline};
 
-/// Time within which a result is saved: 2 s, and a margin.
+/// Deadline for saving a result to the checkpoint: 2 s plus a margin.
 const SAVED_WITHIN: Duration = Duration::from_millis(2_500);
-/// Time within which an idle worker begins to help.
+/// Deadline for an idle worker to start taking over calls from a slow task.
 const HELPED_WITHIN: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Watch {
-    /// Calls in progress, each with its node and whether a helper makes it.
+    /// Calls in progress: the call, the node that makes it, and whether a helper makes it rather than the task itself.
     running: Vec<(Call, NodeId, bool)>,
     /// The calls that helpers have begun.
     helped: Vec<Call>,
-    /// The results of each attempt, with their times.
+    /// The results that each attempt has received, and when it received them.
     kept: BTreeMap<AttemptId, Vec<(String, Duration)>>,
-    /// When each result was first stored, by the folder of its task.
+    /// When each result first reached the store, by the task's checkpoint folder and the result.
     saved: BTreeMap<(String, String), Duration>,
 }
 
@@ -159,7 +160,8 @@ impl Watch {
     }
 }
 
-/// Whether the worker of the current node has reported an attempt that must run alone, and has not ended it.
+/// Whether the worker on the current node is running a suspect: its last poll lists an attempt that must run alone, and
+/// no attempt has ended there since that one was assigned.
 fn runs_suspect(timeline: &Timeline, cluster: &Cluster) -> bool {
     let workers = timeline.workers.iter().filter(|(id, _)| cluster.machine(here()).is_intact(**id));
     let running = workers

@@ -31,7 +31,7 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    /// Checks a message that `attempts` has processed already.
+    /// Checks a message. `attempts` must have observed it already.
     pub(super) fn observe(
         &mut self,
         observation: &Observation,
@@ -60,8 +60,8 @@ impl Watch {
         }
     }
 
-    /// Forgets the maps of a job that restarts on another build, because they all run again, wherever their segments
-    /// are.
+    /// If the job has restarted on another build, forgets its finished maps. They all run again legitimately, whether
+    /// or not their segments were lost.
     fn forget_earlier_build(&mut self, assignment: &wire::Assignment) {
         let job = assignment.task.map_or(0, |task| task.job);
         if self.specs.insert(job, assignment.spec.clone()).is_some_and(|before| before != assignment.spec) {

@@ -9,7 +9,7 @@ use gristmill_proto::v1::JobState;
 use super::{FinishedRun, Violation, number_of, violation};
 use crate::workload::{AcceptedJob, Ledger};
 
-/// `histories`: when each job's history was stored. A completed job releases its name after that.
+/// `histories` has the time at which each job's history was stored. A completed job holds its output name until then.
 pub(super) fn check(run: &FinishedRun<'_>, histories: &BTreeMap<u64, Duration>) -> Vec<Violation> {
     judge(&run.users.ledger(), histories)
 }

@@ -1,5 +1,5 @@
-//! Invariant 2: Completed output equals the reference: it has each line that plain code computes from the same inputs,
-//! once and in the order that the app guarantees.
+//! Invariant 2: The output of a completed job equals the reference. It contains exactly the lines that plain code
+//! computes from the same inputs, in the order that the app guarantees.
 
 use std::collections::BTreeMap;
 
@@ -137,7 +137,7 @@ fn holds(
     }
 }
 
-/// Checks the kept results of steps.
+/// Checks the intermediate results that the job was asked to keep in `folder`, for each step.
 fn has_steps(run: &FinishedRun<'_>, folder: &str, expected: &Expected) -> Result<(), String> {
     expected.steps.iter().try_for_each(|(step, lines)| {
         let parts = objects(run.store(), &format!("{folder}/{step}/part-"));

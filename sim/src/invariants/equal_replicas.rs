@@ -1,4 +1,4 @@
-//! Invariant 13: Replicas that applied the same index hold the same state, also after a restart.
+//! Invariant 13: Replicas that applied the same index hold the same state, even after a restart.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,8 @@ use crate::runtime::{NodeId, boots};
 pub(super) struct Watch {
     /// State digests by log index.
     digests: BTreeMap<u64, [u8; 16]>,
-    /// Process number and applied index of each master at the last comparison.
+    /// The number of process starts and the applied index of each master when it was last checked. A master is checked
+    /// again only if either has changed.
     checked: BTreeMap<NodeId, (u64, u64)>,
 }
 

@@ -41,11 +41,12 @@ impl Watch {
         {
             self.histories.entry(job).or_insert_with(now);
         }
-        // Stores that publish by renaming also rename a job's folder before they delete it.
+        // Treat a rename as a deletion: in stores that publish by renaming, a job's folder is renamed before it is
+        // deleted.
         let (Change::Deleted(name) | Change::Renamed { to: name, .. }) = change else { return None };
         let job = commit::job_of(CLUSTER, &format!("{name}/"))?;
-        // Datasets are deleted once no pass needs them. An early deletion is caught elsewhere: it fails the job or
-        // changes its output.
+        // Datasets are exempt, because they are deleted as soon as no pass needs them. Other invariants catch an early
+        // deletion, which fails the job or changes its output.
         if name.as_str().starts_with(commit::datasets(CLUSTER, job, 0).trim_end_matches('0')) {
             return None;
         }

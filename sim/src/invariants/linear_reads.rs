@@ -20,7 +20,8 @@ fn of_one(job: &str, mut status_reads: Vec<&StatusRead>) -> Option<Violation> {
     if let Some(read) = status_reads.iter().find(|read| read.state.is_none()) {
         return Some(violation(12, format!("job {job} was accepted, but was not found at {:?}", read.asked)));
     }
-    // Newest state among the reads that were answered before this one began.
+    // Go through the reads in the order in which they began. `newest` is the most advanced state among the reads that
+    // were answered before the current one began.
     let mut answered: Vec<(Duration, JobState)> =
         status_reads.iter().filter_map(|l| Some((l.answered, l.state?))).collect();
     answered.sort_unstable();

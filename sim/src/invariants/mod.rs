@@ -1,5 +1,6 @@
 //! Invariants that must hold in every run, one file each. They check the answers to users, the objects in the store and
-//! the reports of nodes. Of the internal state of a node they see only a digest, and the sizes of its tables.
+//! the reports of nodes. They cannot see a node's internal state, except for a digest of it and the sizes of its
+//! tables.
 
 mod calls;
 mod causes;
@@ -49,9 +50,9 @@ use crate::workload::{Users, tables};
 /// A broken invariant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Violation {
-    /// The invariant's number in the design.
+    /// The invariant's number, as listed in the simulator's `README.md`.
     pub invariant: u8,
-    /// Description for people.
+    /// Human-readable description of the violation.
     pub what: String,
 }
 
@@ -137,7 +138,7 @@ impl Watches {
         self.quiet.activity().is_none() && given_back::left(run, &self.timeline).is_empty()
     }
 
-    /// All violations, including those that only a finished run shows.
+    /// Returns the violations found during the run, plus those found by the watches' end-of-run checks.
     pub(crate) fn end(&mut self, run: &FinishedRun<'_>) -> Vec<Violation> {
         self.found.extend(claims::check(run, self.kept.histories()));
         self.found.extend(causes::check(run, &self.timeline));
@@ -228,5 +229,5 @@ struct ManifestPart {
 
 const SUCCESS: &str = "_SUCCESS";
 
-/// Time limit, once all faults are healed, for everything that must happen in bounded time.
+/// Deadline for everything that must happen "in bounded time", measured from the moment when all faults are healed.
 pub(crate) const BOUND: Duration = Duration::from_secs(90);

@@ -46,7 +46,8 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
         let excused = expected.iter().any(must_fail) || excuses.iter().flatten().any(|text| job.error.contains(text));
         match job.state {
             JobState::Completed => {}
-            // The key had expired, so a repeated submission created this job. The user waits only for the first one.
+            // A repeated submission created this duplicate job because its key had expired. The user follows only the
+            // original job, so this one's state is unknown.
             JobState::Unspecified if !keys_last => {}
             JobState::Cancelled if job.cancel_asked => {}
             JobState::Failed if excused => {}

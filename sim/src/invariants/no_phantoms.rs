@@ -12,7 +12,7 @@ use crate::cluster::CLUSTER;
 
 pub(super) fn check(run: &FinishedRun<'_>) -> Option<Violation> {
     let ledger = run.users.ledger();
-    // Users that still wait may not know of all their jobs yet.
+    // Skip the check if users may not know all their jobs: some are still busy, or submission keys may have expired.
     if ledger.busy > 0 || !run.users.keys_last() {
         return None;
     }
@@ -26,19 +26,20 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Option<Violation> {
     judge(there, &known, ledger.unsure)
 }
 
-/// `unsure` is the number of submissions whose answer was lost. Each of them may have created a job.
+/// Returns a violation if more jobs are unknown to the users than lost answers can explain. `unsure` is the number of
+/// submissions whose answer was lost, each of which may have created a job.
 fn judge(there: impl Iterator<Item = String>, known: &BTreeSet<&str>, unsure: usize) -> Option<Violation> {
     let unknown: BTreeSet<String> = there.filter(|job| !known.contains(job.as_str())).collect();
     let what = || format!("jobs {unknown:?} exist, but no user got their ids, and only {unsure} answers were lost");
     (unknown.len() > unsure).then(|| violation(12, what()))
 }
 
-/// The id of the job whose history has this name.
+/// The id of the job whose history is stored under this object name, if the object is a history.
 fn job_of_history(name: &str) -> Option<String> {
     number_of_history(name).map(|number| format!("{CLUSTER:016x}-{number}"))
 }
 
-/// The number of the job whose history has this name.
+/// The number of the job whose history is stored under this object name, if the object is a history.
 pub(crate) fn number_of_history(name: &str) -> Option<u64> {
     let number: u64 = name.rsplit_once('/')?.1.parse().ok()?;
     (name == history(CLUSTER, number)).then_some(number)

@@ -1,5 +1,5 @@
-//! Invariant 14: Votes and logs never go backwards over a restart. A restarted master still has everything that it
-//! promised in an answer, a former leader never returns to an earlier term, and no term has two leaders.
+//! Invariant 14: Votes and logs never go backwards over a restart. A restarted master still has every vote and entry
+//! that it acknowledged, a former leader never returns to an earlier term, and no term has two leaders.
 
 use std::collections::BTreeMap;
 use std::sync::PoisonError;
@@ -17,11 +17,11 @@ pub(super) struct Watch {
     led: BTreeMap<u64, u64>,
     /// Leader of each term.
     leaders: BTreeMap<u64, u64>,
-    /// The promises of each member, by its id.
+    /// The vote and the last entry that each member has acknowledged, by member id.
     promises: BTreeMap<u64, Promise>,
 }
 
-/// Masters that rejected their folder for lost data although no disk fault had caused it.
+/// Reports masters that refused to start because their folder had lost data, although no disk fault was injected.
 pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
     let surprises = run.cluster.surprises.lock().unwrap_or_else(PoisonError::into_inner);
     surprises.iter().map(|what| violation(14, what.clone())).collect()
@@ -44,7 +44,8 @@ impl Watch {
         None
     }
 
-    /// A leader of a later term may truncate entries of an earlier one.
+    /// Releases a member from the entries that it has acknowledged when a leader of a later term contacts it, because
+    /// that leader may truncate them.
     fn receive(&mut self, request: &PromiseRequest) {
         if let Some(known) = self.promises.get_mut(&request.node)
             && !request.is_vote

@@ -1,5 +1,5 @@
-//! Invariant 6: All reducers of a stage read the same map epoch. The maps of the `run-ids` app emit a new number in each
-//! run, so all keys of one input chunk must show the same number.
+//! Invariant 6: All reducers of a stage read the output of the same execution of each map. The maps of the `run-ids`
+//! app emit a new number in each execution, so all keys of one input chunk must show the same number.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
     found
 }
 
-/// Checks that all keys of each chunk come from the same run, and that none is missing.
+/// Checks that all keys of each chunk come from the same execution of its map, and that none is missing.
 fn agree(text: &str, inputs: &[String]) -> Result<(), String> {
     let mut runs = BTreeMap::<&str, Vec<&str>>::new();
     for line in text.lines() {

@@ -26,11 +26,11 @@ fn has_reason(refusal: &Refusal, ledger: &Ledger) -> bool {
     match refusal.code {
         // Invariant 16 checks tokens.
         Code::Unauthenticated => true,
-        // A repeated submission must return the existing job.
+        // A submission whose key was accepted before must return the existing job, and must never be rejected.
         _ if refusal.is_taken => false,
         Code::NotFound => refusal.submission.lacks_input(),
         Code::Invalid => ledger.is_old && refusal.submission.has_passes() && refusal.why.contains(super::NEEDS_UPGRADE),
-        // An attempt whose outcome is unknown may hold the name or use up the quota.
+        // A submission whose answer was lost may have created a job that holds the output name or uses up the quota.
         Code::Limit | Code::Conflict | Code::Output if ledger.unsure > 0 => true,
         Code::Output if refusal.submission.is_obstructed => true,
         Code::Limit if refusal.why.contains("a minute") => (1..=ledger.submitted(&refusal.user)).contains(&ledger.rate),
@@ -40,7 +40,8 @@ fn has_reason(refusal: &Refusal, ledger: &Ledger) -> bool {
             let open = mine.filter(|(id, _)| ended(id).is_none()).count();
             ledger.quota > 0 && open >= ledger.quota
         }
-        // A completed job holds its name until it is archived, and then its output exists. Failed and cancelled jobs release it at once.
+        // Any job with the same output name justifies the refusal, unless it has failed or was cancelled. A completed
+        // job holds the name until it is archived, and from then on its output is in the way.
         Code::Conflict | Code::Output => ledger.jobs.iter().any(|(id, accepted)| {
             let holds = !matches!(ended(id), Some(JobState::Failed | JobState::Cancelled));
             holds && accepted.submission.claims().any(|taken| refusal.submission.claims().any(|wanted| taken == wanted))
@@ -49,7 +50,7 @@ fn has_reason(refusal: &Refusal, ledger: &Ledger) -> bool {
     }
 }
 
-/// A user with more concurrent jobs than the quota allows.
+/// Returns a violation if a user had more concurrent jobs than the quota allows.
 fn beyond_quota(ledger: &Ledger) -> Option<Violation> {
     let quota = Some(ledger.quota).filter(|quota| *quota > 0)?;
     let is_open = |id: &str, at| ledger.open_until(id).is_some_and(|until| until >= at);
@@ -71,7 +72,8 @@ pub(super) mod tests {
 
     pub(in crate::invariants) const S: fn(u64) -> Duration = Duration::from_secs;
 
-    /// One user's jobs, each as (second submitted, second seen ended, final state).
+    /// Builds a ledger with one user's jobs. Each job is given as its submission time, the time at which it was seen to
+    /// have ended (both in seconds), and its final state.
     pub(in crate::invariants) fn ledger(quota: usize, jobs: &[(u64, u64, JobState)]) -> (Ledger, Submission) {
         let submission = Submission::new(&Test::new(gristmill_engine::apps::all().remove(0)).into(), "out/ann".into());
         let mut ledger = Ledger::default();

@@ -7,9 +7,9 @@ use super::{FinishedRun, Violation, violation};
 use crate::plan::DRIFT;
 use crate::workload::{AcceptedAccess, Credential, Revocation, Revoked};
 
-/// A master checks tokens against state that is up to one second old by its own clock. On the slowest clock this second
-/// lasts 10/9 s; 10 µs are added for rounding. Network delays do not matter: a request arrives after it was sent, and a
-/// revocation is in force before it is acknowledged.
+/// How long a revoked token may still be accepted. A master checks tokens against state that is up to one second old by
+/// its own clock. On the slowest simulated clock, that second lasts 10/9 s, and 10 µs are added for rounding. Network
+/// delays need no margin: a request arrives after it was sent, and a revocation takes effect before it is acknowledged.
 const MARGIN: Duration = Duration::from_micros(1_000_000 * 1_000_000 / (1_000_000 - DRIFT as u64) + 10);
 
 pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
@@ -25,8 +25,8 @@ fn of_one(revocation: &Revocation, accesses: &[AcceptedAccess]) -> Option<Violat
 
 fn is_late(access: &AcceptedAccess, revocation: &Revocation) -> bool {
     let Revocation { user, revoked, begun, acknowledged, undone } = revocation;
-    // Any master may check a token. Logins and refreshes go through the log, which orders them after an acknowledged
-    // revocation.
+    // Tokens get a margin, because any master may check them against slightly stale state. Logins and refreshes get
+    // none: they go through the log, which orders them after any acknowledged revocation.
     let from = match access.credential {
         Credential::Token(_) => *acknowledged + MARGIN,
         Credential::Refresh | Credential::Password => *acknowledged,
@@ -34,7 +34,7 @@ fn is_late(access: &AcceptedAccess, revocation: &Revocation) -> bool {
     if access.asked <= from || user.as_ref().is_some_and(|user| *user != access.user) {
         return false;
     }
-    // Credentials issued after the revocation began may belong to a new session, which it does not cover.
+    // Credentials issued after the revocation began may belong to a new session, which the revocation does not affect.
     let is_before = access.since < *begun;
     let is_away = undone.is_none_or(|undone| access.answered < undone);
     match (revoked, access.credential) {

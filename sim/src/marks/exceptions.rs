@@ -1,4 +1,5 @@
-//! Reads `EXCEPTIONS.md`, which lists the features and constants that the simulator leaves to ordinary tests.
+//! Reads `EXCEPTIONS.md`, which lists the features and constants that the simulator does not cover, and that ordinary
+//! tests cover instead.
 
 /// The rows of its table.
 fn rows() -> impl Iterator<Item = &'static str> {
@@ -24,7 +25,8 @@ mod tests {
     use crate::marks::tests::sources;
     use crate::marks::uses::ITEMS;
 
-    /// The numbers and durations of `cluster` and `raft` that no `knob!` reads. Names are like `limits::JOBS`.
+    /// The numeric and duration constants of `cluster` and `raft` that are never read through `knob!`, with names such
+    /// as `limits::JOBS`.
     fn constants_without_a_knob() -> BTreeSet<String> {
         let for_tests = Regex::new("/src/.*(tests|model|suite|conformance|fuzz)").unwrap();
         let constant = Regex::new(

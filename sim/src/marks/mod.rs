@@ -1,5 +1,6 @@
-//! Marks: events that at least one run of a campaign must reach, such as rare code paths and faults that hit something.
-//! A campaign that misses a mark has not tested enough. `uses` has the marks for API calls, fields and settings.
+//! Coverage marks: events that at least one run of a campaign must reach, such as a rare code path, or a fault that
+//! strikes at a critical moment. A campaign that misses a mark has not tested enough. `uses` has the marks for API
+//! calls, fields and settings.
 //!
 //! The idea comes from the "sometimes" assertions of Antithesis and the `TEST` macro of FoundationDB's simulator (Zhou
 //! et al., SIGMOD 2021, §4).
@@ -14,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use crate::runtime::sometimes;
 
-/// The marks of events. The engine's fault points are marks too.
+/// The hand-written marks. Each of the engine's fault points is a mark too.
 const MARKS: &[&str] = &[
     "the leader changes",
     "leadership is transferred",
@@ -178,7 +179,7 @@ mod tests {
         assert_eq!(reached.rarest(), Some(("leadership is transferred", 1)));
     }
 
-    /// A misspelled mark would never be reached.
+    /// Catches typos: a mark that is spelled differently in the list and in the code would never be reached.
     #[test]
     fn marks_in_the_code_match_the_list() {
         let text = String::from_iter(sources("src").into_iter().map(|(_, code)| code));

@@ -1,5 +1,6 @@
-//! The marks for everything that users and operators can ask for: each call of `gristmill.v1`, each field of its requests, each
-//! replicated command, and each setting. The lists come from the descriptors and from `Debug`, so a new item needs no entry here.
+//! The marks for everything that users and operators can ask for: each call of `gristmill.v1`, each field of its
+//! requests, each replicated command, and each setting. The lists are derived from the protobuf descriptors and from
+//! the settings' `Debug` output, so a new item needs no entry here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;

@@ -1,5 +1,5 @@
-//! Answers `gristmill-sim plan`: how long a job takes on a given cluster, how much data it moves, and what the loss of
-//! a worker costs.
+//! Implements `gristmill-sim plan`, which estimates how long a job takes on a given cluster, how much data it moves,
+//! and what the loss of a worker costs.
 
 use super::model::{Kill, Machines, RunResult, TASK_SECONDS, Work, run};
 
@@ -33,8 +33,8 @@ pub struct PlannedJob {
     pub map_mbps: f64,
 }
 
-/// Assumptions about an app: megabytes per second that a core maps, and that it sorts and reduces; bytes of segments
-/// and of output per byte of input.
+/// Assumed performance of an app. `map` and `reduce` (which includes sorting) are megabytes per second on one core.
+/// `shuffled` and `written` are the bytes of segments and of output per byte of input.
 struct App {
     map: f64,
     reduce: f64,

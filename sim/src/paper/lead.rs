@@ -19,14 +19,14 @@ const PUBLISH: Duration = Duration::from_secs(1);
 /// Name of the modelled app, which never runs.
 const APP: &str = "modelled";
 
-/// Number of tasks of a job, and when they may start.
+/// How many tasks a job has, and when they may start.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Division {
     pub(super) maps: u32,
     pub(super) reduces: u32,
-    /// Time since the start of the run before which no task is assigned.
+    /// No task is assigned before this time, measured from the start of the run.
     pub(super) after: Duration,
-    /// Whether slow tasks get second attempts.
+    /// Whether slow tasks get backup attempts.
     pub(super) backups: bool,
 }
 
@@ -121,7 +121,7 @@ impl Leader {
         self.state.jobs().all(|job| job.has_ended())
     }
 
-    /// Finished maps whose output is available.
+    /// Number of finished maps whose output is still available.
     pub(super) fn maps_done(&self) -> u32 {
         self.state.jobs().next().map_or(0, |job| self.division.maps.min(job.maps.len() as u32) - job.maps_missing())
     }

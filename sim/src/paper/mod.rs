@@ -1,10 +1,11 @@
 //! Repeats the experiments of the MapReduce paper (Dean and Ghemawat, "MapReduce: Simplified Data Processing on Large
 //! Clusters", OSDI 2004, section 5) with the real scheduler on modelled machines.
 //!
-//! Real: `control::Master` and `control::State`, with every poll, assignment, command and backup task. Modelled
-//! (`model`): disks, links and processors. Left out: racks and the page cache. All reads are local, as most were in the
-//! paper (section 3.4), although this scheduler does not look for locality. Parameters that the paper does not give
-//! were fitted to its grep and its normal sort; the other two runs use them unchanged.
+//! `control::Master` and `control::State` are the real code, and handle every poll, assignment, command and backup
+//! task. Disks, links and processors are modelled (`model`). Racks and the page cache are left out. All reads are
+//! local, as most were in the paper (section 3.4), although this scheduler does not optimise for locality. Parameters
+//! that the paper does not give were fitted to its grep run and its normal sort run; the other two runs use them
+//! unchanged.
 
 mod estimate;
 mod figures;
@@ -23,7 +24,7 @@ const INPUT: f64 = 1e6;
 const MAPS: u32 = 15_000;
 /// Reduce tasks of the sort.
 const REDUCES: u32 = 4_000;
-/// Workers that are killed, of about 1,746.
+/// Number of workers that the paper's failure experiment kills, out of about 1,746.
 const KILLED: u32 = 200;
 
 /// The paper's machines. Values that the paper does not give were fitted to its results.
@@ -92,7 +93,7 @@ impl Experiment {
     fn work(self) -> Work {
         let sort = Work { input: INPUT, maps: MAPS, reduces: REDUCES, shuffled: 1.0, written: 1.0, backups: true };
         match self {
-            // The pattern is in 92,337 of the records.
+            // The paper's grep pattern occurs in 92,337 of the 10^10 records.
             Self::Grep => Work { reduces: 1, shuffled: 92_337.0 / 1e10, written: 92_337.0 / 1e10, ..sort },
             Self::Sort | Self::Killed => sort,
             Self::NoBackups => Work { backups: false, ..sort },
@@ -122,10 +123,11 @@ impl Machines {
     }
 }
 
-/// Name and field of a parameter, and two factors between which its true value is assumed to lie.
+/// A parameter's name, an accessor for its field, and the factors by which its true value is assumed to differ at most,
+/// downwards and upwards.
 type Open = (&'static str, fn(&mut Machines) -> &mut f64, [f64; 2]);
 
-/// Parameters that the paper leaves open and that a sweep varies.
+/// The parameters that the paper does not give. A sweep varies each of them.
 const OPEN: [Open; 13] = [
     ("start", |m| &mut m.start, [0.8, 1.2]),
     ("task", |m| &mut m.task, [0.0, 10.0]),
@@ -148,11 +150,11 @@ pub struct Request<'r> {
     pub machines: Machines,
     /// Seconds until workers are killed.
     pub killed_at: f64,
-    /// Determines how the machines differ.
+    /// Seed for the random differences between machines, such as their speed.
     pub seed: u64,
     /// Folder for the figures.
     pub out: Option<&'r Path>,
-    /// Also vary the seed and each open parameter, one at a time.
+    /// Whether to also vary the seed and each parameter that the paper does not give, one at a time.
     pub sweep: bool,
 }
 

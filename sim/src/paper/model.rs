@@ -1,5 +1,5 @@
-//! Modelled machines: tasks use disks, links and processors as flows that share capacity. The model does not follow
-//! each of the 60 million segments: a reducer fetches its share of the output of all maps that it knows of.
+//! A flow model of machines, in which tasks share the capacity of disks, links and processors. The model does not track
+//! each of the 60 million segments. Instead, a reducer fetches its partition of all known map outputs as one flow.
 //!
 //! Tasks share their machine's disk and link in proportion to their demand. All machines share the core of the network.
 //! Time advances in steps of 100 ms.
@@ -43,8 +43,8 @@ pub struct Machines {
     pub core: f64,
     /// Highest read rate of a map task.
     pub map: f64,
-    /// Disk cost of a byte of segments, relative to reading a byte. It is higher because segments are written in
-    /// thousands of pieces.
+    /// Disk cost of writing one byte of segments, relative to reading one byte of input. Writing costs more because
+    /// segments are written in thousands of pieces.
     pub spill: f64,
     /// Highest fetch rate of a reduce task.
     pub fetch: f64,
@@ -55,17 +55,17 @@ pub struct Machines {
     /// Whether inputs and outputs are on the machines' own disks, as in a distributed file system. Otherwise they are
     /// in a store that is reached over the link.
     pub local: bool,
-    /// Copies of each output. If `local`, the first is on the machine's own disk.
+    /// Number of replicas of each output. If `local`, the first is on the machine's own disk.
     pub copies: u32,
     /// Seconds until the first worker starts.
     pub start: f64,
-    /// Seconds from the first worker to the last.
+    /// Seconds between the start of the first worker and the start of the last.
     pub ramp: f64,
     /// Fixed cost of a task, in seconds. The costs of a segment and of a request scale with it: see [`Work::overhead`].
     pub task: f64,
     /// Standard deviation of the logarithm of the machines' speed.
     pub spread: f64,
-    /// Share of bad machines.
+    /// Fraction of the machines that are bad, which means unusually slow.
     pub bad: f64,
     /// Factor by which a bad machine is slower.
     pub badness: f64,
@@ -84,18 +84,19 @@ pub struct Work {
     pub shuffled: f64,
     /// Bytes of output for each byte of input.
     pub written: f64,
-    /// Whether slow tasks get second attempts.
+    /// Whether slow tasks get backup attempts.
     pub backups: bool,
 }
 
-/// Fixed processor seconds per task. The constants below give them per segment (on both workers together) and per
-/// request of a reducer. `PAPER.md` derives the first two from benchmarks; the third is assumed.
+/// Fixed CPU cost of a task, in seconds. `SEGMENT_SECONDS` is the cost of a segment (sender and receiver together), and
+/// `REQUEST_SECONDS` that of a reducer's fetch request. `PAPER.md` derives the first two from benchmarks; the third is
+/// an assumption.
 pub const TASK_SECONDS: f64 = 0.005;
 const SEGMENT_SECONDS: f64 = 0.000_025;
 const REQUEST_SECONDS: f64 = 0.001;
 
 impl Work {
-    /// Seconds that a map task and a reduce task take besides the time for their bytes.
+    /// The fixed overhead of a map task and of a reduce task, in seconds. It excludes the time for processing data.
     pub fn overhead(&self, machines: &Machines) -> (f64, f64) {
         let fetches =
             f64::from(self.maps) * SEGMENT_SECONDS + f64::from(self.maps.min(machines.count)) * REQUEST_SECONDS;
@@ -119,7 +120,7 @@ pub struct Rates {
     pub input: f64,
     /// Segments fetched.
     pub shuffle: f64,
-    /// Output written, without its further copies.
+    /// Output written, not counting extra replicas.
     pub output: f64,
 }
 
@@ -141,7 +142,7 @@ pub struct RunResult {
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Phase {
-    /// Seconds left.
+    /// The task is paying its fixed overhead, of which this many seconds remain.
     Begins(f64),
     Maps,
     Fetches,
@@ -192,7 +193,7 @@ struct Model<'m> {
     work: &'m Work,
     all: Vec<Machine>,
     by_incarnation: BTreeMap<u64, usize>,
-    /// Rates of the last step in megabytes per second. They determine the load of the network's core.
+    /// Total rates of the previous time step, in megabytes per second. They determine the load on the network's core.
     load: Rates,
     sum: Rates,
     result: RunResult,
@@ -220,7 +221,7 @@ pub fn run(machines: &Machines, work: &Work, kill: Option<Kill>, seed: u64) -> R
         }
         model.send_polls(&mut leader, now);
         if !is_submitted && !model.by_incarnation.is_empty() {
-            // Wait until a worker offers the app.
+            // Submit the job only now, because a worker that offers its app must have registered.
             leader.submit();
             is_submitted = true;
         }
@@ -287,7 +288,8 @@ impl<'m> Model<'m> {
             let lost = lost.map(|place| *place = DEAD).count();
             let known = f64::from(machine.known.max(1));
             for task in machine.tasks.values_mut().filter(|task| task.phase == Phase::Fetches) {
-                // Assume that the task has fetched the same share of the lost segments as of all known ones.
+                // Assume that if the task has fetched x% of the known segments, it has also fetched x% of the lost
+                // ones.
                 let has = task.done / work * f64::from(self.work.maps) / known;
                 task.blocked += lost as f64 * (1.0 - has.min(1.0));
             }
@@ -397,13 +399,14 @@ impl<'m> Model<'m> {
     fn flow(&mut self, now: Duration) {
         let seconds = STEP.as_secs_f64();
         let others = if self.machines.local { self.machines.copies.saturating_sub(1) } else { self.machines.copies };
-        // Further copies are spread over all machines.
+        // The extra replicas of the output are spread evenly over all machines.
         let copies_in = self.load.output * f64::from(others);
         let copies_here = if self.machines.local { copies_in / f64::from(self.machines.count) } else { 0.0 };
         let over_root = self.load.shuffle + copies_in + if self.machines.local { 0.0 } else { self.load.input };
         let root = (self.machines.core / over_root.max(NOTHING)).min(1.0);
-        // The measured load is already limited by the core. The square root dampens the correction, so that rates
-        // converge within a few steps.
+        // `root` is the factor by which the network's core slows down transfers. It comes from the previous step's
+        // load, which was already throttled, so the square root dampens the correction. Rates then converge within a
+        // few steps.
         let root = root.sqrt();
         let mut step = Rates::default();
         for n in 0..self.all.len() {
@@ -444,7 +447,7 @@ impl<'m> Model<'m> {
         let by_root = |remote: bool| if remote { root.min(by_link) } else { 1.0 };
         let map_rate = map_wants * by_disk.min(by_root(!m.local));
         let fetch_rate = m.fetch * root.min(by_link);
-        // The slowest copy determines the rate. A store does not use the machines' disks.
+        // A local write is as slow as its slowest replica. Writes to a store do not use the machines' disks.
         let write_rate = m.write * if m.local { by_disk * machine.speed.min(1.0) } else { 1.0 } * root;
         let sort_rate = m.sort * machine.speed;
         let work = |phase| self.work_of(phase);

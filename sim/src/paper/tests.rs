@@ -17,7 +17,7 @@ fn the_same_seed_gives_the_same_run_and_all_data_is_moved() {
     assert_eq!(result, run(&machines, &work, None, 7));
     assert_ne!(result.total, run(&machines, &work, None, 8).total);
     let sum = |of: fn(&Rates) -> f64| result.rates.iter().map(of).sum::<f64>();
-    // Second attempts move some data again.
+    // Backup attempts transfer some data a second time, so allow up to 30% extra.
     for (moved, least) in [(sum(|r| r.input), 20_000.0), (sum(|r| r.shuffle), 20_000.0), (sum(|r| r.output), 20_000.0)]
     {
         assert!(moved > least * 0.99 && moved < least * 1.3, "{moved} of {least}");

@@ -16,7 +16,7 @@ use super::SimRuntime;
 /// Size of each stack, as for a main thread. Only the pages that are used take memory.
 const STACK_BYTES: usize = 8 << 20;
 
-/// The process of the waiting code has been killed. The code must return.
+/// Returned by `sleep` if the sleeping code's process has been killed. The code must then return.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Killed;
 
@@ -41,7 +41,7 @@ pub(crate) async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'st
     result.recv().expect("the work has ended")
 }
 
-/// Blocks the work that [`run`] has started, while other tasks go on.
+/// Suspends the calling coroutine, which [`run`] must have started, for `time`. Other tasks run meanwhile.
 pub(crate) fn sleep(time: Duration) -> Woken {
     let yielder = RUNNING.take().expect("only the work of `run` may sleep");
     // SAFETY: `RUNNING` is set only from within a coroutine, and cleared before the coroutine suspends or returns. So

@@ -25,17 +25,19 @@ type TaskId = u64;
 
 thread_local! {
     static EXECUTOR: RefCell<Option<Executor>> = const { RefCell::new(None) };
-    /// Number of simulations so far on this thread, so that wakers of an ended one do nothing in the next.
+    /// Number of simulations started on this thread. Each waker records it, so that a waker from an earlier simulation
+    /// has no effect on the current one.
     static NUMBER: Cell<u64> = const { Cell::new(0) };
 }
 
 /// Calls `f` with the executor of this thread. `f` must not call this function again, so it must not wake a waker or
-/// drop anything that a task made.
+/// drop any value that a task created, because both may use the executor.
 pub(crate) fn with<R>(f: impl FnOnce(&mut Executor) -> R) -> R {
     EXECUTOR.with(|executor| f(executor.borrow_mut().as_mut().expect("this thread runs a simulation")))
 }
 
-/// Unwinds a task that kills its own node. This is not a panic, and nothing is printed.
+/// Unwind payload that aborts a task that has killed its own node. It is not treated as a panic, and nothing is
+/// printed.
 struct Killed;
 
 pub(crate) struct Executor {
@@ -260,7 +262,7 @@ pub(super) fn spawn(node: NodeId, work: Work) {
         e.enqueue(id);
         None
     });
-    // Drop it after the executor is released, because its destructor may use the executor.
+    // Drop the rejected work outside of `with`, because its destructor may use the executor.
     drop(refused);
 }
 
@@ -468,7 +470,7 @@ impl Simulation {
 
 impl Drop for Simulation {
     fn drop(&mut self) {
-        // Destructors of tasks may wake or spawn other tasks.
+        // Loop until no task is left, because the destructors of tasks may wake or spawn other tasks.
         loop {
             let tasks = with(|e| {
                 e.processes.values_mut().for_each(|process| process.is_alive = false);
@@ -508,7 +510,7 @@ fn step() {
             Some(work)
         }
         Err(killed) if killed.is::<Killed>() => Some(work),
-        // Tasks catch their own panics.
+        // Tasks catch their own panics, so this one is a bug in the simulator.
         Err(panic) => resume_unwind(panic),
     };
     in_node(node, || drop(over));

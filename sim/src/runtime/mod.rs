@@ -4,8 +4,8 @@
 //! dropped), paused (its tasks are not polled) and given a clock that runs faster or slower than true time. Node 0 is
 //! the world outside the cluster: its clock is true and it never dies.
 //!
-//! Everything that happens enters the trace: two runs of the same seed have the same hash, on any machine. Messages and
-//! disks are simulated elsewhere.
+//! Everything that happens is hashed into the trace, and two runs of the same seed have the same hash, on any machine.
+//! Messages and disks are simulated elsewhere.
 
 pub(crate) mod blocking;
 mod executor;
@@ -39,11 +39,11 @@ pub struct NodeId(pub u32);
 /// The world outside the cluster.
 pub const OUTSIDE: NodeId = NodeId(0);
 
-/// Time of one node's clock since the simulation began.
+/// A reading of one node's monotonic clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Instant(Duration);
 
-/// Clocks do not start at 0, so that code may subtract a duration from an early instant.
+/// Initial reading of every clock. It is not 0, so that code may subtract a duration from an early instant.
 const BEGINNING: Duration = Duration::from_secs(1 << 20);
 
 impl Instant {
@@ -187,8 +187,8 @@ impl AsyncRuntime for SimRuntime {
         SmallRng::seed_from_u64(executor::with(executor::Executor::draw))
     }
 
-    // Tokio's channels and mutex work without Tokio's runtime and wake waiting tasks in the order in which they came.
-    // Its watch channel wakes them in an order that cannot be reproduced, so it is replaced.
+    // Tokio's channels and mutex work without Tokio's runtime and wake waiting tasks in FIFO order. Its watch channel
+    // wakes them in a nondeterministic order, so it is replaced.
     type Mpsc = TokioMpsc;
     type Watch = watch::SimWatch;
     type Oneshot = TokioOneshot;

@@ -1,4 +1,4 @@
-//! Sleeping and timeouts by the clock of the node that waits.
+//! Sleeps and timeouts, measured by the clock of the waiting node.
 
 use std::future::Future;
 use std::pin::Pin;

@@ -9,7 +9,7 @@ use super::NodeId;
 struct Stopwatch {
     clock: fn() -> Duration,
     leader: Option<NodeId>,
-    /// Set while the leader's code runs.
+    /// When the leader's code started running. `None` while other code runs.
     since: Option<Duration>,
     total: Duration,
 }

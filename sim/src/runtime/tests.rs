@@ -114,7 +114,7 @@ fn tasks_of_a_paused_node_wait_while_time_advances() {
         resume(ONE);
         Rt::sleep(Duration::from_micros(5_200)).await;
     });
-    // One sleep had expired during the pause.
+    // 10 ticks before the pause, 1 for the sleep that expired during it, and 5 after it.
     assert_eq!(ticks.load(SeqCst), 10 + 1 + 5);
 }
 

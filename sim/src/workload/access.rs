@@ -42,7 +42,7 @@ pub(crate) enum Revoked {
     Keys,
     /// All rights except these, until they are restored.
     RightsBut(Rights),
-    /// The whole user, removed or disabled, until it is restored.
+    /// All access of a user that is removed or disabled, until the user is restored.
     User,
 }
 
@@ -55,7 +55,7 @@ pub(crate) struct Revocation {
     /// When it was first requested.
     pub(crate) begun: Duration,
     pub(crate) acknowledged: Duration,
-    /// When its reversal was first requested.
+    /// When the administrator first asked to restore the access.
     pub(crate) undone: Option<Duration>,
 }
 
@@ -66,7 +66,8 @@ impl Ledger {
         self.revocations.push(Revocation { user, revoked, begun, acknowledged, undone: None });
     }
 
-    /// Records that the user's access may be restored from here on.
+    /// Records that the administrator is about to restore the user's access, so masters may accept the user again from
+    /// now on.
     pub(super) fn record_restored(&mut self, user: &str) {
         for revocation in self.revocations.iter_mut().filter(|revocation| revocation.user.as_deref() == Some(user)) {
             revocation.undone = revocation.undone.or(Some(now()));

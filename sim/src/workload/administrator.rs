@@ -22,17 +22,17 @@ use crate::store::UNREACHABLE;
 
 /// The first user, which masters create in a new cluster.
 pub(super) const NAME: &str = "admin";
-/// Time after which the first user usually exists.
+/// Initial wait, after which the masters have usually created the `admin` user.
 const FIRST: Duration = Duration::from_millis(700);
 /// Name of the role that all users have.
 const ROLE: &str = "miller";
-/// Rights of this role. It may read and write any data.
+/// Default rights of `ROLE`, which include reading and writing any data.
 const RIGHTS: [&str; 5] = ["jobs.submit", "jobs.read", "jobs.cancel", "data.read.any", "data.write.any"];
-/// Rights of this role in runs whose inputs are in a shared folder or an attached bucket.
+/// Narrower rights of `ROLE`, for runs whose inputs are in a shared folder or an attached bucket.
 const CONFINED: [&str; 5] = ["jobs.submit", "jobs.read", "jobs.cancel", "data.read", "data.write"];
 /// Rights of the role while it is restricted. Users must still see their jobs, or they would consider them lost.
 const LESS: [&str; 1] = ["jobs.read"];
-/// The role of demoted users. It may see jobs too.
+/// The role of demoted users. It can still see jobs.
 const DEMOTED: &str = "reader";
 /// Longest pause before the next revocation, in milliseconds.
 const MAX_PAUSE_MS: u64 = 3_000;
@@ -40,7 +40,7 @@ const MAX_PAUSE_MS: u64 = 3_000;
 const MAX_REVOKED_MS: u64 = 3_000;
 /// Longest pause before a failed request is repeated, in milliseconds.
 const TROUBLE: u64 = 300;
-/// Longest time until a request with an unknown outcome takes effect. Longer than any pause of a node.
+/// Upper bound on how late a request with an unknown outcome can take effect. It exceeds the longest pause of a node.
 const MAX_LATE_EFFECT: Duration = Duration::from_secs(8);
 /// Interval at which access is restored at the end of a run.
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -64,7 +64,8 @@ pub(super) async fn work(users: Users, count: u8, until: Duration) {
     loop {
         administrator.me.pause(MAX_PAUSE_MS).await;
         if std::mem::take(&mut administrator.lingers) {
-            // Otherwise the earlier request could undo the next revocation.
+            // An earlier request to restore access may still be in flight. Wait for it, or it could undo the next
+            // revocation.
             SimRuntime::sleep(MAX_LATE_EFFECT.min(until.saturating_sub(now()))).await;
         }
         if now() >= until {
@@ -84,8 +85,8 @@ impl Administrator {
         self.take_over().await;
         self.restore().await;
         if self.me.users.has_programs() && self.me.roll(2) == 0 {
-            // Add a user whose prefix cannot be listed. It sorts before the other users, so sweeps must continue after
-            // the error.
+            // Add a user whose prefix in the store cannot be listed. Its name sorts before the other users, which tests
+            // that a sweep of expired files continues after an error.
             self.add(UNREACHABLE).await;
         }
     }
@@ -94,7 +95,7 @@ impl Administrator {
         if self.me.users.workload.root.is_empty() { &RIGHTS } else { &CONFINED }
     }
 
-    /// Changes the first user's initial password, because the operator knows it.
+    /// Replaces the initial password of `admin`, which masters require before they allow other requests.
     async fn take_over(&mut self) {
         let new = password_of(NAME);
         (self.me.password, self.me.other) = (FIRST_PASSWORD.into(), Some(new.clone()));
@@ -183,13 +184,14 @@ impl Administrator {
         is_sure
     }
 
-    /// Tells a simulated user that it cannot log in, so that it tries less often.
+    /// Marks a simulated user as locked out, so that it tries to log in less often. Returns the current time.
     fn shuts_out(&self, name: &str) -> Duration {
         self.me.users.ledger().shut_out.insert(name.into());
         now()
     }
 
-    /// Records that a user is removed or disabled, and waits before it is restored.
+    /// Records that a user was removed or disabled, waits for a random time, and then records that the user is about to
+    /// be restored.
     async fn is_away(&mut self, name: &str, begun: Duration, until: Duration) {
         self.record_revocation(Some(name), Revoked::Sessions, begun);
         self.record_revocation(Some(name), Revoked::User, begun);
@@ -240,7 +242,7 @@ impl Administrator {
         true
     }
 
-    /// Adds a new signing key. It does not matter if this fails, because there may be too many keys.
+    /// Adds a new signing key. The request is allowed to fail, because the cluster may have too many keys already.
     async fn rotate_keys(&mut self) -> Checked {
         let new = self.me.call(api::RotateKeysRequest { at_once: false }).await?.kid;
         record("a new key signs tokens");
@@ -291,8 +293,8 @@ impl Administrator {
         SimRuntime::sleep(away.min(until.saturating_sub(now()))).await;
     }
 
-    /// Repeats a request until it succeeds, or fails with `done`, which means that an earlier attempt succeeded.
-    /// Returns whether the outcome of every attempt is known.
+    /// Repeats a request until it succeeds, or until it fails with the code `done`, which means that an earlier attempt
+    /// has succeeded. Returns whether the outcome of every attempt is known.
     async fn until_done(&mut self, done: Option<Code>, request: impl Request) -> bool {
         let mut is_sure = true;
         loop {

@@ -8,10 +8,10 @@ use crate::causes::OF_THE_LEADER;
 /// An event that the audit log must have.
 #[derive(Debug)]
 pub(super) struct Audited {
-    /// Empty for logins.
+    /// The user that the event must name, or empty to match any user, as for successful logins.
     user: String,
     action: &'static str,
-    /// A part of the event's target.
+    /// A substring of the event's target.
     target: String,
     is_refusal: bool,
 }

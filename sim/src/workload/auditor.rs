@@ -1,5 +1,6 @@
-//! The auditor makes the calls that users and the administrator do not. It reads histories, logs and the audit log, and takes
-//! backups. `guests`, `workers`, `nonsense` and `trespass` have its other actions. A call may fail. A wrong answer breaks invariant 22.
+//! The auditor makes the API calls that neither the users nor the administrator make. Here it reads histories, logs and
+//! the audit log, and takes backups. Its other actions are in `guests`, `workers`, `nonsense` and `trespass`. Any call
+//! may fail, but a wrong answer breaks invariant 22.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +31,7 @@ struct Auditor {
     level: u32,
 }
 
-/// Acts until the time `until`.
+/// Runs the auditor, which performs random actions until the time `until`.
 pub(super) async fn work(users: Users, until: Duration) {
     users.opened().await;
     let me = User::new(&users, administrator::NAME.into(), stream(users.seed, Stream::Auditor, 0));
@@ -54,7 +55,7 @@ pub(super) async fn work(users: Users, until: Duration) {
 }
 
 impl Users {
-    /// Prepares a new cluster from the latest backup, if there is one. For the end of a run.
+    /// Checks at the end of a run that a new cluster can be prepared from the latest backup, if there is one.
     pub(crate) async fn restore(&self) {
         let world = &self.cluster.world(&self.cluster.machines[0], Arc::new(Memory::default()));
         let restored = async {

@@ -1,5 +1,5 @@
-//! At the end of a run, compares what the leader says about the cluster with the machines. It must agree in bounded time
-//! (invariant 25).
+//! The census: at the end of a run, checks that the leader's view of the cluster matches the simulated machines. The
+//! two must agree in bounded time (invariant 25).
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::invariants::same;
 use crate::runtime::is_alive;
 use crate::world::World;
 
-/// Reading the whole audit log may take hundreds of calls of the store.
+/// Timeout of the census. It is long because reading the whole audit log may take hundreds of store calls.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 struct Census {
@@ -80,8 +80,8 @@ impl Census {
             let own =
                 Vec::from_iter(cluster.workers().filter(|machine| kubernetes.pool_of(machine.node).name == pool.name));
             same!(Some(pool.capabilities.clone()), own.first().map(|machine| cluster.capabilities(machine.node)));
-            // Idle workers leave until the pool is at its minimum. The auditor may have raised the minimum above the
-            // number of machines.
+            // An idle pool shrinks to its minimum. But the auditor may have raised the minimum above the number of
+            // machines, in which case the extra pods cannot be placed.
             let placed = pool.min.min(own.len() as u32);
             same!((pool.pending > pool.min - placed, pool.draining), (false, 0));
             same!((pool.ready, pool.wanted, pool.slots), (placed, pool.min, cluster.slots));

@@ -1,4 +1,5 @@
-//! Requests with a known answer. A fault may make any request fail, but a wrong answer breaks invariant 22.
+//! Helpers for requests whose correct answer is known in advance. A fault may make any request fail, but a wrong answer
+//! breaks invariant 22.
 
 use std::fmt::Debug;
 
@@ -11,7 +12,7 @@ use super::{User, administrator};
 use crate::causes::{Cause, OF_THE_LEADER};
 use crate::invariants::NEEDS_UPGRADE;
 
-/// Maximum tries of a request that is not carried out, for example because the master does not lead.
+/// How many times to send a request that is not carried out, for example because the master is not the leader.
 const TRIES: usize = 3;
 
 /// The result of calls that may fail.
@@ -25,7 +26,7 @@ pub(super) enum As {
     ServiceAccount(String),
 }
 
-/// Like [`same!`](crate::invariants::same), for a user's checks.
+/// Like [`same!`](crate::invariants::same), but records a mismatch in the ledger as a violation of invariant 22.
 macro_rules! expect_same {
     ($user:expr, $answered:expr, $right:expr) => {{
         let (answered, right) = (&$answered, &$right);
@@ -46,7 +47,7 @@ impl User {
         Ok(())
     }
 
-    /// Whether no request can have been lost or delayed so far.
+    /// Whether the run has had no fault so far that could have lost or delayed a request.
     pub(super) fn is_undisturbed(&self) -> bool {
         !self.users.cluster.causes.any(&OF_THE_LEADER)
     }

@@ -23,13 +23,15 @@ pub(super) const FOREIGN_FOLDER: &str = "user0/old";
 pub(super) const SECRET: &str = "secret";
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// When a file was written. A program's folder expires seven days after its newest file.
+/// Returns the modification time to give a file. A program's session folder expires seven days after its newest file
+/// was written.
 type Written = fn() -> u64;
 const OLD: Written = || true_ms() - 7 * DAY_MS - 1000;
 const RECENT: Written = || true_ms() - 6 * DAY_MS;
 const UNKNOWN: Written = || 0;
 
-/// The log and the history of a job that is older than the retention period. No job of a run gets its number.
+/// Object names of the log and the history of a job that is older than the retention period. Its number is too high to
+/// collide with a job of the run.
 fn old_job() -> [String; 2] {
     const JOB: u64 = 1 << 40;
     [format!("{}pod-a", commit::logs(CLUSTER, JOB)), commit::history(CLUSTER, JOB)]
@@ -78,7 +80,8 @@ impl Users {
     /// Whether an object outside of the cluster's own folder may exist once all jobs have ended.
     pub(crate) fn may_stay(&self, name: &str) -> bool {
         if name.contains("/dead/") {
-            // Sweeps skip the prefix of a removed user.
+            // An expired file may survive if a clock has jumped, or if a user was removed, because sweeps skip that
+            // user's prefix.
             return self.cluster.causes.any(&[Cause::Clock, Cause::Removal]);
         }
         name.split('/').any(|folder| ["in", "out", "kept", "saved", "tables"].contains(&folder))
@@ -101,7 +104,8 @@ impl Users {
             sometimes("an old history expires");
         }
         lost.retain(|name| !old_job().contains(name));
-        // A master's clock may have jumped by a day.
+        // The files in `living/` are a day from expiring, so they may be deleted if a master's clock has jumped by a
+        // day.
         lost.retain(|name| self.keys_last() || !name.contains("/living/"));
         lost.pop().map(|name| format!("{name} was deleted"))
     }

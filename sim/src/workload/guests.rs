@@ -14,7 +14,7 @@ use crate::causes::Cause;
 use crate::marks::uses::CALLS;
 
 const DAY_S: u64 = 24 * 60 * 60;
-/// The calls that need no login, and those that need only a login.
+/// The calls that need no login. `PERSONAL` lists those that need a login but no rights.
 const PUBLIC: [&str; 5] = ["Access/Jwks", "Access/Login", "Access/Refresh", "Access/Register", "Access/Validate"];
 const PERSONAL: [&str; 5] =
     ["Access/ChangePassword", "Access/Logout", "Access/WhoAmI", "Users/EndSession", "Users/Sessions"];
@@ -74,7 +74,7 @@ impl User {
         self.refused(caller, Unauthenticated, api::WhoAmIRequest {}).await
     }
 
-    /// A guest registers, and then has no rights.
+    /// Checks that a guest can register itself only while registration is enabled, and that it then has no rights.
     async fn register(&mut self, name: &str) -> Checked {
         let request = api::RegisterRequest { user: name.into(), password: password_of(name) };
         for registration in [false, true] {
@@ -139,7 +139,7 @@ impl User {
         let (guest, first) =
             (self.invite(name, "user").await?, self.granted(&Me, login(name, &password_of(name))).await?);
         let refresh = |of: &api::TokenResponse| api::RefreshRequest { refresh_token: of.refresh_token.clone() };
-        // The first answer may have been lost, so the token works again.
+        // A refresh token can be used twice in a row, because the answer to its first use may have been lost.
         self.granted(&Me, refresh(&first)).await?;
         let second = self.granted(&Me, refresh(&first)).await?;
         let third = self.granted(&Me, refresh(&second)).await?;
@@ -203,7 +203,7 @@ impl User {
         self.expect(!valid.active || !self.is_undisturbed(), "a token is valid after its end", valid)
     }
 
-    /// A guest who manages users and roles can grant and revoke only the rights that it has itself.
+    /// Checks that a guest who manages users and roles can grant and revoke only the rights that it has itself.
     async fn delegate(&mut self, name: &str) -> Checked {
         let own = role(name, &["users.manage", "roles.manage"]);
         self.granted(&Me, own.clone()).await?;

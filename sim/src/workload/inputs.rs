@@ -1,5 +1,5 @@
-//! The input files of a run, the writer that changes some of them while jobs run, and the expected results for each
-//! version.
+//! The input files of a run, the writer that changes some of them while jobs run, and the expected job results for each
+//! version of the files.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -23,11 +23,12 @@ const MAX_PAUSE_MS: u64 = 5_000;
 struct Version {
     since: Duration,
     files: Files,
-    /// Whether the change has replaced a file, which fails the jobs that read it.
+    /// Whether the change has replaced a file, which may make the jobs that read it fail.
     has_replaced: bool,
 }
 
-/// Cache key of a result: the addresses of the job's test and of the first test in its sequence, and the input version.
+/// Cache key of an expected result: the memory address of the job's `Test`, that of the first `Test` in its sequence,
+/// and the version of the inputs.
 type Key = (usize, usize, usize);
 
 /// All versions of the inputs.
@@ -100,8 +101,8 @@ impl Inputs {
                 cache.entry(key).or_insert_with(|| Arc::new(compute(submission, &lock(&self.versions)[version].files)));
             match submission.phases {
                 Phases::Both => whole.clone(),
-                // Segments are checked through the jobs that read them. They do not carry the counters or bad records
-                // of their maps, so a reduce phase reports none.
+                // A map-only job outputs segments, which are checked indirectly through the job that reduces them.
+                // Segments carry no counters or bad records, so that job reports none.
                 Phases::Map => Arc::new(Expected { lines: None, ..Expected::clone(whole) }),
                 Phases::Reduce => {
                     Arc::new(Expected { bad_records: 0, counters: BTreeMap::new(), ..Expected::clone(whole) })

@@ -1,8 +1,9 @@
 //! The users: each submits one job after the other and polls its status. Sometimes it repeats a submission, cancels a
-//! job or asks a master that does not lead. All answers are recorded in the [`Ledger`].
+//! job or sends a request to a master that is not the leader. All answers are recorded in the [`Ledger`].
 //!
-//! Users behave like the command line: a submission has a key and is repeated until its outcome is known. `session` has
-//! their logins. `administrator` revokes and restores their access meanwhile, and `auditor` makes all other calls.
+//! Users behave like the command line: a submission has a key and is repeated until its outcome is known. `session`
+//! handles their logins. `administrator` revokes and restores their access meanwhile, and `auditor` makes all other
+//! calls.
 
 mod access;
 mod administrator;
@@ -113,13 +114,13 @@ pub(crate) struct Ledger {
     pub(crate) keys: BTreeMap<(String, String), String>,
     pub(crate) status_reads: Vec<StatusRead>,
     pub(crate) progress_reads: Vec<ProgressRead>,
-    /// Submissions that may have created a job which no user follows: an answer was lost before a rejection, or a
-    /// submission was repeated after its key had expired.
+    /// Number of submissions that may have created a job that no user knows of. This happens if an answer is lost and
+    /// the retry is rejected or given up, or if a submission is repeated after its key has expired.
     pub(crate) unsure: usize,
     pub(crate) refusals: Vec<Refusal>,
     /// Concurrent jobs per user; 0: unlimited.
     pub(crate) quota: usize,
-    /// Submissions of each user in a minute; 0: unlimited.
+    /// Maximum submissions per user and minute; 0: unlimited.
     pub(crate) rate: usize,
     /// Whether all jobs have ended, all their resources were released, and the census found no mismatch.
     pub(crate) has_rested: bool,
@@ -129,14 +130,14 @@ pub(crate) struct Ledger {
     pub(crate) is_old: bool,
     /// The masters' job list at the end of the run.
     pub(crate) listed: BTreeMap<String, JobState>,
-    /// Broken invariants noticed while recording: number and description.
+    /// Violations that users noticed in the answers: the invariant's number and a description.
     pub(crate) contradictions: Vec<(u8, String)>,
-    /// Users that still have jobs to submit or to wait for.
+    /// Number of users that still have jobs to submit or to wait for, plus running rival jobs.
     pub(crate) busy: usize,
     audited: Vec<audit_log::Audited>,
     /// Whether a backup was acknowledged.
     has_backup: bool,
-    /// Whether the cluster has created its users.
+    /// Whether the administrator has created the user accounts.
     is_open: bool,
     /// Users that know that they are disabled or removed.
     shut_out: BTreeSet<String>,
@@ -179,7 +180,7 @@ impl Users {
         self.workload.is_calm
     }
 
-    /// Waits until the cluster has its users.
+    /// Waits until the administrator has created the user accounts.
     async fn opened(&self) {
         while !self.ledger().is_open {
             SimRuntime::sleep(POLL_INTERVAL).await;

@@ -25,7 +25,8 @@ impl User {
 
     pub(super) async fn obstruct(&self, submission: &Submission) {
         let store = self.users.cluster.store.memory();
-        // After a lost answer, the job may be publishing already.
+        // Skip this if a fault may have delayed the answer to the submission, because the job may be publishing its
+        // output already.
         if submission.is_obstructed && !self.users.cluster.causes.any(&OF_THE_LEADER) {
             inputs::write(store, &obstacle(submission), Arc::default()).await;
         }

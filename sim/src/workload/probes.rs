@@ -1,4 +1,5 @@
-//! Calls with which a user probes the rules about jobs, after one of its jobs has ended. A wrong answer breaks invariant 22.
+//! After one of its jobs has ended, a user makes extra API calls that test the rules about jobs, such as who may see,
+//! retry or cancel them. A wrong answer breaks invariant 22.
 
 use gristmill_cluster::control::rights::Right;
 use gristmill_cluster::node::master::Code;

@@ -56,13 +56,14 @@ impl Ledger {
 }
 
 impl Users {
-    /// Whether no submission key can have expired in this run: wall clocks may jump past a key's lifetime, and then a repeated submission
-    /// is a new job.
+    /// Whether all submission keys are certain to be unexpired. A master's wall clock may jump past a key's lifetime,
+    /// after which a repeated submission creates a new job.
     pub(crate) fn keys_last(&self) -> bool {
         self.cluster.masters().all(|master| master.wall_ahead_ms() <= KEY_LIFE_MS)
     }
 
-    /// Stores the leader's job list. Returns whether all jobs in it have ended.
+    /// Fetches the leader's job list, checks it, and records it in the ledger. Returns whether all jobs in it have
+    /// ended.
     pub(crate) async fn list(&self) -> bool {
         let (Some(leader), asked) = (self.cluster.leader(), now()) else { return false };
         let listed = self.cluster.network.ask(leader, PATIENCE, |master: MasterNode<World>| async move {

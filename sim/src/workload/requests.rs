@@ -1,5 +1,5 @@
 //! Passes the requests of `gristmill.v1` to a master, as the guard and the services of a real server do. Each accepted
-//! request sets the marks for its call and its fields.
+//! request records the coverage marks for its call and its fields.
 
 use std::fmt::Debug;
 use std::time::Duration;
@@ -29,7 +29,7 @@ pub(super) trait Request: Message + Clone + Debug + 'static {
     fn serve(self, master: Master, who: Principal) -> Answered<Self::Answer>;
 }
 
-/// Whether the guard lets a call pass.
+/// Runs the server's permission check for a call. Fails with `Denied` if the caller may not make it.
 pub(super) fn guard(call: &str, caller: &Caller) -> Result<(), ApiError> {
     let needs = rights::needs(&format!("gristmill.v1.{call}")).ok_or_else(|| "the call is not listed".to_string());
     let decided = needs.and_then(|needs| rights::decide(caller, needs).map_err(|denial| denial.to_string()));

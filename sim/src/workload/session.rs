@@ -1,5 +1,6 @@
 //! Logins and sessions: a user logs in at the leader, sends its token with each request, refreshes its session now and
-//! then, logs out, and logs in again when it is rejected. Rejected tokens are tried again at any master.
+//! then, logs out, and logs in again when it is rejected. Rejected tokens are also replayed to all masters, as a thief
+//! would replay them.
 //!
 //! Everything that a master accepts is recorded in the [`Ledger`](super::Ledger).
 
@@ -23,7 +24,7 @@ use crate::runtime::{NodeId, OUTSIDE, now, spawn_on};
 
 /// Timeout of a request.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// Time by which all workers have registered: their second attempt comes after 2 s.
+/// Time by which all workers have registered. A worker whose first attempt to register fails retries after 2 s.
 const STARTED: Duration = Duration::from_secs(3);
 /// Longest pause after a failed request, in milliseconds.
 const TROUBLE: u64 = 300;
@@ -65,7 +66,7 @@ pub(super) enum Failed {
     Never(Code, String),
 }
 
-/// The code that answers a request on a master. Its answer is type-erased, so that [`User::send`] is compiled only
+/// A closure that handles a request on a master. Its answer is type-erased, so that [`User::send`] is compiled only
 /// once.
 type AnyCall = Arc<dyn Fn(Master, Principal) -> Answered<Box<dyn Any + Send>> + Send + Sync>;
 
@@ -176,7 +177,7 @@ impl User {
                 Err(Failed::Again)
             }
             Err(ApiError::Refused { code: Code::Limit, message, .. }) => Err(Failed::Full(message)),
-            // A demoted user gets its rights back later.
+            // Retry after `Denied` too, because a demoted user gets its rights back later.
             Err(ApiError::Refused { code: Code::Unavailable | Code::Denied, .. }) => Err(Failed::Again),
             Err(ApiError::Refused { code: Code::Unknown, .. }) => Err(Failed::Unknown),
             Err(ApiError::Refused { code, message, .. }) => Err(Failed::Never(code, message)),

@@ -18,7 +18,7 @@ use crate::random::below;
 use crate::runtime::now;
 use crate::store::UNREACHABLE;
 
-/// Bytes of input per map task, if a job sets them.
+/// Bytes of input per map task, for the jobs that set an explicit task size.
 const MAP_TASK: u64 = 64 << 10;
 /// The code file of each app that ships its code with the job.
 pub(super) const CODE: &[u8] = b"cat\n";
@@ -43,7 +43,7 @@ pub(super) struct Offers {
 #[derive(Clone)]
 pub(crate) struct Workload {
     tests: Vec<Arc<Test>>,
-    /// The first job of the first user, if it has steps.
+    /// The run's job with steps, if it has one. The first user submits it as its first job.
     with_steps: Option<Arc<Test>>,
     /// Follow-up jobs, which read the output of another job.
     followers: Vec<Arc<Test>>,
@@ -102,7 +102,7 @@ impl Workload {
         let is_saved = offers.is_new && (roll(8) > 0) == has_calls;
         let submission = Submission {
             output: if roll(4) == 0 { format!("{}out/shared", homes[0]) } else { own.output.clone() },
-            // A retry writes the kept steps again.
+            // A job that keeps its steps' results needs `overwrite`, because a retry writes them again.
             overwrite: roll(3) == 0 || keep.is_some(),
             keep,
             skip: if roll(4) == 0 { 0 } else { 100_000 },
@@ -137,7 +137,8 @@ impl Workload {
             max_attempts: [0, 0, 2, 6][roll(4)],
             ..own.clone()
         };
-        // A follow-up job reads this output, so no other job may replace it.
+        // The output name for a follow-up job. If there is one, the first job keeps its private name, because no other
+        // job may replace an output that the follow-up job reads.
         let output =
             if submission.output == own.output { format!("{}-then", own.output) } else { submission.output.clone() };
         let (phases, then) = match roll(6) {
@@ -206,13 +207,14 @@ pub(crate) struct Submission {
     checkpoint: Option<String>,
     /// The build that it is pinned to; empty: any.
     pub(crate) build: &'static str,
-    /// Whether its spec has labels, flags and a pushed name, each at its limit. They do not affect the result.
+    /// Whether the spec fills the labels, `App::flags` and `App::pushed` up to their size limits. These fields do not
+    /// affect the result.
     is_described: bool,
     has_secret: bool,
-    /// Prefix and suffix of each input folder's name.
+    /// Prefix of each input folder's name. `spelling` is the suffix, such as `/` or `/*`.
     root: &'static str,
     spelling: &'static str,
-    /// Whether its user puts a file into its output while it runs.
+    /// Whether the user puts a file into the output folder while the job runs, to make publishing fail.
     pub(crate) is_obstructed: bool,
     /// The job that it retries; empty: none.
     pub(crate) retry_of: String,
@@ -269,7 +271,7 @@ impl Submission {
         Self { build: "", then: self.then.map(|then| then.unpinned().into()), ..self }
     }
 
-    /// The job of its sequence that reads the inputs.
+    /// The test of the first job in this sequence, which is the job that reads the input files.
     pub(crate) fn first(&self) -> &Test {
         self.before.as_ref().unwrap_or(&self.test)
     }

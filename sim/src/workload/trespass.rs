@@ -1,6 +1,6 @@
 //! Invariant 27: No user reads, writes or deletes data beyond their rights. A guest puts forbidden names into each text
-//! field of a job. The fields come from the descriptors, so a new field is treated as a name unless [`FREE_TEXT`] lists
-//! it.
+//! field of a job. The list of fields comes from the protobuf descriptors, so a new field is assumed to hold an object
+//! name unless [`FREE_TEXT`] lists it.
 
 use gristmill_cluster::node::master::Code;
 use gristmill_proto::v1::{self as api, JobState};
@@ -16,8 +16,8 @@ use crate::marks::uses::{CALLS, name_of};
 
 /// Fields that may contain any text, because no node uses them as names in the store.
 const FREE_TEXT: [&str; 4] = ["SubmitRequest.key", "App.pushed", "App.flags", "App.steps"];
-/// Fields that are known to hold names. A forbidden name in them must be rejected as denied, not for some unrelated
-/// reason.
+/// `READ`, `WRITTEN` and `SECRETS` are the fields that are known to hold names. A forbidden name in one of them must be
+/// rejected with `Denied`, not for some unrelated reason.
 const READ: &str = "JobSpec.inputs";
 const WRITTEN: [&str; 3] = ["JobSpec.output", "JobSpec.keep_steps", "JobSpec.checkpoint"];
 const SECRETS: &str = "JobSpec.secrets";

@@ -45,8 +45,8 @@ impl User {
         }
     }
 
-    /// Checks that each notice of a pool gives a reason: one reported by Kubernetes, or a worker that is slow to start
-    /// or silent.
+    /// Checks that each notice about a pool names a reason: either one that Kubernetes reported, or that a worker is
+    /// slow to start or silent.
     async fn read_notices(&mut self) -> Checked {
         let pools = self.granted(&Me, api::ListPoolsRequest {}).await?;
         let is_explained =
@@ -113,7 +113,7 @@ impl User {
             right = (right.0 + 1, right.1.max(right.0 + 1), right.2, true);
         }
         let listed = self.granted(&Me, api::ListPoolsRequest {}).await?.into_iter().find(|pool| pool.name == name);
-        // A new leader knows no pools at first.
+        // Skip the checks if the leader may have changed, because a new leader knows no pools at first.
         if !self.is_undisturbed() {
             return Ok(());
         }

@@ -141,7 +141,7 @@ fn acknowledged_writes_survive_a_crash() {
             append(&mut store, (6..8).map(|i| entry(2, i, 10)).collect()).await.unwrap();
             store.purge(LogId::new_term_index(1, 2)).await.unwrap();
             append(&mut store, vec![entry(2, 8, 5)]).await.unwrap();
-            // This entry is not acknowledged, so it may survive or not.
+            // This entry is not acknowledged, so it may or may not survive the crash.
             let (signal, _) = Types::<Rt>::oneshot();
             store.append([entry(2, 9, 5)], openraft::storage::IOFlushed::signal(signal)).await.unwrap();
             tokio::time::sleep(ms(seed * 20)).await;
@@ -239,8 +239,8 @@ async fn append_and_go_on(disk: &Disk<Rt>, store: &mut ModelStore, entries: Vec<
     }
 }
 
-/// Regression test: a process was killed between a write and its sync. The next process read the data, made promises
-/// based on it, and lost it in a power loss.
+/// Regression test: a process was killed between a write and its sync. The next process read the data, acknowledged it,
+/// and then lost it in a power loss.
 #[test]
 fn unsynced_writes_of_a_killed_process_are_durable_once_the_log_is_open() {
     run(async {
@@ -270,7 +270,8 @@ fn an_unsynced_mark_is_made_durable_before_the_other_slot_is_written() {
             let disk = new_disk(seed).await;
             let mut store = reopen(&disk).await.unwrap();
             append(&mut store, vec![entry(1, 0, 10)]).await.unwrap();
-            // The barrier takes as long as the write of the mark that follows it.
+            // The barrier and the following write of the mark each take `syncs`, so a kill after 1.5 times `syncs`
+            // interrupts the write of the mark.
             disk.set_faults(Faults { sync_min: syncs, sync_max: syncs, ..Faults::default() });
             append_and_go_on(&disk, &mut store, vec![entry(1, 1, 10)]).await;
             tokio::time::sleep(syncs * 3 / 2).await;
@@ -319,7 +320,7 @@ fn a_failed_sync_ends_the_log_and_acknowledges_nothing() {
         append(&mut store, vec![entry(1, 0, 10)]).await.unwrap();
         disk.set_faults(Faults { sync_error: Some(std::io::ErrorKind::Other), ..Faults::default() });
         assert!(append(&mut store, vec![entry(1, 1, 10)]).await.is_err());
-        // The disk works again, but the log must not: nobody knows whether entry 1 was written.
+        // The disk works again, but the log must keep failing, because it is unknown whether entry 1 was written.
         disk.set_faults(Faults::default());
         assert!(store.save_vote(&Vote::new(9, 9)).await.is_err());
         assert!(append(&mut store, vec![entry(1, 2, 10)]).await.is_err());
@@ -398,7 +399,8 @@ fn the_log_of_another_node_is_refused() {
         open::check(&kv, &files, 1).unwrap();
         let error = open::check(&kv, &files, 2).map(drop).unwrap_err().to_string();
         assert!(error.contains("expected the log of node 0000000000000002"), "{error}");
-        // The database of another node, with more writes than the mark, as after a crash.
+        // Pair the mark with another node's database. Its write counter is ahead of the mark's, which is normal after a
+        // crash, so only the node id reveals the mismatch.
         let mut batch = Batch::default();
         batch.put(super::head::KEY, super::head::Head { node: 2, write: 9, ..Default::default() }.encode());
         other.write(batch).await.unwrap();
@@ -435,7 +437,7 @@ fn a_vote_for_another_node_in_the_same_term_is_refused() {
     assert!(head(6, Vote::new(2, 1)).check_against(&mark).is_err());
 }
 
-/// All frames are intact and have the right index. Only the chain of hashes reveals the exchange.
+/// All frames are intact and have the right index. Only the chain of hashes reveals that one was replaced.
 #[test]
 fn a_replaced_entry_is_refused_even_if_its_frame_is_intact() {
     run(async {

@@ -39,13 +39,14 @@ fn a_database_that_has_grown_is_rebuilt() {
         for first in (0..5000).step_by(10) {
             append(&mut store, (first..first + 10).map(|i| entry(1, i, 1000)).collect()).await.unwrap();
             store.purge(LogId::new_term_index(1, first + 4)).await.unwrap();
-            // The bound, plus the bytes written between two checks.
+            // Allow the rebuild threshold, plus the bytes that are written between two checks of the size.
             let size = store.bytes_on_disk().unwrap();
             assert!(size < FLOOR + 30_000, "{size} bytes after entry {first}");
         }
         let (used, rebuilds) = store.used();
-        // 5 entries that stay, and 10 of each of the last two rounds: a purge in the same group as an append becomes
-        // durable with that group, so its entries are removed with the next one.
+        // At most 25 entries remain: 5 that are not purged, and 10 purged ones from each of the last two rounds.
+        // Removal lags because a purge must be durable first, so its entries are only removed with the next group of
+        // writes.
         assert!((10..100).contains(&rebuilds) && used <= 25 * 1041, "{rebuilds} rebuilds, {used} bytes used");
         store.stop().await.unwrap();
         let store = reopen(&disk).await.unwrap();
@@ -77,7 +78,8 @@ fn a_rebuild_without_space_ends_the_log_and_loses_nothing() {
         let mut store = reopen(&disk).await.unwrap();
         let (_, entries) = contents(&mut store).await;
         let expected: Vec<_> = (acknowledged - 10..acknowledged).map(|index| (1, index)).collect();
-        // The last purge may be lost with the log, and entries that were not acknowledged may be there.
+        // The log may hold extra entries at both ends: the failure may have lost the last purge, and unacknowledged
+        // entries may have survived.
         assert!(entries.windows(10).any(|some| some == expected), "{entries:?}");
     });
 }

@@ -1,5 +1,5 @@
 //! Invariant 23: Every exit, election, warning, failed attempt and repeated task has a cause among the faults that were
-//! injected before it. Users check the same for refusals (`workload/session.rs`).
+//! injected before it. The simulated users apply the same rule to rejected requests (`workload/session.rs`).
 
 mod repeats;
 
@@ -36,7 +36,8 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Vec<Violation
     notes.chain(failed).chain(repeated).take(1).map(|what| violation(23, format!("no fault explains {what}"))).collect()
 }
 
-/// Whether a note is wrong under any fault. Worker names are unique, and the simulated network never corrupts messages.
+/// Whether this note reports a problem that no simulated fault can cause: worker names are unique, and the simulated
+/// network never corrupts messages.
 fn is_impossible(note: &Note) -> bool {
     let words = ["is already registered", "cannot decode the master's answer", "unexpected reply"];
     matches!(note, Note::Trouble { what } if words.iter().any(|words| what.contains(words)))
@@ -49,7 +50,7 @@ fn of_note(note: &Note) -> &'static [Cause] {
         Note::WorkerLeft { how: Leaving::Drained, .. } => &[Cause::Drain, Cause::Pool],
         Note::Fenced { .. } | Note::WorkerLeft { .. } => &OF_NODES,
         Note::StepError { why, .. } | Note::Trouble { what: why } if why.contains(UNREACHABLE) => &[],
-        // A user has cancelled the job meanwhile.
+        // This needs no fault: a user cancelled the job while the step was in progress.
         Note::StepError { why, .. } if why == "the job has ended" => &[],
         Note::StepError { why, .. } if why.contains(TABLES) => {
             &[Cause::Store, Cause::Master, Cause::Silence, Cause::Rival]
@@ -60,7 +61,8 @@ fn of_note(note: &Note) -> &'static [Cause] {
     }
 }
 
-/// Like [`of_note`], for the end of an attempt. Invariant 1 checks the failures that end a job.
+/// The faults that can explain the failure of an attempt. As with [`of_note`], empty if none is needed. Failures that
+/// end a job are checked by invariant 1.
 fn of_failure(attempt: &Attempt, run: &FinishedRun<'_>) -> &'static [Cause] {
     let Some(failure) = attempt.failure() else { return &[] };
     if failure.message.contains("was damaged on the worker's disk") {
@@ -70,7 +72,7 @@ fn of_failure(attempt: &Attempt, run: &FinishedRun<'_>) -> &'static [Cause] {
         failure::Cause::Worker => &OF_MACHINES,
         failure::Cause::Returned => &OF_NODES,
         failure::Cause::InputChanged => &[],
-        // The code under a user's test, and steps that simulate an outage, may fail without any fault.
+        // No fault is needed for failures of user code in a `Test`, or of steps that fail on purpose.
         _ if run.users.is_calm() || failure.message.contains(OUTAGE) => &[],
         _ => &[Cause::Scratch],
     }

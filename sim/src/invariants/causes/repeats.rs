@@ -9,7 +9,7 @@ use crate::timeline::{Attempt, Timeline};
 
 /// Describes the first redundant attempt that was assigned before `until`.
 pub(super) fn check(timeline: &Timeline, until: Duration) -> Option<String> {
-    // The leader's clock may drift.
+    // Minimum age of an attempt before it gets a backup, less 15% because the leader's clock may run fast.
     let before_backup = settings::leader().backups.min_running * 85 / 100;
     timeline.attempts.values().filter(|attempt| attempt.assigned < until).find_map(|new| {
         let counts = |old: &&Attempt| {

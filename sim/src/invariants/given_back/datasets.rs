@@ -16,11 +16,12 @@ use crate::cluster::{CLUSTER, Cluster};
 use crate::invariants::{FinishedRun, Violation, number_of, violation};
 use crate::observation::Observation;
 
-/// The passes that have begun, by the number of their job and then by their own number.
+/// The passes that have begun, by the job number of their parent and then by their own job number.
 #[derive(Default)]
 pub(in crate::invariants) struct Watch(BTreeMap<u64, BTreeMap<u64, Begun>>);
 
-/// A pass that has begun, and the job's non-empty datasets when the pass got its first task.
+/// A pass that has begun, and the names of the job's non-empty datasets that were in the store when the pass got its
+/// first task.
 struct Begun {
     pass: Pass,
     stored: BTreeSet<String>,

@@ -1,5 +1,5 @@
-//! Invariant 15: All resources of ended jobs are released in bounded time: objects, files, mappings, tasks, and the
-//! entries of tables with their memory.
+//! Invariant 15: All resources of ended jobs are released in bounded time: store objects, scratch files, memory
+//! mappings, async tasks, and the entries and memory of the nodes' in-memory tables.
 
 pub(super) mod datasets;
 pub(super) mod quiet;

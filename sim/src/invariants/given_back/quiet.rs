@@ -1,5 +1,6 @@
-//! Invariant 15, continued: A cluster without work becomes quiet. It commits no command, changes no object, and its workers wait in
-//! their polls. This finds a node that repeats finished work for ever.
+//! Invariant 15, continued: A cluster without work becomes quiet. It commits no commands and changes no objects, and
+//! its workers block in long polls instead of polling rapidly. This catches a node that endlessly repeats finished
+//! work.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use crate::runtime::now;
 
 /// How long the cluster must be quiet.
 const QUIET: Duration = Duration::from_secs(1);
-/// An idle worker's polls are further apart than this.
+/// Two polls of a worker that are closer together than this are treated as activity.
 const POLL_GAP: Duration = Duration::from_millis(50);
 
 #[derive(Default)]

@@ -1,4 +1,4 @@
-//! Invariant 25, continued: The stored history of a job has exactly the events that the messages show.
+//! Invariant 25, continued: The stored history of a job agrees with the messages that were observed between the nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::causes::{Cause, OF_NODES, OF_THE_LEADER};
 use crate::invariants::{FinishedRun, number_of, number_of_history, objects};
 use crate::timeline::{Attempt, NEVER, Timeline};
 
-/// Time within which a leader settles a report if there are no faults.
+/// Maximum time that a leader needs to process a worker's report when there are no faults.
 const SETTLED: Duration = Duration::from_millis(300);
 
 pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), String> {
@@ -136,7 +136,8 @@ impl History<'_> {
             same!(Some(&event.worker), worker);
         }
         if !causes.any(&OF_THE_LEADER) && event.kind() != Kind::Moved {
-            // An attempt that the leader has given up may still report its end.
+            // If the leader gave up on an attempt and its worker still reports the end, that event may lack a start
+            // time.
             let given_ms = if attempt.void < NEVER && event.given_ms == 0 { 0 } else { attempt.assignment.given_ms };
             same!(event.given_ms, given_ms);
             same!(causes.any(&[Cause::Clock]) || event.time_ms >= given_ms, true);

@@ -48,8 +48,8 @@ fn agree(attempt: &Attempt, lines: &[&LogLine], may_lack: bool) -> Result<(), St
     let error = lines.iter().find(|line| line.kind() == log_line::Kind::Failure).map(|line| &line.line);
     match attempt.failure().filter(|failure| failure.cause() != failure::Cause::Returned) {
         Some(failure) => same!(error.map_or(may_lack, |line| line.contains(&failure.message)), true),
-        // A stopped attempt may log a failure that it never reported, but the stop itself must not be logged as a
-        // failure.
+        // The attempt reported no failure. Its log may contain one only if the attempt was stopped before it could
+        // report it, and the stop itself must not be logged as a failure.
         None => same!(error.filter(|line| attempt.end.is_some() || line.contains("stopped")), None),
     }
     Ok(())

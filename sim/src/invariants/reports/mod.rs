@@ -18,7 +18,7 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Vec<Violation
     status::check(run).into_iter().chain(wrong.map(|what| violation(25, what))).collect()
 }
 
-/// Returns an error with a description unless the reported value equals the expected one.
+/// Like `assert_eq!`, but returns a descriptive error from the enclosing function instead of panicking.
 macro_rules! same {
     ($reported:expr, $right:expr) => {{
         let (reported, right) = (&$reported, &$right);

@@ -1,4 +1,5 @@
-//! Invariant 25, continued: Until the first fault of a machine, a status shows at least the progress that workers have reported.
+//! Invariant 25, continued: Until the first infrastructure fault, a job's status shows at least the progress that
+//! workers have reported.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -39,8 +40,8 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), St
     Ok(())
 }
 
-/// The progress of an attempt before `time`, in parts per million. 0 if it ever fails or becomes void, because the
-/// leader may then have dropped its progress.
+/// The progress of an attempt before `time`, in parts per million. Returns 0 if the attempt ever fails or is cancelled,
+/// discarded or lost, because the leader may then have dropped its progress.
 fn reached(attempt: &Attempt, time: Duration) -> u32 {
     match attempt {
         _ if attempt.void < NEVER || attempt.failure().is_some() => 0,

@@ -16,7 +16,8 @@ use crate::workload::{AcceptedJob, CANCELLED, Phases};
 /// Progress when all tasks are done, in parts per million.
 const WHOLE_PPM: u64 = 1_000_000;
 
-/// Completes the spec that was `sent` with the fields that masters may fill in, taken from the reported spec `show`.
+/// Returns the submitted spec `sent` with the fields that masters may fill in copied from the reported spec `show`, so
+/// that the two can be compared.
 fn completed(mut sent: JobSpec, show: &JobSpec) -> JobSpec {
     if let (Some(app), Some(shown)) = (&mut sent.app, &show.app) {
         app.steps.clone_from(&shown.steps);

@@ -1,5 +1,5 @@
-//! Invariant 24: The leader assigns tasks as the manual says. It respects capabilities, slots and limits. While nothing fails,
-//! it also leaves no slot idle and keeps the order of users and jobs (`order`).
+//! Invariant 24: The leader assigns tasks as the manual says. It respects capabilities, slots and limits. Until the
+//! first fault, it also leaves no slot idle, and serves users and jobs in the right order (see `order`).
 
 mod needs;
 mod order;
@@ -19,13 +19,15 @@ use crate::marks::sometimes;
 use crate::observation::Observation;
 use crate::timeline::{Attempt, NEVER, Timeline};
 
-/// All answers that result from one decision of the leader are observed within this time.
+/// Tolerance for comparing times: all answers that result from one decision of the leader are observed within this
+/// interval.
 pub(super) const SAME_INSTANT: Duration = Duration::from_millis(20);
-/// Tasks of small jobs that a worker may get beyond its slots.
+/// Number of tasks of small jobs that a worker may be assigned in addition to its free slots.
 const EXTRA_TASKS: usize = 2;
 /// Default number of failed attempts of a task after which its job fails.
 const ATTEMPTS: usize = 4;
-/// Some rules compare an attempt with all others. In a large run they skip attempts, to stay near this many comparisons.
+/// Approximate budget of pairwise comparisons. Some rules compare each attempt with all others, so in large runs they
+/// check only a sample of the attempts.
 const COMPARISONS: usize = 4_000_000;
 
 /// Sampling interval for `count` attempts: one attempt in this many is compared with all others.
@@ -33,11 +35,11 @@ fn stride(count: usize) -> usize {
     1 + count * count / COMPARISONS
 }
 
-/// Checks an answer against its poll.
+/// Checks that the answer to a poll does not assign more tasks than the worker has room for.
 pub(super) fn observe(observation: &Observation, timeline: &Timeline) -> Option<Violation> {
     let Observation::Answer(worker, answer) = observation else { return None };
     let poll = &timeline.workers.get(worker).filter(|worker| worker.poll.sequence == answer.sequence)?.poll;
-    // The leader does not count an attempt that it has given up, although its slot is not free yet.
+    // The leader treats the slot of an attempt that it has given up as free, even though the attempt is still running.
     let given_up = poll.running.iter().filter_map(|running| running.task).filter(|task| {
         let Some(attempt) = task.attempt else { return false };
         let is_void = timeline.attempts.get(&id(attempt)).is_none_or(|known| known.void != NEVER);
@@ -109,8 +111,9 @@ fn is_too_early(cluster: &Cluster, timeline: &Timeline, new: &Attempt) -> Option
 /// Checks that, without faults, a pool drains a worker only after its idle timeout.
 fn leaves_too_early(cluster: &Cluster, timeline: &Timeline) -> Option<String> {
     let disturbed = cluster.causes.first(&[Cause::Master, Cause::Silence, Cause::Worker, Cause::Drain]);
-    // With a small bound, the state may forget that a worker has drained. That worker is then fenced, and registers
-    // again from a terminating pod, so stop checking at the first fencing.
+    // The replicated state remembers a limited number of drained workers, and a knob may make that number small. A
+    // worker that was forgotten is fenced, and registers again from its terminating pod. So stop checking at the first
+    // fencing.
     let fenced = timeline.notes.iter().filter(|(_, _, note)| matches!(note, Note::Fenced { .. }));
     let disturbed = fenced.map(|(at, ..)| *at).fold(disturbed, Duration::min);
     timeline.workers.iter().find_map(|(id, worker)| {

@@ -1,5 +1,5 @@
-//! Checks that tasks get the requirements of their step, and that the shares of running maps fit into their job's
-//! `concurrency`.
+//! Checks that each task has the requirements that the user set for its step, and that the concurrency shares of a
+//! job's running maps add up to at most the job's `concurrency`.
 
 use gristmill_cluster::control::ids::job_name;
 use gristmill_engine::steps::Pass;

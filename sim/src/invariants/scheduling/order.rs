@@ -1,6 +1,6 @@
-//! Invariant 24, continued: No map waits while a slot is free, or behind a job or a user that should come later.
-//! Reducers begin once the maps are done, and a straggler gets a backup. These rules hold until the first fault or
-//! failed attempt.
+//! Invariant 24, continued: No map waits while a slot is free, and none is overtaken by a job or user that should be
+//! served later. Reducers begin once the maps are done, and a straggler gets a backup. These rules hold until the first
+//! fault or failed attempt.
 
 use std::time::Duration;
 
@@ -13,12 +13,13 @@ use crate::timeline::{Attempt, NEVER, Timeline};
 
 /// Longest time that a task may wait while a slot is free: two ticks of the leader, with a margin.
 const PATIENCE: Duration = Duration::from_millis(250);
-/// A stage may always have this many backups at once.
+/// Number of concurrent backup attempts that a stage is always allowed, however few tasks it has.
 const BACKUPS: usize = 4;
-/// The leader rounds lower progress up to this value when it estimates a task's duration.
+/// Minimum progress, in parts per million, that the leader assumes when it estimates a task's duration.
 const NO_PROGRESS_PPM: u32 = 50_000;
 
-/// Returns the rule that the first attempt of a task breaks, if any. Considers only the time before `calm`.
+/// Returns the rule that the first attempt of a task breaks, if any. Considers only the time before `calm`, when the
+/// first fault or failure happened.
 pub(super) fn check(cluster: &Cluster, timeline: &Timeline, new: &Attempt, calm: Duration) -> Option<String> {
     let is_limited = new.spec.max_running_tasks > 0 || new.spec.concurrency > 0 || new.spec.read_ahead > 0;
     if !is_first(timeline, new) || is_limited || new.assigned >= calm {
@@ -35,7 +36,8 @@ pub(super) fn check(cluster: &Cluster, timeline: &Timeline, new: &Attempt, calm:
         Stage::Reduce => maps().filter(|map| map.accepted < NEVER).map(|map| map.accepted).max(),
         _ => None,
     }?;
-    // Check only the time just before the assignment: an earlier attempt may have been lost with an abandoned poll.
+    // Look for a free slot only just before the assignment. Before that, the task may have had an unobserved attempt,
+    // assigned in the answer to a poll that its worker had abandoned.
     if new.assigned > waits_since + PATIENCE + SAME_INSTANT && idle(new.assigned - PATIENCE - SAME_INSTANT, 0) {
         return Some("it had waited beside a free slot".into());
     }
@@ -78,7 +80,7 @@ fn backup_due(timeline: &Timeline, slow: &Attempt) -> Option<Duration> {
     let first_done = done().map(|other| other.accepted).min()?;
     let tasks = timeline.tasks.keys().filter(|task| (task.0, task.1) == (slow.task.0, Stage::Map)).count();
     let is_eligible = !slow.spec.no_backups && slow.progress_ppm() < NO_PROGRESS_PPM && maps.len() < tasks + BACKUPS;
-    // The leader's clock may drift.
+    // Minimum age of an attempt before it gets a backup, plus 17% because the leader's clock may run slow.
     let before_backup = settings::leader().backups.min_running * 117 / 100;
     let due = (slow.assigned + longest.max(before_backup)).max(last_assigned).max(first_done);
     (is_eligible && tasks == slow.assignment.maps as usize).then_some(due)

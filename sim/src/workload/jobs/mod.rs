@@ -32,7 +32,7 @@ impl User {
     ) -> Option<String> {
         let mut is_sure = true;
         let may_never_pass = submission.build == "old" || self.users.ledger().rate > 0;
-        // Half of the submissions are retried until the wanted output name is free.
+        // Half of the submissions are retried, up to `MAX_WAITS` times, while another job holds their output name.
         let mut waits = self.roll(2) * MAX_WAITS;
         loop {
             let after = Duration::from_micros(self.roll(5_000));
@@ -263,8 +263,8 @@ impl User {
             }
             submission = submission.unpinned();
             (submission.retry_of, submission.is_obstructed) = (job.clone(), false);
-            // The retry of a follow-up job reads the output of the previous job, so only other retries must see newer
-            // inputs.
+            // A retry must read inputs that are at least as new as the retry itself. That does not apply to a follow-up
+            // job, which reads the previous job's output instead.
             if submission.before.is_none() && submission.phases != Phases::Reduce {
                 submission.asked = now();
             }
@@ -281,7 +281,8 @@ impl User {
         }
     }
 
-    /// Submits a second job while `first` runs. The quota may leave no room for it, and it may want the same output name.
+    /// Submits a second job while `first` runs. It may exceed the user's quota, and it may compete for the same output
+    /// name.
     async fn beside(&mut self, n: u8, first: &Submission) -> Option<(String, Submission)> {
         let is_rival = self.users.rivals && first.then.is_none() && !first.is_obstructed && self.roll(2) == 0;
         if !is_rival && self.roll(if self.users.ledger().quota == 0 { 4 } else { 2 }) > 0 {
@@ -309,7 +310,8 @@ impl User {
         mut submission: Submission,
     ) -> (JobState, String, Submission) {
         loop {
-            // The passes of a job with steps take about ten times as long.
+            // Upper bound on the polls before a cancellation. A job with steps runs about ten times as long as a plain
+            // job.
             let polls = if submission.has_steps { 60 } else { 6 };
             let cancels_after = (self.roll(5) == 0 && !self.users.workload.is_calm).then(|| self.roll(polls));
             let (state, next) = self.await_end(&job, cancels_after).await;

@@ -23,9 +23,9 @@ use crate::harness::Test;
 use crate::marks::sometimes;
 use crate::runtime::{OUTSIDE, SimRuntime, spawn_on};
 
-/// The folder of the tables. The name of each begins with its [`Growth`].
+/// The folder that holds the tables. Each table's name begins with the name of its [`Growth`] mode.
 pub(crate) const TABLES: &str = "tables/";
-/// The input of the nightly jobs that always read their whole input.
+/// Content of the input for the modes that read their whole input every night, which are all except `OnlyNew`.
 const DAILY: &str = "end\nthe\n";
 /// Error text of a job whose inputs another writer has already added to the table.
 pub(crate) const OVERTAKEN: &str = "another job has added";
@@ -105,8 +105,8 @@ impl Users {
         Some(submission)
     }
 
-    /// Adds to the table from outside the cluster, as `gristmill run` would for the job `like`. Starts after `pause`,
-    /// and dies after `lifetime`.
+    /// Simulates a `gristmill run` outside the cluster that adds to the table in the same way as the submission `like`.
+    /// It starts after `pause`, and dies after `lifetime`.
     async fn rival(self, job: String, like: Submission, [pause, lifetime]: [Duration; 2]) {
         SimRuntime::sleep(pause).await;
         self.cluster.causes.add(Cause::Rival);

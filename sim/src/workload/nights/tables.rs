@@ -1,6 +1,6 @@
 //! Invariant 28: At any moment, a reader of a table gets exactly the rows of its commits, and no commit is lost or
-//! repeated. A job commits if and only if it completes. Each part that the table does not list is named in an intent,
-//! so that a later commit can delete it.
+//! repeated. A job commits if and only if it completes. Any part that the table's manifest does not list is recorded in
+//! an *intent* (a file in `_commits/`), so that a later commit can delete it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,8 @@ use crate::invariants::{FinishedRun, Violation, objects, same, violation};
 use crate::marks::sometimes;
 use crate::store::Change;
 
-/// The field `table` of a manifest.
+/// A table's commit log, from the field `table` of its manifest: the jobs that have committed, and the inputs that they
+/// added.
 #[derive(Debug, Default, Deserialize)]
 struct Log {
     jobs: Vec<String>,
@@ -35,7 +36,7 @@ fn log_of(store: &Memory, table: &str) -> Result<Log, String> {
 
 #[derive(Default)]
 pub(crate) struct Watch {
-    /// The log after the last change. A run has one table.
+    /// The table's commit log after the previous change of the store. A run has only one table.
     last: Log,
 }
 
@@ -83,7 +84,8 @@ pub(crate) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
         match (job.state, growth) {
             (JobState::Failed | JobState::Cancelled, _) => same!(log.jobs.contains(id), false),
             (JobState::Completed, Growth::OnlyNew) => {
-                // The files of a night arrive before its job is submitted.
+                // Each night's input files are written before its job is submitted, so the table must list them all
+                // once the job has completed.
                 let night =
                     ledger.keys.iter().find(|(_, job)| *job == id).and_then(|((_, key), _)| key.strip_prefix("night"));
                 let arrived = objects(store, &format!("{}{}-", job.submission.spec().inputs[0], night.unwrap_or("0")));
