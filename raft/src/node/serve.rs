@@ -144,7 +144,8 @@ struct Turn<'a>(&'a std::sync::atomic::AtomicBool);
 impl<'a> Turn<'a> {
     fn take(taken: &'a std::sync::atomic::AtomicBool) -> Option<Self> {
         let free = !taken.swap(true, std::sync::atomic::Ordering::Acquire);
-        free.then_some(Self(taken))
+        // Build the guard only if the turn is free: dropping an unused one would end the running transfer's turn.
+        if free { Some(Self(taken)) } else { None }
     }
 }
 
@@ -172,4 +173,20 @@ fn in_its_own_task<Rt: AsyncRuntime>(
 ) -> BoxFuture<'static, Result<Bytes, Error>> {
     let task = Rt::spawn(work);
     Box::pin(async move { task.await.unwrap_or_else(|e| Err(Error::Unknown(e.to_string()))) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Turn;
+
+    #[test]
+    fn a_refused_transfer_leaves_the_turn_taken() {
+        let taken = false.into();
+        let first = Turn::take(&taken);
+        assert!(first.is_some());
+        assert!(Turn::take(&taken).is_none());
+        assert!(Turn::take(&taken).is_none());
+        drop(first);
+        assert!(Turn::take(&taken).is_some());
+    }
 }
