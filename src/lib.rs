@@ -1,4 +1,5 @@
-//! MapReduce without other services to run: the command line over the engine, for the built-in apps and for yours.
+//! MapReduce that needs no other services. This crate provides the command line on top of the engine, for the built-in
+//! apps and for your own.
 //!
 //! A [`Dataset`] is a job over records of Rust types, which any program can run:
 //!
@@ -9,8 +10,8 @@
 //! # Ok::<(), gristmill::Error>(())
 //! ```
 //!
-//! [`main`] gives a program every command of `gristmill` (`run`, `cat`, `apps`, `completions`) for its own apps. An app is a
-//! dataset ([`Entry::dataset`]), a [`chain`], or for the last percent of speed an [`App`], whose fields are its flags and
+//! [`main`] gives a program every command of `gristmill` (`run`, `cat`, `apps`, `completions`) for its own apps. An app
+//! is a dataset ([`Entry::dataset`]), a [`chain`], or, for maximum speed, an [`App`], whose fields are its flags and
 //! whose documentation comment is its help:
 //!
 //! ```no_run

@@ -1,7 +1,7 @@
 //! Connects to the Kubernetes API, as this pod's service account or with a kubeconfig file.
 //!
-//! kube's automatic retries are off. Callers know whether a call is still wanted, and they must see a rate limit at once
-//! instead of hanging in a silent retry.
+//! kube's automatic retries are off: only the caller knows whether a call is still needed, and it must see rate
+//! limiting at once instead of blocking in a silent retry.
 
 use std::path::Path;
 use std::time::Duration;
@@ -20,7 +20,7 @@ const WRITE: Duration = Duration::from_secs(10);
 /// margin of 5 s. All other calls have their own deadlines.
 const READ_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Why no client could be made.
+/// Why a client could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// There is neither a kubeconfig file nor a service account.
@@ -37,8 +37,8 @@ pub enum Error {
     Client(String),
 }
 
-/// Makes a client from, in this order: the file in KUBECONFIG, this pod's service account, the user's own kubeconfig file.
-/// Sends nothing: an unreachable server shows with the first call.
+/// Creates a client from the first configuration that exists: the file in KUBECONFIG, this pod's service account, or
+/// the user's own kubeconfig file. Sends no request, so an unreachable server is only noticed on the first call.
 ///
 /// # Errors
 /// The configuration is missing or invalid.
@@ -46,7 +46,7 @@ pub fn connect() -> BoxFuture<'static, Result<Client, Error>> {
     Box::pin(async move {
         let named = std::env::var_os("KUBECONFIG").is_some_and(|path| !path.is_empty());
         let in_pod = std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
-        // kube reads this file itself; here only its existence matters.
+        // Only check that the user's kubeconfig file exists. kube reads it.
         let own = std::env::home_dir().is_some_and(|home| home.join(".kube").join("config").exists());
         let config = match (named, in_pod) {
             (false, true) => Config::incluster().map_err(|e| Error::Account(with_causes(&e)))?,
@@ -75,8 +75,8 @@ pub async fn connect_by(file: &Path) -> Result<Client, Error> {
 /// # Errors
 /// Certificates or credentials are unusable.
 pub fn of_config(mut config: Config) -> Result<Client, Error> {
-    // The program may have installed a provider already, and another thread may install one at the same moment: ignore that
-    // error.
+    // rustls needs a process-wide crypto provider. Installing fails if another thread has just installed one, which is
+    // fine.
     if rustls::crypto::CryptoProvider::get_default().is_none() {
         #[allow(deprecated, reason = "ring has no post-quantum key exchange; see SECURITY.md")]
         let _ = rustls::crypto::ring::default_provider().install_default();
@@ -153,7 +153,7 @@ mod tests {
         let none = connect_by(Path::new("/nonexistent/kubeconfig")).await;
         let message = none.err().expect("the file cannot be read").to_string();
         assert!(message.starts_with("cannot use the kubeconfig file: ") && !message.contains('\n'), "{message}");
-        // For the second client, the cryptography provider is already installed.
+        // Create two clients. The second finds the crypto provider already installed.
         for _ in 0..2 {
             let config = Config::new("https://127.0.0.1:1".parse().expect("the URL is valid"));
             assert_eq!(of_config(config).expect("the client can be created").default_namespace(), "default");

@@ -1,7 +1,7 @@
 //! Publishes Kubernetes events (*Event v1 events.k8s.io*), so that `kubectl describe` shows what happened to an object.
 //!
-//! Best effort: nothing depends on events. kube's `Recorder` counts repetitions instead of writing new events. Events are
-//! dropped while a few others are in flight.
+//! Publishing is best effort, because nothing depends on events. A new event is dropped if too many are already in
+//! flight. For a repeated event, kube's `Recorder` increments a count instead of writing a new object.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,15 +22,15 @@ pub const CONTROLLER: &str = "gristmill.dev/master";
 const MAX_IN_FLIGHT: usize = 4;
 /// Timeout for publishing one event.
 const WITHIN: Duration = Duration::from_secs(5);
-/// Maximum number of notes whose repetitions are counted.
+/// Maximum number of distinct notes (event messages) whose repetitions are counted.
 const NOTES: usize = 64;
 /// Maximum number of bytes in a note (from the API's validation).
 const NOTE: usize = 1_024;
 /// Maximum number of bytes in a reason and in `reportingInstance` (from the API's validation).
 const REASON: usize = 128;
 
-/// One recorder for each note. kube's `Recorder` treats events with the same reason as repetitions, and would count the second
-/// event under the note of the first.
+/// A separate `Recorder` for each note (event message). kube's `Recorder` treats events with the same reason as
+/// repetitions even if their notes differ, so a shared recorder would only ever show the first note.
 pub(crate) struct Recorders {
     client: Client,
     reporter: Reporter,
@@ -59,7 +59,7 @@ impl Recorders {
     }
 }
 
-/// Publishes events with a limit on their number and time.
+/// Publishes events, with a concurrency limit and a timeout.
 pub struct EventPublisher {
     recorders: Recorders,
     turns: Semaphore,
@@ -79,7 +79,8 @@ impl EventPublisher {
         Self { recorders: Recorders::new(client, reporter), turns: Semaphore::new(MAX_IN_FLIGHT) }
     }
 
-    /// Publishes an event about an object. Drops it if four others are in flight, if the object is not found, or after 5 s.
+    /// Publishes an event about an object. Drops the event if four others are in flight, if the object is not found, or
+    /// if publishing takes more than 5 s.
     pub async fn publish(
         &self,
         about: impl Future<Output = Option<ObjectReference>>,
@@ -96,7 +97,7 @@ impl EventPublisher {
             note: Some(cut(&line(text), NOTE)),
             secondary: None,
         };
-        // Errors are ignored: a missing right or an unreachable server shows up in other calls.
+        // Ignore errors. If a right is missing or the server is unreachable, other calls report that.
         let _ = tokio::time::timeout(WITHIN, async {
             if let Some(about) = about.await {
                 let _ = self.recorders.publish(&event, &about).await;

@@ -1,10 +1,10 @@
-//! Gristmill on Kubernetes: creates the worker pods that the engine's leader wants, and runs jobs that are Kubernetes
-//! objects.
+//! Gristmill on Kubernetes: creates the worker pods that the leader requests, and runs jobs that are defined as
+//! Kubernetes objects.
 //!
-//! [`pods::Launcher`] creates pods for the pools of a folder ([`pool`]); [`pod`] builds them, and [`reason`] explains their
-//! state. [`crd`] defines the MapReduceJob resource and [`operator`] reconciles it. [`secrets`] creates certificates,
-//! [`doctor`] diagnoses an installation, and [`manifests`] prints one. Leader election, scaling and the state of jobs belong
-//! to the engine, and are not stored in Kubernetes.
+//! [`pods::Launcher`] creates pods for the worker pools that a folder of files defines ([`pool`]). [`pod`] builds the
+//! pods, and [`reason`] explains their state. [`crd`] defines the MapReduceJob resource and [`operator`] reconciles it.
+//! [`secrets`] creates certificates, [`doctor`] diagnoses an installation, and [`manifests`] prints the manifests to
+//! install. Leader election, scaling and job state are handled by Gristmill itself, and are not stored in Kubernetes.
 
 pub mod client;
 pub mod crd;

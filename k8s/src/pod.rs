@@ -1,4 +1,5 @@
-//! Builds the Pod for a seat (one worker's place in a pool) from the pool's template, and reads it back.
+//! Builds the Pod for a seat (one worker's place in a pool) from the pool's template, and reads the seat and state back
+//! from an existing Pod.
 //!
 //! No I/O. The pod's name is derived from its seat, so creating a pod twice yields one pod. Labels carry the cluster, pool,
 //! generation, index and term. A pod is recognised by these labels alone, never by its name.
@@ -17,9 +18,9 @@ pub const CONTAINER: &str = "worker";
 pub const NAME: usize = 63;
 /// Maximum number of bytes in a pool's name.
 pub const POOL: usize = 32;
-/// Maximum number of digits of an index; enough for the largest pool.
+/// Maximum number of digits in a seat's index. Enough for the largest pool.
 const INDEX: usize = 6;
-/// Hexadecimal digits of a generation, and of the digest that replaces the end of a long prefix.
+/// Number of hexadecimal digits in a generation, and in the digest that replaces the end of a long prefix.
 const HEX: usize = 8;
 
 /// Label with the cluster's id, 16 hexadecimal digits.
@@ -62,7 +63,7 @@ pub struct PodInputs<'m> {
 /// Checks whether pods can be built from a template.
 ///
 /// # Errors
-/// The invalid field and the reason.
+/// The message names the invalid field and the reason.
 pub fn check(template: &PodTemplateSpec) -> Result<(), String> {
     if let Some(metadata) = &template.metadata {
         let allowed = ObjectMeta {
@@ -98,8 +99,8 @@ pub fn check(template: &PodTemplateSpec) -> Result<(), String> {
     Ok(())
 }
 
-/// The name of a seat's pod: PREFIX-POOL-GENERATION-INDEX. A prefix that is too long is cut, and a digest of the whole prefix
-/// is appended to it.
+/// The name of a seat's pod: PREFIX-POOL-GENERATION-INDEX. If the prefix is too long, it is truncated, and a digest of
+/// the whole prefix is appended to it.
 ///
 /// # Errors
 /// The index has more than six digits, or the pool's name is too long.
@@ -161,9 +162,9 @@ fn offer(container: &mut Container, capabilities: &[String]) {
     container.args = Some([arguments, missing].concat()).filter(|args| !args.is_empty());
 }
 
-/// Passes the pod's identity to a container in environment variables (*Downward API*). They come first, so that the template's
-/// own variables can refer to them (*Define Dependent Environment Variables*). Variables that the template sets are not
-/// overwritten.
+/// Passes the pod's identity to a container in environment variables (*Downward API*). These variables come first, so
+/// that the template's own variables can refer to them (*Define Dependent Environment Variables*). Variables that the
+/// template sets are not overwritten.
 fn say_who(container: &mut Container, cluster: u64) {
     let field = |name: &str, path: &str| EnvVar {
         name: name.into(),
@@ -208,7 +209,8 @@ fn label<'p>(pod: &'p Pod, name: &str) -> Option<&'p str> {
     pod.metadata.labels.as_ref()?.get(name).map(String::as_str)
 }
 
-/// The engine's view of a pod. `None` if it has no name or UID, which every pod from an API server has.
+/// Converts a Kubernetes pod to the `Pod` type of the `cluster` crate. `None` if the pod has no name or UID, but pods
+/// from an API server always have both.
 pub fn engine_view(pod: &Pod) -> Option<pods::Pod> {
     let (phase, leaving, reason) = reason::standing(pod);
     let created = pod.metadata.creation_timestamp.as_ref().map_or(0, |time| time.0.as_millisecond());
@@ -224,7 +226,8 @@ pub fn engine_view(pod: &Pod) -> Option<pods::Pod> {
     })
 }
 
-/// The number of concurrent tasks in the arguments of the template's worker; `None` if there is no `--slots` with a number.
+/// The worker's number of concurrent tasks, from `--slots` in its container's arguments. `None` if the flag is missing
+/// or its value is not a number.
 pub(crate) fn slots(spec: &PodSpec) -> Option<u32> {
     let container = spec.containers.iter().find(|container| container.name == CONTAINER)?;
     let arguments = || container.command.iter().flatten().chain(container.args.iter().flatten());
@@ -240,8 +243,8 @@ pub(crate) fn has_arguments(spec: &PodSpec) -> bool {
     spec.containers.iter().any(|container| container.name == CONTAINER && container.args.is_some())
 }
 
-/// Whether the template's worker may run the programs of jobs. Assumed true if the container does not start `worker`
-/// directly, because a wrapper command could pass any flag.
+/// Whether the template's worker may run user programs as processes. Assumed true if the container does not start
+/// `worker` directly, because a wrapper command could pass any flag.
 pub(crate) fn runs_programs(spec: &PodSpec) -> bool {
     let Some(container) = spec.containers.iter().find(|container| container.name == CONTAINER) else { return true };
     let words = container.args.clone().unwrap_or_default().join("=");
@@ -280,7 +283,7 @@ mod tests {
         }
         assert!(names.iter().any(|name| name.len() == NAME));
         assert!(name("gristmill", &seat_of("a", 0, 1_000_000)).is_err());
-        // A pool name that the pool's file would not allow is an error here, not a panic.
+        // An overlong pool name, which `pool::parse` would have rejected, gives an error and not a panic.
         assert!(name("gristmill", &seat_of(&"p".repeat(80), 0, 0)).is_err());
     }
 
@@ -323,7 +326,7 @@ mod tests {
         let known = engine_view(&pod).expect("the pod has a name and a UID");
         assert_eq!((known.seat, known.term, known.created_ms), (Some(seat), 12, 1_767_225_600_000));
         assert_eq!((cluster(&pod), known.name.as_str()), (Some(0xabc), "gm-default-feedbeef-3"));
-        // An invalid index label takes the pod out of its pool, but not out of its cluster.
+        // A pod with an invalid index label has no seat, but still belongs to its cluster.
         pod.metadata.labels.as_mut().expect("the pod has labels").insert(INDEX_LABEL.into(), "many".into());
         assert_eq!((super::seat(&pod), cluster(&pod)), (None, Some(0xabc)));
     }

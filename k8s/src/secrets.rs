@@ -1,8 +1,9 @@
 //! Creates a cluster's certificates and its administrator's password as Secrets, and never changes an existing one.
 //!
-//! This runs before the cluster exists and again at each upgrade. Its service account may only create Secrets and read these four.
-//! Missing certificates must be signed by the existing authority: [`found`] reads it, the caller signs, [`make`] creates the Secrets. No
-//! error and no output contains secret values. Copies of secrets in the HTTP client's buffers are not wiped from memory.
+//! This runs before the cluster exists, and again at each upgrade. Its service account may only create Secrets, and
+//! read the four that it manages. Missing certificates must be signed by the existing certificate authority: [`found`]
+//! reads the authority, the caller signs the certificates, and [`make`] creates the Secrets. Errors and output never
+//! contain secret values. Copies of secrets in the HTTP client's buffers are not wiped from memory.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -55,7 +56,7 @@ impl fmt::Debug for Password<'_> {
 /// Which Secrets exist already.
 #[derive(Default)]
 pub struct Found {
-    /// Names of the Secrets that must be created; empty if the cluster is complete.
+    /// Names of the Secrets that must be created. Empty if there is nothing to do.
     pub missing: Vec<String>,
     /// The authority's certificate and key in PEM, if the authority exists and a missing certificate must be signed.
     pub authority: Option<(String, String)>,
@@ -67,7 +68,7 @@ impl fmt::Debug for Found {
     }
 }
 
-/// Why Secrets were not read or created.
+/// Why Secrets could not be read or created.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The request to the API server failed.
@@ -77,13 +78,14 @@ pub enum Error {
         what: &'static str,
         /// Name of the Secret.
         name: String,
-        /// Next step, after a colon; may be empty.
+        /// Advice to append to the message. It starts with a colon, or is empty.
         hint: &'static str,
         /// The API server's error.
         #[source]
         source: Box<kube::Error>,
     },
-    /// Another process created an authority at the same time, so certificates signed by this one would not match it.
+    /// Another process created a certificate authority at the same time. The certificates that this process signed
+    /// would not match it.
     #[error("another process created Secret {0} at the same time: run this command again to use that authority")]
     Meanwhile(String),
     /// A certificate is missing and cannot be signed, because the authority that signed the others is missing too.
@@ -150,11 +152,11 @@ fn pair(secret: &Secret) -> Option<(String, String)> {
     text("ca.crt").zip(text("ca.key"))
 }
 
-/// Creates the Secrets that [`found`] reported as missing, and returns their names. Leaves a Secret that was created meanwhile
-/// as it is.
+/// Creates the Secrets that [`found`] reported as missing, and returns their names. Does not overwrite a Secret that
+/// another process has created since.
 ///
 /// # Errors
-/// [`Error::Api`]. [`Error::Meanwhile`] if the missing authority was created meanwhile.
+/// [`Error::Api`], or [`Error::Meanwhile`] if another process has created the authority's Secret since.
 pub fn make<'a>(
     client: &'a Client,
     namespace: &'a str,

@@ -1,5 +1,5 @@
-//! Re-exports at the module paths of earlier releases, for programs that use those paths. `tests/it/released_api.rs` of
-//! the root crate checks that they compile.
+//! Re-exports under the module paths of earlier releases, for backward compatibility. `tests/it/released_api.rs` in the
+//! root crate checks that these paths still compile.
 
 #[cfg(feature = "objects")]
 pub use crate::api::token_review as kubernetes;

@@ -16,15 +16,17 @@ use rustix::process::{Signal, getpid, kill_process};
 use super::boot::{Network, Times};
 use crate::net::listener::Bounds;
 
-/// Variable that replaces the build's feature level.
+/// Environment variable that overrides the build's feature level.
 const LEVEL: &str = "GRISTMILL_LEVEL";
-/// Variable with the path of the file that shifts the clock.
+/// Environment variable with the path of a file that contains a clock offset in milliseconds.
 const CLOCK: &str = "GRISTMILL_CLOCK";
-/// Variable with limits of the listener, as in `head=300,idle=500,connections=100`. Times are in milliseconds.
+/// Environment variable with limits of the listener, as in `head=300,idle=500,connections=100`. Times are in
+/// milliseconds.
 const BOUNDS: &str = "GRISTMILL_BOUNDS";
-/// Variable with timeouts of a master or worker in milliseconds, as in `lease=2000,alone=3000`: see [`timed`].
+/// Environment variable with timeouts of a master or worker in milliseconds, as in `lease=2000,alone=3000`: see
+/// [`timed`].
 const TIMES: &str = "GRISTMILL_TIMES";
-/// Variable with the path of the file that contains the point and the action.
+/// Environment variable with the path of the file that contains the point and the action.
 const VARIABLE: &str = "GRISTMILL_FAILPOINT";
 
 /// Parses a point, how many times it has to be reached, and the signal to send.
@@ -43,10 +45,10 @@ fn parse(text: &str) -> Option<(Point, u32, Signal)> {
 
 /// Returns the signal to send if this process has reached the point often enough and is the first to delete the file.
 fn taken(file: &Path, point: Point) -> Option<Signal> {
-    /// Last content of the file, and how often its point was reached since then.
+    /// The file's content at the last read, and how often its point has been reached since that content appeared.
     static SEEN: Mutex<(String, u32)> = Mutex::new((String::new(), 0));
     let text = std::fs::read_to_string(file).ok()?;
-    // Panic, because otherwise the test would wait for a point that does not exist.
+    // Panic on an invalid file. Otherwise the test would hang, waiting for a point that does not exist.
     let (at, nth, signal) =
         parse(&text).unwrap_or_else(|| panic!("{}: '{text}' is not a point and an action", file.display()));
     if at != point {
@@ -75,7 +77,7 @@ pub(super) fn ahead_ms() -> i64 {
     text.and_then(|text| text.trim().parse().ok()).unwrap_or(0)
 }
 
-/// The bounds of this process's listener.
+/// The limits of this process's listener.
 pub(super) fn bounds() -> Bounds {
     std::env::var(BOUNDS)
         .map_or(Bounds::RELEASED, |text| bounded(&text).unwrap_or_else(|| panic!("{BOUNDS}={text}: invalid bounds")))

@@ -1,9 +1,9 @@
 //! Masters and workers of Gristmill on a real network.
 //!
-//! [`boot`] runs a node. [`net`] accepts and opens its connections, which [`tls`] secures. [`api`] serves the calls,
-//! `web` the pages. [`world`] is the environment of the masters and workers of `gristmill-cluster`, and [`store`] the
-//! store that all nodes share. Commands find a master through [`client`]. Messages are defined in `gristmill-proto`,
-//! and the replicated log in `gristmill-raft`.
+//! [`boot`] runs a node. [`net`] accepts and opens its connections, and [`tls`] secures them. [`api`] serves the API
+//! calls, and `web` serves the web pages. [`world`] implements the environment that the masters and workers of
+//! `gristmill-cluster` run in. [`store`] is the storage that all nodes share. Commands find a master through
+//! [`client`]. Messages are defined in `gristmill-proto`, and the replicated log in `gristmill-raft`.
 
 pub mod api;
 pub mod boot;

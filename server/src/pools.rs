@@ -1,7 +1,8 @@
 //! Connects a leading master to Kubernetes: worker pools as pods, and jobs as MapReduceJob objects.
 //!
-//! The engine decides which pods it needs, and `gristmill-k8s` creates them. The operator of that crate follows
-//! MapReduceJobs. This module submits them as one user of the cluster, with that user's rights, files and quota.
+//! The leader decides which pods it needs, and `gristmill-k8s` creates them. That crate's operator watches
+//! MapReduceJobs. This module submits their jobs as one configured user of the cluster, with that user's rights, files
+//! and quota.
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -31,7 +32,7 @@ use crate::net::grpc_status;
 const POD_NAME: &str = "POD_NAME";
 /// Pause after an error before MapReduceJobs are watched again.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
-/// Pause before the id of a new cluster is read again: its first leader starts to lead before the id is committed.
+/// Interval for polling the id of a new cluster. The first leader takes office before the id is committed.
 const CLUSTER_ID_PAUSE: Duration = Duration::from_millis(50);
 
 /// A master's settings for Kubernetes.
@@ -45,7 +46,7 @@ pub struct Config {
     pub pools: Option<PathBuf>,
     /// Owner of the pods: when it is deleted, Kubernetes also deletes the pods.
     pub owner: Option<Owner>,
-    /// User who submits the MapReduceJobs. If unset, MapReduceJobs are ignored.
+    /// The user that the jobs of MapReduceJobs are submitted as. If unset, MapReduceJobs are ignored.
     pub operator: Option<String>,
 }
 
@@ -74,7 +75,7 @@ pub(super) struct Kubernetes {
     /// Name of the pod that this process runs in.
     pod: Option<String>,
     pods: Option<Arc<dyn Pods>>,
-    /// User who submits the MapReduceJobs.
+    /// The user that the jobs of MapReduceJobs are submitted as.
     user: Option<String>,
     world: World,
 }
@@ -107,8 +108,8 @@ impl Kubernetes {
         self.pods.clone()
     }
 
-    /// Starts a task that follows MapReduceJobs whenever this node leads, until the node ends or the task is aborted.
-    /// `None` if no user is configured to submit them.
+    /// Starts a task that runs the operator whenever this node is the leader, until the node stops or the task is
+    /// aborted. `None` if no user is configured for submitting jobs.
     pub(super) fn operate(
         self,
         node: &MasterNode<World>,
@@ -129,7 +130,7 @@ impl Kubernetes {
     }
 }
 
-/// Follows MapReduceJobs in each term that this node leads.
+/// Runs the operator during each term in which this node is the leader.
 async fn leading(submitter: Arc<JobSubmitter>, namespace: String, settings: Settings) {
     let mut watch = submitter.node.log().watch();
     let mut known = watch.changed().await;
@@ -146,7 +147,7 @@ async fn leading(submitter: Arc<JobSubmitter>, namespace: String, settings: Sett
                 }
             }
         };
-        // The next leader repeats all unfinished work.
+        // When this node is deposed, drop the operator at once. The next leader repeats any unfinished work.
         known = tokio::select! {
             next = deposed => next,
             () = follow(&submitter, &namespace, &settings, now.term) => None,
@@ -154,7 +155,7 @@ async fn leading(submitter: Arc<JobSubmitter>, namespace: String, settings: Sett
     }
 }
 
-/// Follows MapReduceJobs until this future is dropped.
+/// Runs the operator until this future is dropped.
 async fn follow(submitter: &Arc<JobSubmitter>, namespace: &str, settings: &Settings, term: u64) {
     loop {
         // The id goes into the status of every object, so that a new cluster does not mistake an old cluster's terms for
@@ -163,7 +164,7 @@ async fn follow(submitter: &Arc<JobSubmitter>, namespace: &str, settings: &Setti
             tokio::time::sleep(CLUSTER_ID_PAUSE).await;
             continue;
         };
-        // Create a new client on each attempt: the files with the credentials may have appeared since the last one.
+        // Create a new client on each attempt, in case credential files have appeared since the previous attempt.
         match client::connect().await {
             Ok(client) => {
                 let (jobs, forever) = (submitter.clone() as Arc<dyn Jobs>, std::future::pending());
@@ -188,12 +189,12 @@ struct JobSubmitter {
     login: bool,
 }
 
-/// A future with the answer to the operator.
+/// The future that the methods of `Jobs` return to the operator.
 type Answer<'s, T> = Pin<Box<dyn Future<Output = Result<T, Refused>> + Send + 's>>;
 
 impl JobSubmitter {
-    /// The submitting user with their current role and rights. Without a session, it does not matter whether the user must
-    /// change their password.
+    /// Looks up the submitting user, with their current role and rights. Ignores a pending password change, because the
+    /// operator does not log in.
     async fn user(&self) -> Result<Principal, Status> {
         if !self.login {
             return Ok(Principal::anonymous());
@@ -220,16 +221,16 @@ impl JobSubmitter {
         Ok(Principal { prefix: user.prefix.as_str().into(), ..Principal::with(&user.name, &user.role, rights) })
     }
 
-    /// The principal that looks up and cancels jobs. Anybody who can edit an object's status can write any job's id
-    /// into it, so this principal reaches only the submitting user's own jobs. It works even after that user was
-    /// deleted, because deleted objects wait until their jobs are cancelled.
+    /// The principal that looks up and cancels jobs. It can access only the submitting user's own jobs, because anybody
+    /// who can edit an object's status can write any job id into it. It does not require the user to exist, because the
+    /// deletion of an object blocks until its job is cancelled.
     fn owner(&self) -> Principal {
         Principal::with(&self.user, "", Rights::these(&[Right::JobsRead, Right::JobsCancel]))
     }
 
     async fn hand_in(&self, key: &str, mut spec: api::JobSpec) -> Result<String, Status> {
-        // An app without a version may resolve to a newer one by now, so return the job that was already submitted with
-        // this key.
+        // If a job was already submitted with this key, return it. Submitting again could produce a different spec,
+        // because an app without a version may resolve to a newer version by then.
         if let Some(job) = self.node.job_of_key(&self.owner(), key).await.map_err(of_api)? {
             return Ok(job);
         }
@@ -243,7 +244,7 @@ impl JobSubmitter {
         Ok(self.node.submit(&who, request).await.map_err(of_api)?.job)
     }
 
-    /// Resolves a pushed app, and appends the job's flags to the app's own.
+    /// Resolves a pushed app's name and version, and appends the job's arguments to those stored with the app.
     async fn pushed(&self, who: &Principal, app: api::App) -> Result<api::App, Status> {
         let (name, version) = app.pushed.split_once('@').unwrap_or((app.pushed.as_str(), "0"));
         let none =
@@ -296,14 +297,14 @@ impl Jobs for JobSubmitter {
     }
 }
 
-/// Maps a status to a reason for the operator, and to whether a retry can succeed.
+/// Converts a gRPC status to the operator's error, which has a reason and says whether a retry can succeed.
 fn refused(status: &Status) -> Refused {
     let (retry, reason) = match status.code() {
         Code::InvalidArgument => (false, "Invalid"),
         Code::NotFound => (false, "NotFound"),
         Code::PermissionDenied | Code::Unauthenticated => (false, "Denied"),
         _ if grpc_status::output_exists(status) => (false, "OutputExists"),
-        // Another job has reserved the output for now.
+        // Another job has reserved the output, and may release it.
         Code::AlreadyExists => (true, "OutputTaken"),
         Code::ResourceExhausted => (true, "LimitReached"),
         Code::FailedPrecondition => (true, "NotPossibleNow"),

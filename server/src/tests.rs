@@ -1,6 +1,6 @@
 //! Tests the transport against a scripted service, over real connections on loopback.
 //!
-//! Above all, the transport must never report a request as unsent that may have been carried out.
+//! The key property: the transport must never report a request as unsent if it may have been carried out.
 
 use std::future::{pending, ready};
 use std::net::SocketAddr;
@@ -27,9 +27,9 @@ use crate::net::wire::Wire;
 const SOON: Duration = Duration::from_secs(100);
 const BRIEF: Duration = Duration::from_millis(300);
 
-/// Answers a call by its content: `refuse` is refused, `unsure` gets an error with unknown outcome, `never` gets no answer,
-/// and anything else is echoed. Reads a stream with a pause after each chunk, whose length in milliseconds is in the first
-/// chunk, and answers with the stream's length.
+/// A fake service. A call's content selects the response: `refuse` is refused, `unsure` fails with an unknown outcome,
+/// `never` gets no response, and anything else is echoed. For a stream, the first chunk is a delay in milliseconds. The
+/// service sleeps that long after each further chunk, and responds with their total length.
 struct ScriptedService;
 
 impl Service for ScriptedService {
@@ -71,13 +71,13 @@ fn peer(address: SocketAddr) -> Peer {
     Peer { id: 1, address: address.to_string() }
 }
 
-/// A transport that retries soon, but does not give up connections when the test's machine is slow.
+/// A transport with short retry delays but long timeouts, so that it does not drop connections on a slow test machine.
 fn transport() -> Transport {
     let connector = Connector::new(Duration::from_millis(100));
     Transport::new(Channels::new(Connector { connect_within: SOON, ping_within: SOON, ..connector }))
 }
 
-/// An address at which nobody listens. While the socket exists, the system does not assign its port to anybody else.
+/// An address that nothing listens on. The returned socket keeps the port reserved, so that no other process gets it.
 fn nobody() -> (Peer, TcpSocket) {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_reuseaddr(true).unwrap();
@@ -103,7 +103,7 @@ async fn messages_up_to_the_largest_are_answered() {
     assert_eq!(transport.stream(&to, chunks(0, 30, 1 << 20), SOON).await, Ok("31457280".into()));
 }
 
-/// The transport's most important promise: it knows whether a request may have been carried out.
+/// The transport's most important guarantee: its errors say whether a request may have been carried out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_unsent_requests_are_reported_as_unsent() {
     let transport = transport();
@@ -171,7 +171,7 @@ async fn a_stream_waits_for_a_slow_receiver_and_fails_if_stalled() {
     let answer = transport.stream(&to, chunks(10, 60, 1 << 20), SOON).await;
     assert_eq!(answer, Ok((60_u64 << 20).to_string().into()));
     assert!(begun.elapsed() >= Duration::from_millis(500));
-    // The bytes in flight are bounded, so that the sender notices a stalled receiver.
+    // Flow control bounds the bytes in flight, so the sender notices a stalled receiver.
     let answer = timeout(SOON, transport.stream(&to, chunks(1_000_000, 60, 1 << 20), BRIEF)).await;
     let answer = answer.expect("the call times out");
     assert!(matches!(&answer, Err(Error::Unknown(why)) if why.contains("accepted no data")), "{answer:?}");

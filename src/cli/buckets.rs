@@ -1,5 +1,5 @@
-//! Reads buckets for `run` and `cat`, and writes them for `run`. `gristmill_server::store` does the work, on the
-//! threads of a runtime that this module starts.
+//! Reads from buckets for `run` and `cat`, and writes to them for `run`. `gristmill_server::store` does the work, on a
+//! runtime that this module starts.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -17,7 +17,8 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use super::output::{Failure, say};
 use super::signals;
 
-/// Threads that download and upload. They also encrypt and decrypt, so one thread would limit fast networks.
+/// Number of threads for downloads and uploads. They also do the TLS work, so a single thread could not saturate a fast
+/// network.
 const THREADS: usize = 2;
 /// [`Readers::memory`] for `cat`, in bytes.
 const MEMORY: u64 = 256 << 20;
@@ -50,7 +51,7 @@ pub(crate) fn output(url: &Path, overwrite: bool, scratch: &Path) -> Result<Outp
     Ok(Output::begin(&text(url)?, overwrite, scratch, runtime()?)?)
 }
 
-/// Reads the table that a job is going to add to.
+/// Reads the table that a job is going to append to.
 pub(crate) fn table(url: &Path) -> Result<Option<Table>, Failure> {
     Ok(Output::table(&text(url)?, runtime()?)?)
 }
@@ -60,7 +61,8 @@ fn find(url: &Path) -> io::Result<Vec<Input>> {
     list(&[url.into()], Hidden::Hadoop, 1, MEMORY).map_err(|e| match e {
         Failure::Engine(Error::Input(input::Error::NoObjects { .. })) => io::ErrorKind::NotFound.into(),
         Failure::Engine(Error::Input(input::Error::Remote { source, .. })) => match source.kind() {
-            // The bucket is missing, not the object.
+            // Here `NotFound` means that the bucket is missing. Change the kind, so that callers do not mistake it for
+            // a missing object.
             io::ErrorKind::NotFound => io::Error::other(source),
             _ => source,
         },

@@ -20,7 +20,7 @@ pub(crate) fn check(mut command: &Command, arguments: &[OsString]) -> Result<(),
             continue;
         };
         if flags.iter().any(|flag| flag.is_allow_hyphen_values_set() && is_named(flag, name)) {
-            // The next word is a value, whatever it looks like.
+            // Skip the flag's value, which may itself begin with a dash.
             words.next();
             continue;
         }
@@ -34,7 +34,7 @@ pub(crate) fn check(mut command: &Command, arguments: &[OsString]) -> Result<(),
     Ok(())
 }
 
-/// Whether a word, without its first dash, is this flag without a value.
+/// Whether `word` (with its first dash removed) is this flag, with no value attached.
 fn is_named(flag: &Arg, word: &str) -> bool {
     match word.strip_prefix('-') {
         Some(long) => flag.get_long() == Some(long) || flag.get_all_aliases().is_some_and(|all| all.contains(&long)),

@@ -118,9 +118,10 @@ pub(crate) struct JobFlags {
     pub(crate) ui: Option<u16>,
 }
 
-/// The value of `--only-new` without a name.
+/// The value of `--only-new` when no input name is given.
 pub(crate) const ALL_INPUTS: &str = "*";
-/// Prefix of the ids of [`AppendFlags`]. Existing apps may have flags of the same names, which take precedence.
+/// Prefix of the ids of [`AppendFlags`]. An existing app may define flags with the same names, and its flags then take
+/// precedence.
 pub(crate) const OF_TABLE: &str = "job.table.";
 
 // The flags with which `run` and `submit` add to a table.
@@ -150,7 +151,7 @@ impl AppendFlags {
 
 /// Upper bound of `--threads`.
 const MAX_THREADS: usize = 1024;
-/// Up to this many threads are started even if there is not enough work for them.
+/// `--threads` up to this value is always honoured, even if there is too little input to keep the threads busy.
 const IDLE_THREADS: usize = 16;
 
 fn threads(text: &str) -> Result<usize, String> {
@@ -238,12 +239,12 @@ impl JobFlags {
         }
     }
 
-    /// Whether messages for people may go to standard error.
+    /// Whether human-readable messages may be printed to standard error.
     pub(crate) fn talks(&self) -> bool {
         !self.quiet && !self.json
     }
 
-    /// Whether the user asked for a plan, a page or a report in JSON.
+    /// Whether the user asked for `--explain`, `--ui` or `--json`.
     #[cfg(feature = "scripts")]
     pub(crate) fn wants_own_report(&self) -> bool {
         #[cfg(feature = "ui")]
@@ -267,7 +268,7 @@ impl JobFlags {
         }
     }
 
-    /// Upper bound of [`JobFlags::threads()`], which needs the inputs, for use before they are listed.
+    /// An upper bound on [`JobFlags::threads()`] that is available before the inputs are listed.
     #[cfg(feature = "objects")]
     pub(crate) fn readers(&self) -> usize {
         self.threads.unwrap_or_else(cpus)
@@ -275,7 +276,8 @@ impl JobFlags {
 
     pub(crate) fn options(&self) -> Options {
         let mut options = Options::default();
-        // With one part, the whole result on standard output is sorted by key. With several, only each part would be.
+        // Default to one part for standard output, so that the whole result is sorted by key. With several parts, each
+        // would be sorted only within itself.
         options.reducers = self.reducers.or(self.folder().is_none().then_some(1));
         options.format = self.input_format;
         options.encoding = self.encoding;

@@ -17,10 +17,11 @@ use super::output::Failure;
 
 const STDIN: &str = "-";
 
-/// Size in bytes from which a note warns that compressed input cannot be split. Smaller input is read quickly anyway.
+/// Total size of compressed inputs, in bytes, from which the user is warned that they cannot be split. Smaller inputs
+/// are read quickly anyway.
 const LARGE: u64 = 64 << 20;
 
-/// The files of a job's inputs, by the names of `--input`.
+/// A job's input files, grouped by the input names given with `--input`.
 pub(crate) type Named = BTreeMap<String, Vec<Input>>;
 
 /// Lists all inputs: the `named` ones if there are any, otherwise those in the flags.
@@ -108,8 +109,8 @@ pub(crate) fn divided(list: &OsStr) -> Vec<OsString> {
     inputs.map(|input| OsStr::from_bytes(input).into()).collect()
 }
 
-/// Refuses an old output that lies below an input folder: it would be read and then changed, so that each run would
-/// differ. An output that is itself named as an input is allowed.
+/// Fails if an existing output folder is inside an input folder. The job would read the output and then change it, so
+/// every run would give a different result. Naming the output explicitly as an input is allowed.
 fn refuse_own_output(specs: &[OsString], inputs: &[Input], output: &Path, verb: &str) -> Result<(), Failure> {
     // The URL of an object in a bucket is already absolute.
     let absolute = |path: &Path| if location::is_bucket(path) { Ok(path.into()) } else { path.canonicalize() };
@@ -121,7 +122,7 @@ fn refuse_own_output(specs: &[OsString], inputs: &[Input], output: &Path, verb: 
     let mut seen: Option<(&Path, bool)> = None;
     for input in inputs.iter().filter(|input| matches!(input.source, Source::File | Source::Remote(_))) {
         let folder = input.path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        // Inputs are sorted, so most have the same folder as the previous input.
+        // Inputs are sorted, so most are in the same folder as the previous one. Reuse the result for that folder.
         let within = match seen {
             Some((last, within)) if last == folder => within,
             _ => lies_within(folder),

@@ -1,5 +1,5 @@
-//! Locations as users name them: paths, URLs of files on this machine, or URLs of buckets. Other URLs are rejected, so
-//! that they are never mistaken for a path, such as a folder named `hdfs:`.
+//! Parses the locations that users give: paths, `file://` URLs and bucket URLs. Other URLs are rejected, so that they
+//! are never mistaken for a path, such as a folder named `hdfs:`.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -13,8 +13,8 @@ pub(crate) fn is_bucket(location: impl AsRef<OsStr>) -> bool {
     cfg!(feature = "objects") && url(location.as_ref().as_bytes()).is_some_and(is_named)
 }
 
-/// Converts a location to a path. The URL of a bucket stays as it is. `otherwise` tells the user what to do instead, in
-/// the error for unsupported URLs.
+/// Converts a location to a path. A bucket URL is returned unchanged. `otherwise` is the advice that ends the error
+/// message for an unsupported URL.
 pub(crate) fn path(location: &OsStr, otherwise: &str) -> Result<OsString, String> {
     let Some((scheme, rest)) = url(location.as_bytes()) else { return Ok(location.into()) };
     if is_bucket(location) {

@@ -1,8 +1,8 @@
 //! The command line: parses the arguments, runs a command and returns its exit code.
 //!
-//! `commands` implements the commands, `client` calls a cluster for them, and `output` prints for them. The files here
-//! parse arguments: `tree` assembles the clap commands, and `flags` and `inputs` handle the arguments that all jobs
-//! share. All data processing is in the engine.
+//! `commands` implements the commands, `client` makes their calls to a cluster, and `output` prints their results and
+//! errors. The files here parse arguments: `tree` assembles the clap commands, and `flags` and `inputs` handle the
+//! arguments that all jobs share. All data processing is in the engine.
 
 #[cfg(feature = "objects")]
 mod buckets;
@@ -57,7 +57,8 @@ fn program() -> String {
     called().filter(|name| !is_hadoop(name)).unwrap_or_else(|| env!("CARGO_PKG_NAME").into())
 }
 
-/// The program's name and arguments. If a link named after a Hadoop program started it, adds the command `hadoop`.
+/// The program's name and arguments. If the program was started through a link named after a Hadoop tool, such as
+/// `hdfs`, inserts the subcommand `hadoop`.
 fn arguments() -> Vec<OsString> {
     let mut arguments: Vec<OsString> = std::env::args_os().collect();
     if called().is_some_and(|name| is_hadoop(&name)) {

@@ -7,14 +7,15 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGXFSZ};
 use signal_hook::flag;
 
-/// Set when the job is to stop.
+/// Set to ask the job to stop.
 pub(crate) static STOP: AtomicBool = AtomicBool::new(false);
-/// Set by the first signal. Separate from `STOP`, which has other causes too: a first signal after one of them must not
-/// be treated as the second.
+/// Set by the first signal. `STOP` cannot be used for this, because other events set it too, and the first signal after
+/// such an event would then be mistaken for the second.
 static SIGNALLED: AtomicBool = AtomicBool::new(false);
 /// The signal that set `STOP`.
 static SIGNAL: AtomicUsize = AtomicUsize::new(0);
-/// Set by SIGXFSZ. With a handler, a file at its size limit causes a write error and does not end the process.
+/// Set by SIGXFSZ. The handler exists so that exceeding the file size limit causes a write error instead of killing the
+/// process.
 static FILE_LIMIT: AtomicBool = AtomicBool::new(false);
 
 /// Starts to record signals. Later calls have no effect.

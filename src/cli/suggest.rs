@@ -21,7 +21,7 @@ const CODE: [(&str, &str); 2] = [(".py", "python"), (".wasm", "wasm")];
 pub(super) fn of_arguments(command: &Command, apps: &[Entry], arguments: &[OsString], e: clap::Error) -> Failure {
     let program = command.get_name();
     let word = |n: usize| arguments.get(n).and_then(|word| word.to_str()).unwrap_or_default();
-    // Clap gives a single argument to DEST, and then asks for the source.
+    // If only one path is given, clap assigns it to DEST and reports the source as missing, which is confusing.
     if e.kind() == ErrorKind::MissingRequiredArgument && word(1) == "data" && ["put", "get", "fetch"].contains(&word(2))
     {
         let typed = format!("data {}", word(2));
@@ -54,8 +54,8 @@ pub(super) fn of_arguments(command: &Command, apps: &[Entry], arguments: &[OsStr
     }
 }
 
-/// Adds advice if a missing input is the last argument and follows another input. In Hadoop, that argument is the
-/// output.
+/// Suggests `-o` if the last argument is a missing input that follows an existing one. The user probably meant it as
+/// the output, as in Hadoop.
 pub(super) fn of_run(arguments: &[OsString], failure: Failure) -> Failure {
     match (&failure, arguments) {
         (Failure::Engine(Error::Input(input::Error::Missing { path })), [.., before, last])

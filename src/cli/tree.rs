@@ -1,7 +1,7 @@
 //! The tree of commands, in which every app is a subcommand of `run`.
 //!
-//! An app's own flags come first. If it uses the short name of a common flag, the common flag keeps only its long name.
-//! An app that uses the long name is refused, since the flag would have two meanings.
+//! An app's own flags take precedence. If an app uses the short name of a common flag, the common flag keeps only its
+//! long name. An app that uses a common flag's long name is rejected, since the flag would have two meanings.
 
 use std::ffi::OsString;
 
@@ -15,8 +15,8 @@ use super::commands::{cat, completions, man};
 use super::flags::JobFlags;
 use super::output::{Failure, failure};
 
-/// The commands that these arguments need. A job gets only the command of its app, because building the whole tree
-/// takes milliseconds.
+/// Builds only as much of the command tree as these arguments need. For `run APP` and `submit APP` that is the command
+/// of one app, because building the whole tree takes milliseconds.
 pub(crate) fn for_arguments(
     program: &str,
     apps: &[Entry],
@@ -34,8 +34,8 @@ pub(crate) fn for_arguments(
     Ok(root(program, apps).subcommand(job))
 }
 
-/// The tree of commands for a program of this name. `here` has the apps that `run` offers. The examples in the help use
-/// an app of `apps`.
+/// Builds the whole command tree for the program named `program`. `here` lists the apps that `run` offers. The examples
+/// in the help use the first of `apps`.
 pub(crate) fn command(program: &str, apps: &[Entry], here: &[Entry]) -> Result<Command, Failure> {
     let list =
         Command::new("apps").about("List the apps that run offers").after_help(format!("Example:\n  {program} apps"));
@@ -98,7 +98,7 @@ fn app(program: &str, entry: &Entry) -> Result<Command, Failure> {
     let ours = JobFlags::augment_args(Command::new("ours"));
     #[cfg(feature = "cluster")]
     let ours = ours.arg(super::commands::cluster::context_flag());
-    // An app's own `--then` flag replaces ours.
+    // If the app defines its own `--then` flag, do not add the common one.
     let has_then = entry.command().get_arguments().any(|theirs| theirs.get_long() == Some("then"));
     let command = beside(entry, if has_then { ours } else { ours.arg(then::flag()) })?;
     Ok(command.after_help(format!("Example:\n  {program} run {} {}", entry.name(), entry.example())))
@@ -112,7 +112,7 @@ pub(crate) fn beside(entry: &Entry, mut ours: Command) -> Result<Command, Failur
         };
         let later = ours.get_arguments().find(same).filter(|o| o.get_id().as_str().starts_with(super::flags::OF_TABLE));
         if let Some((id, long)) = later.and_then(|o| Some((o.get_id().clone(), o.get_long()?.to_string()))) {
-            // The app keeps its flag, and ours becomes `--table-append`.
+            // The app keeps its flag, and the common table flag gets a prefix: `--append` becomes `--table-append`.
             ours = ours.mut_arg(id, |arg| arg.long(format!("table-{long}")));
         }
         if let Some(taken) = ours.get_arguments().find(same) {
@@ -128,7 +128,7 @@ pub(crate) fn beside(entry: &Entry, mut ours: Command) -> Result<Command, Failur
             ours = ours.mut_arg(id, |arg| arg.short(None));
         }
     }
-    // If a flag is given twice, the last one wins, as scripts and aliases expect. `repeated` finds it.
+    // If a flag is given twice, the last value wins, as scripts and aliases expect. `repeated` detects such flags.
     Ok(entry.command().args(ours.get_arguments().cloned()).args_override_self(true))
 }
 

@@ -1,8 +1,8 @@
 //! The access token that a client sends with every call, and its renewal while the client exists.
 //!
-//! A saved login is the token in GRISTMILL_TOKEN, or in the file that GRISTMILL_TOKEN_FILE names, which is read again
-//! every 30 s. Otherwise it is the session that the command `login` stored for the cluster. Calls may also be sent without
-//! a token: if the cluster requires one, its error says how to get it.
+//! A client with a saved login takes its token from GRISTMILL_TOKEN, else from the file named by GRISTMILL_TOKEN_FILE
+//! (reread every 30 s), else from the session that the `login` command stored for the cluster. Calls may also be sent
+//! without a token: if the cluster requires one, its error says how to get it.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -105,7 +105,7 @@ impl Client {
             let mut source = Source::Saved { store, address, user };
             (source.token(&self.refresher(), MIN_VALIDITY).await?, Some(source))
         } else {
-            // Without a home directory there are no stored credentials.
+            // If there is no home directory, and so no credentials file, continue without a token.
             (None, None)
         };
         let Some(token) = token else { return Ok(self) };
@@ -128,7 +128,8 @@ impl Client {
 pub(super) enum Source {
     /// A file with a token. Kubernetes replaces a token that is projected into a pod before it expires.
     File(PathBuf),
-    /// A session of this user in the credentials file, which other processes share. A login as another user ends it.
+    /// A session of `user` in the credentials file, which is shared with other processes. Renewal stops if a login as
+    /// another user replaces the entry.
     Saved { store: Store, address: String, user: String },
     /// A session that only this client has.
     Memory(Entry),
@@ -142,7 +143,8 @@ impl Source {
             Self::Saved { store, address, user } => match store.get(address)?.filter(|entry| entry.user == *user) {
                 Some(entry) if !entry.holds(least) => {
                     let held = store.lock().await?;
-                    // Another process may have refreshed the session before this one got the lock.
+                    // Read the entry again: another process may have refreshed the session while this one waited for
+                    // the lock.
                     let Some(entry) = store.get(address)?.filter(|entry| entry.user == *user) else { return Ok(None) };
                     let renewed = refresher.renewed(&entry, least).await;
                     if renewed.as_ref().is_none_or(|renewed| renewed.refresh_token != entry.refresh_token) {
@@ -165,7 +167,7 @@ impl Source {
                 Ok(Some(token)) => drop(bearer.show(&token)),
                 // The session has ended, or its user was removed.
                 Ok(None) => return,
-                // The last token may still be valid, and the file may be readable at the next check.
+                // Keep the current token, which may still be valid, and try again at the next check.
                 Err(_) => {}
             }
         }
@@ -191,7 +193,7 @@ impl Refresher {
                 Ok(Ok(answer)) => return Some(Entry::of(answer.into_inner())),
                 Ok(Err(status)) if status.code() == Code::Unauthenticated => return None,
                 Ok(Err(status)) if passes(&status) && begun.elapsed() < PATIENCE => tokio::time::sleep(AGAIN).await,
-                // The client's own call will fail for the same reason and report it.
+                // Give up silently: the client's next call will fail for the same reason and report the error.
                 _ => break,
             }
         }

@@ -25,7 +25,8 @@ const VARIABLE: &str = "GRISTMILL_CREDENTIALS";
 const LOCKED_WITHIN: Duration = Duration::from_secs(60);
 /// Pause between two attempts to take the lock.
 const LOCK_EVERY: Duration = Duration::from_millis(20);
-/// Upper bound on the remaining validity of an access token, because the cluster's clock may be ahead.
+/// Upper bound on the assumed remaining lifetime of an access token. If the cluster's clock is ahead of the local one,
+/// the reported expiry time is too late.
 const LONGEST: Duration = Duration::from_secs(30 * 60);
 
 /// A user's session with a cluster. Its tokens are zeroed when it is dropped. It has no `Debug`, so that they are never
@@ -144,7 +145,7 @@ impl Store {
 
     fn load(&self) -> Result<SavedCredentials, Error> {
         let Some(text) = read_secret(&self.path)? else { return Ok(SavedCredentials::default()) };
-        // Report only the place of the error: serde's message may quote a token.
+        // Report only the position of the error: serde's message may quote a token.
         let at = |e: serde_json::Error| format!("line {}, column {}", e.line(), e.column());
         let path = self.path.display();
         let wrong = |e| Error::settings(format!("{path} is invalid at {}; remove it and log in again", at(e)));

@@ -26,7 +26,8 @@ const PAGE_SIZE: u32 = 1000;
 const QUEUED_PIECES: usize = 4;
 
 impl Client {
-    /// All files that a name, a folder or a glob selects, in the order of their names. The answer holds all pages.
+    /// Lists all files that match a name, a folder or a glob, sorted by name. Fetches all pages and merges them into
+    /// one response.
     pub async fn list(&self, pattern: &str) -> Result<api::ListDataResponse, Error> {
         let (mut data, mut all) = (DataClient::new(self.clone()), api::ListDataResponse::default());
         let mut request = api::ListDataRequest { pattern: pattern.into(), page_size: PAGE_SIZE, ..Default::default() };
@@ -56,7 +57,7 @@ impl Client {
         self.upload(name, true, Box::new(content), format!("the content for {name}").as_ref()).await
     }
 
-    /// Uploads the bytes of `reader` as one file. Error messages name the reader `shown`.
+    /// Uploads the bytes of `reader` as one file. `shown` is the name that error messages use for the reader.
     pub(crate) async fn upload(
         &self,
         name: &str,
@@ -67,7 +68,8 @@ impl Client {
         let ((send, messages), (report, mut outcome)) = (mpsc::channel(QUEUED_PIECES), oneshot::channel());
         let begin = api::PutBegin { name: name.into(), overwrite };
         let unreadable = |e| Error::file("read", shown, e);
-        // Reading may block forever, so nothing waits for this thread. It reports its error before it ends the stream.
+        // The thread is never joined, because a read may block forever. It sends its error before it closes the stream,
+        // so the error is available when the call returns.
         let reading = move || drop(report.send(read(reader, begin, &send)));
         std::thread::Builder::new().spawn(reading).map_err(unreadable)?;
         let stored = DataClient::new(self.clone()).put(ReceiverStream::new(messages)).await;
@@ -85,7 +87,7 @@ impl Client {
     }
 
     /// Begins to download the output of a completed job: its parts in order, as stored. Compressed parts can be
-    /// decompressed as one stream. Parts in Parquet are files of their own: use [`Client::result_part`].
+    /// decompressed as one stream. Parquet parts cannot be concatenated: download each with [`Client::result_part`].
     pub async fn result(&self, job: &str) -> Result<Download, Error> {
         self.parts(job, None).await
     }

@@ -1,4 +1,4 @@
-//! The error of the client: a kind for programs, and one line for people.
+//! The client's error type. It has a kind that programs can match on, and a one-line message for people.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use tonic::{Code, Status};
 
 use super::api;
 
-/// Why the client failed. Its text is one line, with the next step if one is known.
+/// An error of the client. It displays as one line, which includes advice on what to do if there is any.
 #[derive(Debug)]
 pub struct Error {
     pub(super) kind: ErrorKind,
@@ -57,7 +57,7 @@ pub enum ErrorKind {
     JobCancelled,
 }
 
-/// The details of an error, from which the command line makes its own messages.
+/// The details of an error. The command line uses them to build its own messages.
 #[derive(Debug)]
 pub(crate) enum Cause {
     Text(String),
@@ -147,8 +147,8 @@ fn why_it_ended(job: &api::JobStatus) -> String {
         return format!("the job ended in state '{state}'");
     };
     let has_code = job.spec.as_ref().and_then(|spec| spec.app.as_ref()).is_some_and(|app| !app.files.is_empty());
-    // Adjust the masters' advice here. It is part of the replicated state, so its text cannot be changed on the
-    // masters.
+    // A retry would run the job's old code, so advise resubmitting instead. The text is replaced here because on the
+    // masters it is part of the replicated state and cannot change.
     let next_step = match has_code {
         true => next_step.replacen("retry the job", "submit it again (a retry runs the old code)", 1),
         false => next_step.clone(),

@@ -17,11 +17,12 @@ use super::{Client, Error, ErrorKind, WITHIN, api, request};
 
 /// Text of the error for an app that no worker offers.
 const NOBODY: &str = "no worker offers";
-/// Minimum time for which this error is retried, because a worker that offers the app may be starting.
+/// Minimum time for which a submission is retried after the `NOBODY` error, because a worker that offers the app may be
+/// starting.
 const UNOFFERED: Duration = Duration::from_secs(5);
 /// Pause between two attempts to submit.
 const SUBMIT_PAUSE: Duration = Duration::from_millis(200);
-/// Attempts in a row to reconnect while a job is watched.
+/// Maximum number of consecutive attempts to reconnect while watching a job.
 const RECONNECTS: u32 = 60;
 /// Pause between these attempts.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
@@ -39,10 +40,10 @@ impl Client {
         Ok(self.submit_with_key(&key(), spec).await?.job)
     }
 
-    /// Rejects a job that needs a later release of the masters. They would ignore its new fields, and run a different
-    /// job.
+    /// Rejects a job that needs a higher feature level than the cluster has. Older masters would ignore the fields that
+    /// they do not know, and so run a different job than requested.
     async fn check_level(&self, needed: u32) -> Result<(), Error> {
-        // Masters of every release know the fields up to `TEAMS_LEVEL`, and validate them themselves.
+        // No check is needed up to `TEAMS_LEVEL`: masters of every release know those fields and validate them.
         if needed <= self.level.load(Relaxed).max(TEAMS_LEVEL) {
             return Ok(());
         }
@@ -86,7 +87,8 @@ impl Client {
                     return Err(Error::new(ErrorKind::NoWorker, why));
                 }
                 _ if begun.elapsed() >= WITHIN + self.wait => {
-                    // The error kind must be true of all attempts, not only of the last one.
+                    // Report the outcome of all attempts, not only of the last one: an earlier attempt may have created
+                    // the job.
                     if may_exist {
                         error.kind = ErrorKind::Unknown;
                     } else if error.kind == ErrorKind::Unreachable {
@@ -115,15 +117,16 @@ impl Client {
         self.watch(job).wait().await
     }
 
-    /// Cancels a job, and returns its status. Fails with [`State`](ErrorKind::State) if the job has completed or failed,
-    /// or if its output is already decided.
+    /// Cancels a job, and returns its status. Fails with [`State`](ErrorKind::State) if the job has completed or
+    /// failed, or if the master has already decided to commit its output.
     pub async fn cancel(&self, job: &str) -> Result<JobStatus, Error> {
         let cancel = api::CancelJobRequest { job: job.into(), reason: String::new() };
         self.answered(JobsClient::new(self.clone()).cancel(request(cancel))).await
     }
 }
 
-/// The statuses of a job, up to its end. If its master fails, the watch reconnects, up to 60 times in a row.
+/// A stream of a job's status updates, which ends when the job does. If the master fails, the watch reconnects, up to
+/// 60 times in a row.
 #[derive(Debug)]
 pub struct Watch {
     jobs: JobsClient<Client>,

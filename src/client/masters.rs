@@ -1,8 +1,9 @@
-//! The masters that each cluster listed when it was last reached. The list lets a context fail over from the master
-//! that it names, and lets a login be used at every master.
+//! Caches the list of masters that each cluster reported when it was last reached. With the list, a context can fail
+//! over to masters that it does not name, and a login made at one master can be used at the others.
 //!
 //! The file is JSON: masters.json beside the credentials, with one list for each address that the user named. It is a
-//! cache: commands work without it. Each list controls only where the login stored for its own address may be sent.
+//! cache: commands work without it. A list affects only the login stored under the same address, so one cluster cannot
+//! redirect the token of another.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -53,7 +54,8 @@ fn keep(store: &Store, address: &str, members: Members) -> io::Result<()> {
     store.replace_beside(FILE, &all)
 }
 
-/// The address under which the login for a cluster is stored: its own, or that of another master of the same cluster.
+/// Returns the key of this cluster's login in the credentials file: `address` itself, or the address of another master
+/// of the same cluster.
 pub(crate) async fn login_address(store: &Store, address: &str, client: &Client) -> Result<String, Error> {
     if store.get(address)?.is_some() {
         return Ok(address.into());

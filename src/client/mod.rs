@@ -20,13 +20,13 @@
 //! }
 //! ```
 //!
-//! The client needs a runtime of Tokio with timers and I/O, and works only as long as the runtime that connected it. It
-//! neither prints nor prompts. Decide by [`Error::kind`]; messages are for people, and name the flags and commands of
-//! `gristmill`.
+//! The client needs a Tokio runtime with timers and I/O enabled, and works only while the runtime in which it connected
+//! is alive. It neither prints nor prompts. Match on [`Error::kind`] to handle errors: the messages are meant for
+//! people, and mention flags and commands of `gristmill`.
 //!
 //! # When a master fails
 //!
-//! The client fails over to another of its masters, and waits for an election as long as [`Options::wait`] allows.
+//! The client fails over to another master, and waits for a leader to be elected for up to [`Options::wait`].
 //!
 //! | call | is repeated |
 //! |---|---|
@@ -86,7 +86,8 @@ pub struct Client {
     pub(crate) bearer: bearer::Bearer,
     /// How long to wait for a cluster that is starting, or electing a leader.
     wait: Duration,
-    /// The highest feature level that the cluster has reported; 0 before the first report. A level never falls.
+    /// The highest feature level that the cluster has reported; 0 before the first report. It can be cached because a
+    /// cluster's level never decreases.
     level: Arc<AtomicU32>,
 }
 

@@ -20,13 +20,13 @@ const HERE: &str = "127.0.0.1:7070";
 const MASTER: &str = "GRISTMILL_MASTER";
 /// Environment variable with the name of a context.
 const CONTEXT: &str = "GRISTMILL_CONTEXT";
-/// Election timeout from which the connector derives its pauses and pings.
+/// Election timeout from which the connector derives its retry delays and ping intervals.
 const ELECTION: Duration = Duration::from_secs(4);
 /// Time limit for opening a connection.
 const CONNECT_WITHIN: Duration = Duration::from_secs(3);
 /// What to do if nothing listens at the cluster's address.
 const ADVICE: &str = "start a cluster with `gristmill serve`, or name yours with --at ADDRESS";
-/// Default and maximum of the seconds to wait for a cluster that is starting.
+/// Default and maximum time to wait for a cluster that is starting, in seconds.
 pub(crate) const WAIT_SECONDS: (u64, u64) = (5, 3600);
 
 /// The settings of a [`Client`].
@@ -106,7 +106,7 @@ impl Options {
         Self { wait: wait.min(Duration::from_secs(WAIT_SECONDS.1)), ..self }
     }
 
-    /// Sets a function that gets a message when the search for a master takes long, or finds no leader.
+    /// Sets a callback that receives a message when the search for a master takes a long time or finds no leader.
     pub fn on_wait(self, report: fn(&str)) -> Self {
         Self { report, ..self }
     }

@@ -28,7 +28,8 @@ const READS: [&str; 19] = [
     "Apps", "Audit", "Backups", "Get", "GetFile", "History", "Jwks", "Keys", "List", "Logs", "Missing", "Policy",
     "Result", "Roles", "Sessions", "Status", "Watch", "WhoAmI", "Workers",
 ];
-/// Names of the calls that are sent once: uploads, and submissions, which `submit` repeats under their key.
+/// Names of the calls that are never retried here: uploads, and submissions, which `submit` retries itself with the
+/// same key.
 const ONCE: [&str; 3] = ["Put", "PutFile", "Submit"];
 
 /// Whether to repeat a call of this name that failed with this status.

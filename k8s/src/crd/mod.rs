@@ -154,7 +154,7 @@ pub enum Compress {
     Zstd,
 }
 
-/// The only phase that a map-only or reduce-only job runs.
+/// Which phase to run, for a map-only or reduce-only job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum SinglePhase {
@@ -199,7 +199,8 @@ pub struct MapReduceJobStatus {
 /// Summary of a job's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
-    /// The job is not submitted, no task has started yet, or no task runs and no worker is available.
+    /// The job is waiting: it has not been submitted, none of its tasks has started yet, or no task is running and no
+    /// worker is available.
     Pending,
     /// The job is not submitted until `spec.suspend` is false.
     Suspended,
@@ -220,7 +221,7 @@ impl Phase {
     }
 }
 
-/// Numbers of a phase's tasks, by state.
+/// Task counts of the map or reduce phase, by state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Tasks {

@@ -1,5 +1,5 @@
-//! The definition matches the Rust types and the masters' bounds. `tests/api_server/definition.rs` tests its validation
-//! rules on a real API server.
+//! Tests that the CustomResourceDefinition matches the Rust types and the masters' bounds.
+//! `tests/api_server/definition.rs` tests its validation rules on a real API server.
 
 use std::collections::BTreeSet;
 
@@ -107,7 +107,8 @@ fn objects_have_their_api_version_and_kind() {
 
 #[test]
 fn no_field_is_nullable_or_defaulted() {
-    // Validation rules would have to handle fields that are null or that the server defaults.
+    // Fields must not be nullable or have server-side defaults, because every validation rule would have to handle
+    // those cases.
     let schema = schema();
     let spec = &schema["properties"]["spec"];
     for (field, schema) in spec["properties"].as_object().unwrap() {

@@ -19,8 +19,8 @@ pub(super) fn secrets_of<'p>(pods: impl Iterator<Item = &'p PodSpec>) -> BTreeSe
     volumes.filter_map(|volume| volume.secret.as_ref()?.secret_name.clone()).collect()
 }
 
-/// When the certificates under a key of a Secret expire. A node needs its whole chain, so the earliest expiry applies.
-/// It needs only one valid authority, so for `ca.crt` the latest applies.
+/// Expiry time of the certificates that `secret` stores under `key`. For a chain this is the earliest expiry, because a
+/// node needs every certificate in it. For `ca.crt` it is the latest, because one valid CA is enough.
 fn end(secret: &Secret, key: &str) -> Option<Timestamp> {
     let all = Pem::iter_from_buffer(&secret.data.as_ref()?.get(key)?.0).map_while(Result::ok);
     let ends =

@@ -1,9 +1,10 @@
 //! Diagnoses an installation: reports each problem, each check that could not be made, and the next step. Changes
 //! nothing.
 //!
-//! This file fetches every object once; `judge` turns them into findings, without I/O. The doctor may run with few
-//! rights, such as a master's, so a forbidden read is a warning and not a failure. It does not check the state of the
-//! Gristmill cluster, which `gristmill status` shows, or anything that would require starting pods.
+//! This file fetches every object once, and `judge` turns the objects into findings without I/O. The doctor may run
+//! with few rights, for example as the masters' service account, so a forbidden read is a warning and not a failure.
+//! The doctor does not check the state of the Gristmill cluster (see `gristmill status`), or anything that would
+//! require starting pods.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -49,7 +50,7 @@ const PORT: u16 = 7070;
 pub struct Options {
     /// Namespace of the installation.
     pub namespace: String,
-    /// Name of the installation, which is also that of its StatefulSet.
+    /// Name of the installation and of its StatefulSet.
     pub name: String,
     /// Whether the doctor runs in a pod of the cluster. If so, it also checks DNS.
     pub in_pod: bool,
@@ -118,8 +119,8 @@ impl<T> Lookup<T> {
         }
     }
 
-    /// Returns the object, or a finding: `missing()` for status 404, otherwise a warning that the state of `what` is
-    /// unknown.
+    /// Returns the object if it was found. Otherwise returns a finding: `missing()` for status 404, or a warning that
+    /// `what` could not be read.
     fn or_tell(self, check: &'static str, what: &str, missing: impl FnOnce() -> Finding) -> Result<T, Finding> {
         match self {
             Self::Found(found) => Ok(found),
@@ -179,7 +180,7 @@ struct Reader<'o> {
     options: &'o Options,
 }
 
-/// Namespaced kinds.
+/// A namespaced Kubernetes resource that can be deserialized.
 trait Namespaced:
     kube::Resource<DynamicType = (), Scope = kube::core::NamespaceResourceScope>
     + Clone
@@ -235,8 +236,8 @@ impl Reader<'_> {
         Some(judge::clock(date, before, after))
     }
 
-    /// Checks each right that masters need: for their service account or, if this user may not check the rights of others, for the user
-    /// itself.
+    /// Checks whether the masters' service account has each right that masters need. If the current user may not review
+    /// other accounts, checks the current user's rights instead.
     async fn rights(&self, needs: judge::Needs) -> judge::Rights {
         let needed = rights::of_masters().into_iter().filter(|right| needs.has(right)).collect::<Vec<_>>();
         let mut rights = judge::Rights { own: false, account: needs.account, all: Vec::new() };
@@ -293,8 +294,8 @@ impl Reader<'_> {
 
     async fn definition(&self) -> Finding {
         let found: Lookup<CustomResourceDefinition> = self.one_of_all("mapreducejobs.gristmill.dev").await;
-        // A user without the right to read definitions may still be able to list the objects, which proves that the API server
-        // serves them.
+        // A user who may not read the CRD may still be able to list MapReduceJobs. A successful list proves that the
+        // CRD is installed.
         let served = match found {
             Lookup::Found(_) | Lookup::Missing => None,
             Lookup::Forbidden | Lookup::Unknown(_) => {
@@ -357,7 +358,7 @@ async fn ask<T>(question: impl Future<Output = Result<T, kube::Error>>) -> Looku
 
 /// Whether the API server is at least Kubernetes 1.32; `None` if its version cannot be parsed.
 fn is_enough(version: &Info) -> Option<bool> {
-    // Some vendors append a sign to the minor version, as in "31+".
+    // Some vendors append a `+` to the minor version, as in "31+".
     let number = |text: &str| text.trim_end_matches(|c: char| !c.is_ascii_digit()).parse::<u32>().ok();
     Some((number(&version.major)?, number(&version.minor)?) >= (1, 32))
 }

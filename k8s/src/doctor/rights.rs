@@ -1,10 +1,10 @@
-//! The rights that masters need, read from their Role in the embedded manifests, which are the rendered chart.
+//! The rights that masters need. They are read from the masters' Role in the embedded rendering of the Helm chart.
 
 use serde_json::Value;
 
 use crate::manifests::EMBEDDED;
 
-/// One verb on one resource.
+/// Permission to use one RBAC verb on one resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Right {
     pub(super) verb: String,

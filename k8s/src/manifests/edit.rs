@@ -1,18 +1,18 @@
-//! Applies each choice to the rendered manifests. The chart (`k8s/deploy/chart`) makes the same changes from its
-//! values.
+//! Applies the user's `Choices` to the rendered manifests. The Helm chart (`k8s/deploy/chart`) makes the same changes
+//! for the corresponding values.
 
 use super::node::Node;
 use super::{Choices, Error, document, print};
 
-/// Name of the installation in the rendering.
+/// Name of the installation in the embedded manifests.
 const NAME: &str = "gristmill";
-/// Number of masters in the rendering.
+/// Number of masters in the embedded manifests.
 const MASTERS: u32 = 3;
-/// The argument for the rendering's default store.
+/// The argument that selects the default store in the embedded manifests.
 const FOLDER: &str = "--store=/srv/gristmill";
 /// Name of the default store's volume in pods.
 const VOLUME: &str = "store";
-/// Path in the ConfigMap of pools to the file of the only pool.
+/// YAML path to the default pool's file within the ConfigMap of pools. There is no other pool.
 const POOL: [&str; 2] = ["data", "default.yaml"];
 /// With a remote store, workers cache their input. 4 GiB fits in their scratch volume.
 const CACHE: &str = "--input-cache=4GiB";
@@ -48,7 +48,7 @@ fn set_namespace(all: &mut [Node], namespace: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Sets the number of masters, and lists their addresses in their namespace.
+/// Sets the number of masters, and rewrites the list of peer addresses for that number and the namespace.
 fn set_masters(all: &mut [Node], masters: Option<u32>) -> Result<(), Error> {
     let set = find(all, "StatefulSet", NAME)?;
     let namespace = at(set, &["metadata", "namespace"])?.text().unwrap_or_default().to_string();
@@ -121,14 +121,14 @@ fn list<'n>(node: &'n mut Node, path: &[&str]) -> Result<&'n mut Vec<Node>, Erro
     at(node, path)?.list_mut().ok_or_else(|| Error::Rendering(format!("list {}", path.join("."))))
 }
 
-/// The argument with this prefix in a pod's first container.
+/// Finds the argument that begins with `start` in a pod's first container.
 fn argument<'n>(node: &'n mut Node, pod: &[&str], start: &str) -> Result<&'n mut Node, Error> {
     let path: Vec<&str> = pod.iter().copied().chain(["containers", "0", "args"]).collect();
     let found = list(node, &path)?.iter_mut().find(|one| one.text().is_some_and(|text| text.starts_with(start)));
     found.ok_or_else(|| Error::Rendering(format!("argument {start}")))
 }
 
-/// Replaces a string. Fails if there is none at the path.
+/// Replaces the string at `path`. Fails if the value is missing or is not a string.
 fn put_text(node: &mut Node, path: &[&str], text: &str) -> Result<(), Error> {
     let place = at(node, path)?;
     place.text().ok_or_else(|| Error::Rendering(format!("text {}", path.join("."))))?;

@@ -1,9 +1,9 @@
-//! Manifests for an installation without Helm: the chart's default rendering, embedded in the program and edited by the
-//! user's choices. `k8s/deploy/check` creates the rendering (`deploy/manifests.yaml`).
+//! Manifests for an installation without Helm. The program embeds the Helm chart as rendered with default values, and
+//! edits it according to the user's `Choices`. `k8s/deploy/check` generates the embedded file, `deploy/manifests.yaml`.
 //!
-//! Documents are edited as parsed YAML, so comments are lost. A choice whose field is missing in the rendering is an
-//! error. There is no choice for an object store's credentials: nodes use their service accounts (NAME-master and
-//! NAME-worker), or variables that the user adds to the containers.
+//! Documents are edited as parsed YAML, so comments are lost. It is an error if a field to be edited is missing.
+//! Credentials for an object store cannot be set here: nodes use their service accounts (NAME-master and NAME-worker),
+//! or environment variables that the user adds to the containers.
 
 use crate::crd;
 
@@ -31,7 +31,7 @@ pub struct Choices {
     pub store: Option<String>,
 }
 
-/// Why no manifests were rendered.
+/// Why the manifests could not be rendered.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The number of masters is not 1, 3 or 5.
@@ -48,7 +48,7 @@ pub enum Error {
         "pods cannot use the store '{0}': choose s3://BUCKET, az://CONTAINER or gs://BUCKET, or leave it out for a volume"
     )]
     Store(String),
-    /// The embedded manifests lack a field that a choice changes.
+    /// The embedded manifests lack a field that has to be edited.
     #[error("the manifests in this program lack {0}; report this as a bug")]
     Rendering(String),
     /// The embedded manifests are not valid YAML.
@@ -59,7 +59,7 @@ pub enum Error {
 /// Renders all manifests as one text for `kubectl apply -f -`, the CustomResourceDefinition first. Deterministic.
 ///
 /// # Errors
-/// A choice is invalid.
+/// A field of `choices` is invalid.
 pub fn render(choices: &Choices) -> Result<String, Error> {
     check(choices)?;
     let mut all = documents(EMBEDDED)?;

@@ -88,7 +88,7 @@ fn the_namespace_is_replaced_everywhere() {
             assert_eq!(subject["namespace"], "batch");
         }
     }
-    // With the namespace set back, everything equals the default: no other field depended on it.
+    // Changing the namespace back must give the default manifests, which shows that no other field changed.
     let mut back = all;
     for one in &mut back[1..] {
         let field = if one["kind"] == "Namespace" { "name" } else { "namespace" };

@@ -7,7 +7,7 @@ use crate::crd::{MapReduceJobSpec, MapReduceJobStatus, Phase};
 /// The next step for an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Do nothing: a master of a later term is responsible.
+    /// Do nothing: a leader with a higher Raft term has written the status, and is responsible for the object.
     Leave,
     /// Do nothing: the job has ended. Contains the time at which the object is to be deleted, if it has a TTL.
     Rest(Option<Timestamp>),
@@ -21,7 +21,7 @@ pub(super) enum Step {
     Follow(String),
 }
 
-/// Decides for an object that is not being deleted.
+/// Chooses the next step for an object that is not being deleted.
 pub(super) fn next(spec: &MapReduceJobSpec, status: &MapReduceJobStatus, term: i64, now: Timestamp) -> Step {
     if status.term > term {
         return Step::Leave;

@@ -1,10 +1,10 @@
 //! The operator of MapReduceJobs, which runs on the leading master: it submits a job for each object, reports its progress
 //! in the object's status, and cancels it when the object is deleted.
 //!
-//! It is level-triggered: each reconciliation compares spec, status and job, and takes the one missing step (`decide`).
-//! Another master can take over at any point, because the object's status is the operator's only persistent state. The
-//! term in the status fences earlier leaders. The implementation of [`Jobs`] makes the calls to the cluster, and
-//! chooses the user that jobs are submitted as.
+//! The operator is level-triggered: each reconciliation compares the spec, the status and the job, and performs the
+//! next step that `decide` chooses. Another master can take over at any point, because the object's status is the
+//! operator's only persistent state. The status records the leader's Raft term, which fences off earlier leaders. The
+//! implementation of [`Jobs`] calls the cluster, and chooses the user that jobs are submitted as.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -36,7 +36,7 @@ mod status;
 use decide::Step;
 use status::LinkedJob;
 
-/// Finalizer that keeps a deleted object until its job is cancelled.
+/// Finalizer that delays the deletion of an object until its job is cancelled.
 pub const FINALIZER: &str = "gristmill.dev/cancel";
 /// Field manager for server-side apply, and reporting controller of events.
 pub const FIELD_MANAGER: &str = "gristmill-operator";
@@ -47,22 +47,23 @@ const MAX_CONCURRENT: u16 = 16;
 const WITHIN: Duration = Duration::from_secs(30);
 /// First delay after a failed reconciliation; it doubles with each further failure, up to [`MAX_BACKOFF`].
 const BACKOFF: Duration = Duration::from_millis(500);
-/// Watch requests end after this many seconds and are sent again.
+/// Timeout of a watch request, in seconds. The watch then continues with a new request.
 const WATCH_SECONDS: u32 = 60;
 /// Longest delay after a failed reconciliation.
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
 /// The cluster's jobs, as seen by the leading master.
 pub trait Jobs: Send + Sync + 'static {
-    /// Submits a job and returns its id. Idempotent: a key that was used before returns the job submitted then. For a pushed app `spec.app`
-    /// has only `pushed` (with or without a version); the implementation fills in name, files and build.
+    /// Submits a job and returns its id. Idempotent: if `key` was used before, returns the id of the earlier job. For a
+    /// pushed app, `spec.app` has only `pushed` (with or without a version), and the implementation fills in the name,
+    /// files and build.
     fn submit<'s>(&'s self, key: &'s str, spec: JobSpec, owner: &'s Owner) -> BoxFuture<'s, Result<String, Refused>>;
 
     /// Returns the id of the job submitted with this key, or `None`.
     fn find<'s>(&'s self, key: &'s str, owner: &'s Owner) -> BoxFuture<'s, Result<Option<String>, Refused>>;
 
-    /// Returns the state of a job, at least as new as every acknowledged write. `None` if the job is unknown or has been removed because of
-    /// its age.
+    /// Returns the state of a job, which reflects every acknowledged write. `None` if the job is unknown or has
+    /// expired.
     fn status<'s>(&'s self, job: &'s str) -> BoxFuture<'s, Result<Option<JobStatus>, Refused>>;
 
     /// Cancels a job and records `why` in its error. Succeeds without effect if the job is unknown, has ended, or is already publishing.
@@ -103,8 +104,8 @@ pub struct Settings {
     pub otherwise: Duration,
     /// Name of this pod, reported as the source of events.
     pub instance: Option<String>,
-    /// The cluster's id. Terms in a status that another cluster wrote, such as an earlier installation, cannot be
-    /// compared with this cluster's terms.
+    /// The cluster's id. It identifies statuses that another cluster wrote, such as an earlier installation. Their Raft
+    /// terms cannot be compared with this cluster's.
     pub cluster: String,
 }
 
@@ -130,8 +131,8 @@ enum Error {
     Nameless,
 }
 
-/// Reconciles the MapReduceJobs of a namespace until `stop` resolves, as the leader of `term`. Stops between two calls, without finishing a
-/// reconciliation.
+/// Reconciles the MapReduceJobs of a namespace as the leader of `term`, until `stop` resolves. Reconciliations in
+/// progress are then abandoned.
 pub async fn run(
     client: Client,
     namespace: &str,
@@ -149,7 +150,7 @@ pub async fn run(
         recorders: Recorders::new(client, reporter),
         remembered: Mutex::default(),
     });
-    // A watch whose connection died silently is noticed a little after this timeout.
+    // If the connection dies silently, the watcher notices shortly after this timeout.
     let watch = watcher::Config::default().timeout(WATCH_SECONDS);
     let turns = Controller::new(context.api.clone(), watch)
         .with_config(controller::Config::default().concurrency(MAX_CONCURRENT))
@@ -158,11 +159,12 @@ pub async fn run(
     let followed = turns.for_each(|done| {
         match done {
             Ok(_) => logged.clear(),
-            // `after_error` has logged a `ReconcilerFailed`. An object that is not found was deleted meanwhile.
+            // `after_error` has already logged a `ReconcilerFailed`. `ObjectNotFound` only means that the object has
+            // been deleted.
             Err(controller::Error::ReconcilerFailed(..) | controller::Error::ObjectNotFound(_)) => {}
             Err(e) => {
                 let line = format!("cannot watch MapReduceJobs: {}", with_causes(&e));
-                // The watch is retried forever with the same error: log it once.
+                // The watch is retried forever, so log a repeated error only once.
                 if line != logged {
                     context.jobs.noted(&line);
                     logged = line;
@@ -190,7 +192,7 @@ async fn turn(object: Arc<MapReduceJob>, operator: Arc<Operator>) -> Result<Acti
     if ended && object.metadata.deletion_timestamp.is_none() {
         operator.remembered.lock().unwrap_or_else(PoisonError::into_inner).remove(&uid);
         return match operator.let_go(&object).await? {
-            // The patch changed the object, so the watch reports it again.
+            // Removing the finalizer changed the object, so the watch triggers another reconciliation.
             true => Ok(Action::await_change()),
             false => operator.apply(&object).await,
         };
@@ -208,7 +210,7 @@ async fn turn(object: Arc<MapReduceJob>, operator: Arc<Operator>) -> Result<Acti
         finalizer::Error::AddFinalizer(e) | finalizer::Error::RemoveFinalizer(e) => Error::Finalizer(Box::new(e)),
         finalizer::Error::UnnamedObject | finalizer::Error::InvalidFinalizer => Error::Nameless,
     })?;
-    // Use `get_mut`, so that the entry of an object that was just deleted is not created again.
+    // Use `get_mut` instead of `remember`, which would recreate the entry of an object that was just deleted.
     if let Some(known) = operator.remembered.lock().unwrap_or_else(PoisonError::into_inner).get_mut(&uid) {
         known.failures = 0;
     }
@@ -230,14 +232,14 @@ struct Operator {
     term: i64,
     settings: Settings,
     recorders: Recorders,
-    /// Bookkeeping by UID, for objects that still exist.
+    /// Retry state of each existing object, by UID.
     remembered: Mutex<HashMap<String, RetryState>>,
 }
 
-/// Bookkeeping of one object, for backoff and rate limits only: losing it is harmless.
+/// Per-object state for backoff and rate limiting. Losing it is harmless.
 #[derive(Default)]
 struct RetryState {
-    /// Failed reconciliations in a row.
+    /// Number of consecutive failed reconciliations.
     failures: u32,
     /// Time of the last status write.
     written: Option<Instant>,
@@ -321,7 +323,7 @@ impl Operator {
             return self.write_status(object, status, &LinkedJob::Gone).await;
         };
         let late = decide::deadline(&object.spec, status).is_some_and(|deadline| deadline <= Timestamp::now());
-        // A job that publishes its output cannot be cancelled any more.
+        // Cancel a job that has missed its deadline, unless it is already publishing its output.
         if late && job.ended_ms == 0 && job.state() != JobState::Committing {
             self.cancel(id, status::DEADLINE).await?;
             job = self.status_of(id).await?.unwrap_or(job);
@@ -329,9 +331,10 @@ impl Operator {
         self.write_status(object, status, &LinkedJob::Job(&job)).await
     }
 
-    /// Cancels the job of a suspended object. The work of its tasks is lost, just as a suspended batch/v1 Job deletes
-    /// its pods. When the object is resumed, its job is submitted again under the next key (`status.submissions`), with
-    /// a new startTime and deadline. A job that is already publishing its output cannot be suspended and completes.
+    /// Cancels the job of a suspended object. The work of its tasks is lost, as when a suspended batch/v1 Job deletes
+    /// its pods. When the object is resumed, the job is submitted again with a new idempotency key (from
+    /// `status.submissions`), startTime and deadline. A job that is already publishing its output cannot be suspended,
+    /// and runs to completion.
     async fn hold(&self, object: &MapReduceJob, status: &MapReduceJobStatus) -> Result<Action, Error> {
         let Some(id) = self.job_of(object, status).await? else {
             return self.write_status(object, status, &LinkedJob::Suspended).await;
@@ -398,8 +401,8 @@ impl Operator {
         new.cluster = Some(self.settings.cluster.clone()).filter(|cluster| !cluster.is_empty());
         let since = self.remember(&uid, |known| known.written).map(|written| written.elapsed());
         let soon = since.is_some_and(|since| since < self.settings.running);
-        // Each write comes back as a watch event and triggers a reconciliation. Without this limit, progress would be written in a tight
-        // loop.
+        // Rate-limit writes that only update progress. Each write triggers a watch event and another reconciliation, so
+        // progress would otherwise be written in a tight loop.
         if new != *old && !(soon && status::differ_in_progress_alone(old, &new)) {
             self.write(object, &new).await?;
             self.remember(&uid, |known| known.written = Some(Instant::now()));
@@ -410,15 +413,17 @@ impl Operator {
         if new.job_id.is_none() || new.phase.is_some_and(Phase::has_ended) {
             return Ok(Action::requeue(self.settings.otherwise));
         }
-        // A deadline that has passed does not shorten the interval: the job may be publishing, which cannot be cancelled.
+        // Reconcile again at the deadline, if that comes before the next poll. Ignore a deadline that has passed: the
+        // job may be publishing, and then cannot be cancelled.
         let now = Timestamp::now();
         let deadline = decide::deadline(&object.spec, &new).filter(|deadline| *deadline > now);
         let deadline = deadline.map(|deadline| between(now, deadline));
         Ok(Action::requeue(deadline.map_or(self.settings.running, |left| left.min(self.settings.running))))
     }
 
-    /// Writes a status, which carries the Raft term of this leader. The API server rejects the write if the object has
-    /// changed since it was read. So an operator that has not seen the status of a later leader yet cannot overwrite it.
+    /// Writes a status, which includes this leader's Raft term. The API server rejects the write if the object has
+    /// changed since it was read, so a deposed leader cannot overwrite a later leader's status that it has not seen
+    /// yet.
     async fn write(&self, object: &MapReduceJob, status: &MapReduceJobStatus) -> Result<(), Error> {
         let name = object.metadata.name.as_deref().ok_or(Error::Nameless)?;
         let applied = json!({

@@ -23,7 +23,7 @@ pub(super) struct ObjectEvent {
     pub(super) warning: bool,
 }
 
-/// The events that follow from the difference between two statuses.
+/// The events to publish when the status changes from `old` to `new`.
 pub(super) fn between(old: &MapReduceJobStatus, new: &MapReduceJobStatus) -> Vec<ObjectEvent> {
     let mut all = Vec::new();
     let mut tell = |reason: &str, note: &str, warning| {

@@ -4,8 +4,8 @@ use gristmill_proto::v1::{App, Compression, JobSpec, Phase};
 
 use crate::crd::{Compress, MapReduceJobSpec, SinglePhase};
 
-/// The job for a spec. For a pushed app it sets only [`App::pushed`] (with or without a version); the submitter looks up the name and
-/// the files.
+/// Builds the `JobSpec` to submit. For a pushed app it sets only [`App::pushed`] (with or without a version); the
+/// submitter looks up the name and the files.
 pub(super) fn job(spec: &MapReduceJobSpec) -> JobSpec {
     let app = App {
         name: spec.app.name.clone().unwrap_or_default(),
@@ -124,7 +124,7 @@ mod tests {
     fn each_submission_has_its_own_key() {
         assert_eq!(key("u-1", 0), "mrj/u-1");
         assert_eq!(key("u-1", 1), "mrj/u-1/1");
-        // A UUID with the highest submission number fits in the 128 bytes of a key.
+        // Keys are limited to 128 bytes. The longest key has a UUID and the highest submission number.
         assert!(key(&"u".repeat(36), i32::MAX).len() <= 128);
     }
 }

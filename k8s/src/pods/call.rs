@@ -17,7 +17,7 @@ use crate::reason::reason;
 pub(crate) const WITHIN: Duration = Duration::from_secs(10);
 /// Delay before a retry after status 429 without `Retry-After`.
 const WAIT: Duration = Duration::from_secs(5);
-/// Longest delay that a server can ask for; longer ones are shortened.
+/// Upper limit for the retry delay that a server requests.
 const LONGEST_WAIT: Duration = Duration::from_secs(300);
 
 /// Why a request failed.
@@ -80,9 +80,9 @@ pub(crate) async fn ask(
 impl From<Failure> for Refusal {
     /// Classifies a failure as temporary or permanent.
     ///
-    /// The *API conventions* (response status kind) define the codes. But admission answers 403 for everything that it rejects.
-    /// Only the text distinguishes an exhausted quota, which may have room later (*Resource Quotas*), from a limit that will not
-    /// change (*Limit Ranges*, *Pod Security Admission*, *Dynamic Admission Control*).
+    /// The *API conventions* (response status kind) define the codes, but admission control returns 403 for every
+    /// rejection. Only the message distinguishes a temporary failure, such as an exhausted quota (*Resource Quotas*),
+    /// from a permanent one (*Limit Ranges*, *Pod Security Admission*, *Dynamic Admission Control*).
     fn from(failure: Failure) -> Self {
         let (status, after) = match failure {
             Failure::Refused(status, after) => (status, after),
@@ -93,7 +93,7 @@ impl From<Failure> for Refusal {
         let never = |word: &str| Self::Never(reason(word, text));
         match status.code {
             403 => forbidden(text, after),
-            // The service account's token may be about to be renewed.
+            // Temporary: the service account's token may be renewed soon.
             401 => later("Unauthorized", after),
             404 => never("NotFound"),
             409 => later("Conflict", after),
@@ -117,7 +117,7 @@ fn forbidden(text: &str, after: Option<Duration>) -> Refusal {
     if has("exceeded quota") || has("status unknown for quota") {
         later("QuotaExceeded")
     } else if has("error looking up service account") {
-        // The service account may be about to be created in the same installation.
+        // Temporary: an installation that is still in progress may not have created the service account yet.
         later("NoServiceAccount")
     } else if has("failed quota") {
         never("QuotaNeedsMore")

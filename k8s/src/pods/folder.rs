@@ -23,11 +23,11 @@ pub(super) struct Folder {
 
 #[derive(Debug, Default)]
 struct Read {
-    /// Result of the last read, to detect changes.
+    /// The file contents or the error from the last read, used to detect changes.
     texts: Option<Result<BTreeMap<String, String>, String>>,
     /// The files from the last read in which all were valid.
     good: BTreeMap<String, Arc<File>>,
-    /// Whether all files have ever been valid.
+    /// Whether any read has found all files valid.
     was_good: bool,
     /// The current error, if a file is invalid.
     wrong: Option<Reason>,
@@ -47,7 +47,7 @@ impl Folder {
 
     /// Reads the folder and returns whether anything has changed. Blocks.
     pub(super) fn read_again(&self) -> bool {
-        // Kubernetes may replace a ConfigMap's files during the read. In this case, a second attempt sees only the new
+        // The read can fail if Kubernetes replaces a ConfigMap's files at that moment. Retry once, to read the new
         // files.
         let texts = pool::texts(&self.path).or_else(|_| pool::texts(&self.path));
         let mut read = self.read();
@@ -79,7 +79,7 @@ impl Folder {
         self.read().wrong.clone()
     }
 
-    /// The pool file from which to build this seat's pod. `None` if the pool's generation has changed.
+    /// The pool file from which to build this seat's pod. `None` if the pool was removed or its generation has changed.
     pub(super) fn file(&self, seat: &Seat) -> Option<Arc<File>> {
         self.read().good.get(&seat.pool).filter(|file| file.pool.generation == seat.generation).cloned()
     }

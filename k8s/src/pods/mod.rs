@@ -1,9 +1,10 @@
-//! Implements the engine's `Pods` trait on Kubernetes: reads pools from a folder ([`crate::pool`]), creates and deletes their
-//! pods, and reports the pods' state from a watch.
+//! Implements the `cluster` crate's `Pods` trait on Kubernetes: reads pools from a folder ([`crate::pool`]), creates
+//! and deletes their pods, and reports the pods' state from a watch.
 //!
-//! It makes no decisions and retries only its watch. Two masters cannot create duplicate pods: the pod of a seat has a fixed
-//! name, is created only in the term in which this node leads, and carries that term. `call` sends one API request, `owner`
-//! finds the pods' owner, `folder` reads the pool files, and `watch` follows the pods.
+//! This module makes no scaling decisions, and retries only its watch. Two masters cannot create duplicate pods: a
+//! seat's pod has a fixed name, is created only while this node is the leader, and is labelled with the leader's term.
+//! `call` sends one API request, `owner` finds the pods' owner, `folder` reads the pool files, and `watch` tracks the
+//! pods.
 
 mod call;
 mod folder;
@@ -35,8 +36,8 @@ use crate::reason::reason;
 
 /// Maximum number of lines that are fetched from the end of a pod's log.
 const LINES: i64 = 64;
-/// Maximum number of bytes that are fetched from the end of a pod's log. Generous, because the server cuts the newest
-/// lines first (*Pod log*, `limitBytes` and `tailLines`).
+/// Maximum number of bytes that are fetched from the end of a pod's log. The limit is generous because the server
+/// enforces it by dropping the newest lines, which matter most (*Pod log*, `limitBytes` and `tailLines`).
 const FETCHED: i64 = 1 << 20;
 /// Timeout for fetching a log.
 const LOG_TIMEOUT: Duration = Duration::from_secs(5);
@@ -66,7 +67,7 @@ pub enum Error {
         "{0:?} is not a valid prefix of pod names: use 1 to 63 lower-case letters, digits and '-', with a letter first"
     )]
     Prefix(String),
-    /// Objects of this kind cannot own pods here.
+    /// Objects of this kind are not supported as owners of pods.
     #[error("a {kind} cannot own pods; the owner must be one of these kinds: {kinds}")]
     Owner {
         /// The kind that was given.
@@ -95,7 +96,8 @@ struct Shared {
     client: Client,
     namespace: String,
     folder: Folder,
-    /// Wakes the engine's loop, the only waiter. If the loop is busy, the notification is kept until it waits again.
+    /// Wakes the master's loop that manages pools, which is the only waiter. If the loop is busy, it gets the
+    /// notification when it next waits.
     changed: Notify,
 }
 
@@ -123,8 +125,8 @@ impl Drop for Leading {
 }
 
 impl Launcher {
-    /// Creates a launcher that does nothing until `lead` is called. Reads the folder once. Invalid pool files are reported by `pools`
-    /// instead of here, because the node works without them.
+    /// Creates a launcher that does nothing until `lead` is called. Reads the folder once. An invalid pool file is not
+    /// an error here, because the node can run without pools; `pools` reports it instead.
     ///
     /// # Errors
     /// The prefix or the owner is invalid, or there is no runtime.
@@ -150,7 +152,7 @@ impl Launcher {
         self.leading.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The cluster's id, if this node leads the cluster in this term.
+    /// Returns the cluster's id if this node is the leader in `term`, and an error otherwise.
     fn leads(&self, term: u64) -> Result<u64, Refusal> {
         let cluster = self.leading().as_ref().filter(|leading| leading.term == term).map(|leading| leading.cluster);
         cluster.ok_or_else(|| {
@@ -168,7 +170,7 @@ impl Launcher {
             Some(owner) => Some(owner.reference(&self.shared.client).await?),
             None => None,
         };
-        // Check the term again, because looking up the owner may have taken long.
+        // Check the term again, because looking up the owner may have taken a long time.
         let cluster = self.leads(term)?;
         let made = pod::PodInputs {
             prefix: &self.prefix,
@@ -184,7 +186,7 @@ impl Launcher {
         let params = PostParams { field_manager: Some("gristmill".into()), ..Default::default() };
         match ask(&self.shared.client, self.shared.pods().create(&params, body), WITHIN).await {
             Ok(made) => {
-                // A response that cannot be parsed does not matter: the watch reports the pod too.
+                // Cache the new pod. Ignore a response that cannot be parsed, because the watch also reports the pod.
                 serde_json::from_slice(&made).iter().for_each(|Parsed(made)| self.is_there(made));
                 Ok(())
             }
@@ -199,7 +201,7 @@ impl Launcher {
         }
     }
 
-    /// Called if a pod with the wanted name exists: succeeds if it belongs to this seat.
+    /// Handles a name conflict when creating a pod: succeeds if the existing pod belongs to this cluster and seat.
     async fn is_ours(&self, wanted: &Object, cluster: u64, seat: &Seat) -> Result<(), Refusal> {
         let name = wanted.metadata.name.as_deref().unwrap_or_default();
         let there = ask(&self.shared.client, self.shared.pods().get(name, &GetParams::default()), WITHIN).await;
@@ -285,7 +287,7 @@ impl Shared {
     }
 }
 
-/// The end of a text: at most `bytes` bytes, without a partial first line if there is a whole one.
+/// Returns at most the last `bytes` bytes of a text. Drops a partial first line, unless it is the only line.
 fn last_of(text: &str, bytes: usize) -> String {
     let text = text.trim_end();
     let (before, end) = text.split_at(text.ceil_char_boundary(text.len().saturating_sub(bytes)));
@@ -333,7 +335,7 @@ impl Pods for Launcher {
             return self.shared.changed.notify_one();
         };
         if let Some(now) = leading.as_mut().filter(|now| now.cluster == cluster) {
-            // The watch covers the whole cluster, so a new term does not restart it.
+            // The watch selects pods by cluster and not by term, so it keeps running.
             now.term = term;
             return;
         }

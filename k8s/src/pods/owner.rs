@@ -1,9 +1,9 @@
-//! The owner of worker pods: Kubernetes deletes the pods together with it (*Garbage Collection*). The owner is the masters' StatefulSet
-//! or another permanent object, never a master's pod.
+//! The Kubernetes owner of worker pods. Deleting the owner deletes the pods (*Garbage Collection*). The owner is the
+//! masters' StatefulSet or another permanent object, never a master's pod.
 //!
-//! An owner reference needs the object's UID. A master's own pod contains the UID of its StatefulSet, so masters need no right
-//! to read StatefulSets. Otherwise the object itself is read. The UID is cached for only a minute, because the object may be
-//! deleted and created again under the same name.
+//! An owner reference needs the owner's UID. A master first looks in its own pod, which contains the UID of its
+//! StatefulSet, so masters need no right to read StatefulSets. If that finds no UID, it reads the owner object. The UID
+//! is cached for only a minute, because the owner may be deleted and recreated under the same name.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ use crate::reason::reason;
 
 /// Cache lifetime of the owner's UID.
 const CACHE_LIFETIME: Duration = Duration::from_secs(60);
-/// Supported kinds of owners, with group and version and the plural in API paths.
+/// Supported kinds of owners, as (kind, API version, plural name in API paths).
 const KINDS: [(&str, &str, &str); 7] = [
     ("StatefulSet", "apps/v1", "statefulsets"),
     ("Deployment", "apps/v1", "deployments"),
@@ -49,7 +49,7 @@ pub(super) struct Owner {
 
 impl Owner {
     /// # Errors
-    /// The kind is not supported: returns the list of supported kinds.
+    /// The kind is not supported. The error lists the supported kinds.
     pub(super) fn new(kind: &str, name: String, namespace: String, pod: Option<String>) -> Result<Self, String> {
         let Some((kind, version, plural)) = KINDS.into_iter().find(|(known, _, _)| *known == kind) else {
             return Err(KINDS.map(|(kind, _, _)| kind).join(", "));
@@ -75,14 +75,15 @@ impl Owner {
             name: self.name.clone(),
             uid,
             controller: Some(false),
-            // `true` would require a right on the owner's finalizers where `OwnerReferencesPermissionEnforcement` is on.
+            // With the `OwnerReferencesPermissionEnforcement` admission plugin, `true` would require the right to
+            // update the owner's finalizers.
             block_owner_deletion: Some(false),
         };
         *found = Some((Instant::now(), reference.clone()));
         Ok(reference)
     }
 
-    /// The owner as the subject of events.
+    /// A reference to the owner, for publishing events about it.
     pub(super) async fn object(&self, client: &Client) -> Result<ObjectReference, Refusal> {
         let reference = self.reference(client).await?;
         Ok(ObjectReference {
@@ -116,7 +117,7 @@ impl Owner {
         let what = format!("{}/{}", self.kind, self.name);
         let body = match ask(client, Request::new(path).get(&self.name, &GetParams::default()), WITHIN).await {
             Ok(body) => body,
-            // The whole installation, including its pods, may be in the process of being deleted.
+            // The owner may be missing because the whole installation is being deleted.
             Err(failure) if failure.is_not_found() => {
                 let text = format!("{what}, the owner of the pods, does not exist");
                 return Err(Refusal::Later(reason("NoOwner", &text), None));
@@ -135,7 +136,7 @@ impl Owner {
     }
 }
 
-/// A response that cannot be parsed comes from a proxy on the way, so the request may succeed later.
+/// Treats an unparseable response as a temporary failure: it must have come from a proxy, not from the API server.
 fn unreadable(error: serde_json::Error) -> Refusal {
     Refusal::Later(reason("Unreachable", &format!("cannot parse the answer of the API server: {error}")), None)
 }

@@ -1,10 +1,10 @@
 //! Watches the pods of a cluster: lists them, follows the changes, and lists them again after each error and every few
 //! minutes, so that a missed change is eventually noticed.
 //!
-//! kube's `watcher` resumes a watch that ended normally, and lists again if the server has forgotten the resource
-//! version (410). This file starts a new `watcher` after any error, because a `watcher` that has recovered is silent
-//! until a pod changes, and only a complete list proves that the known state is right. The cache keeps only the
-//! engine's view of each pod.
+//! kube's `watcher` resumes a watch that ended normally, and lists again if the resource version has expired (status
+//! 410). After any error, this module starts a new `watcher` anyway. A `watcher` that has recovered stays silent until
+//! a pod changes, and only a complete list proves that the cache is up to date. The cache keeps only a summary of each
+//! pod (`engine_view`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -25,18 +25,18 @@ use crate::reason::reason;
 
 /// While the watch is broken, the last known pods are used for this long.
 const MAX_STALE: Duration = Duration::from_secs(60);
-/// Interval between lists while the watch works.
+/// Interval between full relists while the watch is healthy.
 const LISTED_EVERY: Duration = Duration::from_secs(300);
 /// Timeout for one page of a list.
 const LIST_WITHIN: Duration = Duration::from_secs(30);
-/// The server ends a watch after this time. kube gives up on a watch that is silent for 5 s longer.
+/// Server-side timeout of a watch, in seconds. kube gives up on a silent watch 5 s after this timeout.
 const WATCH_SECONDS: u32 = 60;
 /// Maximum delay between attempts to watch. Caps kube's backoff.
 const LONGEST_PAUSE: Duration = Duration::from_secs(15);
 /// Maximum number of cached pods: five times the maximum size of a pool.
 const PODS: usize = 50_000;
 
-/// The pods as known from the watch.
+/// Cache of the cluster's pods, updated by the watch.
 #[derive(Debug, Default)]
 pub(super) struct PodCache {
     state: Mutex<State>,
@@ -47,9 +47,9 @@ struct State {
     pods: BTreeMap<String, Pod>,
     /// UIDs of the pods that were deleted since the last list.
     gone: BTreeSet<String>,
-    /// At least one list was complete.
+    /// Whether the pods have been listed completely at least once.
     complete: bool,
-    /// Start and cause of the current failure.
+    /// When the watch began to fail, and its latest error.
     broken: Option<(Instant, String)>,
 }
 
@@ -77,7 +77,7 @@ impl PodCache {
         self.state().pods.get(name).map(|pod| pod.uid.clone())
     }
 
-    /// Adds a pod that was just created. The watch may report it only later, and until then the engine would create it again.
+    /// Adds a pod that was just created. The watch may lag, and the leader would otherwise try to create the pod again.
     pub(super) fn add_created(&self, object: &Object) {
         let mut state = self.state();
         if let Some(pod) = engine_view(object).filter(|pod| !state.gone.contains(&pod.uid)) {
@@ -118,7 +118,7 @@ async fn follow(
     let mut last = begun;
     loop {
         let until = if listed { begun + LISTED_EVERY } else { last + LIST_WITHIN };
-        // Checked here too, because a constant stream of events never lets `timeout_at` expire.
+        // Check the deadline explicitly, because `timeout_at` never expires while events keep arriving.
         if listed && Instant::now() >= until {
             return Ok(());
         }
@@ -133,7 +133,7 @@ async fn follow(
         match event {
             Event::Init => (listing, listed) = (BTreeMap::new(), false),
             Event::InitApply(Parsed(object)) => {
-                // One pod above the limit is enough for the error `TooManyPods`.
+                // Keep one pod more than the limit, so that `pods` can report `TooManyPods`.
                 if listing.len() <= PODS {
                     listing.extend(engine_view(&object).map(|pod| (pod.name.clone(), pod)));
                 }
@@ -222,7 +222,7 @@ mod tests {
         tokio::time::advance(MAX_STALE - Duration::from_secs(1)).await;
         cache.broke("then".into());
         assert_eq!(uids(&cache), ["1"]);
-        // An incomplete list changes nothing: the failure still counts from its start.
+        // An incomplete list does not reset the time at which the failure began.
         let _ = follow(stream::iter([Ok(Event::Init)]), &cache, &|| ()).await;
         tokio::time::advance(Duration::from_secs(2)).await;
         assert_eq!(cache.pods().expect_err("the failure lasts too long").text, "cannot watch pods: then");

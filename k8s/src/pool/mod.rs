@@ -1,4 +1,4 @@
-//! Files of pools: a folder has one YAML file for each, POOL.yaml.
+//! Parses pool files. A folder has one YAML file for each pool, named POOL.yaml.
 //!
 //! ```yaml
 //! min: 1              # minimum number of workers
@@ -13,8 +13,9 @@
 //! template: {}        # a PodTemplateSpec with a container named "worker"
 //! ```
 //!
-//! The generation of a pool is a digest of everything that its pods are built from ([`crate::pod`]): pods of another
-//! generation are replaced. The bounds are not part of it. `pods/folder.rs` decides when the files are read again.
+//! A pool's generation is a digest of everything that its pods are built from ([`crate::pod`]). Pods of another
+//! generation are replaced. Limits such as `min` and `max` do not affect the generation. `pods/folder.rs` decides when
+//! the files are read again.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
@@ -35,17 +36,18 @@ use crate::{json, pod};
 const FILE: usize = 1 << 20;
 /// Maximum number of files in a folder.
 const FILES: usize = 64;
-/// Maximum number of workers of a pool, as in the engine.
+/// Maximum number of workers in a pool. Same limit as in the `cluster` crate.
 const WORKERS: u32 = 10_000;
 /// Upper limit for `pending`, the number of a pool's pods whose workers have not registered yet.
 const PENDING: u32 = 1_000;
-/// Maximum number of concurrent tasks of a worker, as for its flag `--slots`.
+/// Maximum number of concurrent tasks of a worker. Same limit as for `--slots`.
 const SLOTS: u32 = 1_024;
-/// Maximum number of capabilities of a worker, as in the engine.
+/// Maximum number of capabilities of a worker. Same limit as in the `cluster` crate.
 const CAPABILITIES: usize = 16;
-/// Maximum number of bytes in a capability, as in the engine.
+/// Maximum number of bytes in a capability. Same limit as in the `cluster` crate.
 const CAPABILITY: usize = 64;
-/// Shortest and longest allowed `idle`. Below 1 s, a worker would count as idle between two of its polls for tasks.
+/// Shortest and longest allowed `idle`. Below 1 s, a worker would be considered idle in the gap between two polls for
+/// tasks.
 const IDLE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30 * 24 * 3600));
 /// Shortest and longest allowed `startWithin`.
 const START: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(24 * 3600));
@@ -53,7 +55,7 @@ const START: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs
 /// A parsed and validated pool file.
 #[derive(Debug, Clone, PartialEq)]
 pub struct File {
-    /// The settings that the engine needs.
+    /// The settings that the leader needs to scale the pool.
     pub pool: Pool,
     /// The template of the pool's pods.
     pub template: PodTemplateSpec,
@@ -96,7 +98,7 @@ fn start_within() -> String {
 /// Parses the file of the pool `name`.
 ///
 /// # Errors
-/// The invalid field and the reason: one line, without the file's name.
+/// The message is one line that names the invalid field and the reason, but not the file.
 pub fn parse(name: &str, text: &str) -> Result<File, String> {
     let plain = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
     let ends = name.starts_with('-') || name.ends_with('-');
@@ -151,7 +153,7 @@ pub fn parse(name: &str, text: &str) -> Result<File, String> {
     Ok(File { pool, template })
 }
 
-/// The parser's message together with the line it refers to, since the message may be only "invalid u32".
+/// Formats a parse error. Quotes the offending line, because the parser's message may be as vague as "invalid u32".
 fn unreadable(text: &str, error: &serde_saphyr::Error) -> String {
     let at = error.location().and_then(|at| text.lines().nth(usize::try_from(at.line()).ok()?.checked_sub(1)?));
     match at.map(str::trim).filter(|at| !at.is_empty()) {
@@ -214,8 +216,8 @@ fn time(field: &str, text: &str, (min, max): (Duration, Duration)) -> Result<Dur
     }
 }
 
-/// The path of a field that parsing dropped, which means that the field does not exist. Null and empty values are ignored,
-/// because serialization drops them too.
+/// Finds an unknown field and returns its path. A field is unknown if it is in the file (`written`) but missing after
+/// parsing and serializing again (`kept`). Null and empty values are ignored, because serialization also drops those.
 fn unknown(written: &Value, kept: &Value) -> Option<String> {
     match (written, kept) {
         (Value::Object(written), Value::Object(kept)) => {
@@ -243,11 +245,11 @@ fn says_nothing(value: &Value) -> bool {
     }
 }
 
-/// Reads the pool files of a folder, by the pools' names. Skips names that begin with a dot: ConfigMap mounts and editors use
-/// them for their own files.
+/// Reads the pool files of a folder, and returns their contents by pool name. Skips names that begin with a dot, which
+/// ConfigMap mounts and editors use for their own files.
 ///
 /// # Errors
-/// The folder cannot be read, or contains a file that is not a pool's: one line, with the name.
+/// The folder cannot be read, or contains a file that is not a pool file. The message is one line and names the path.
 pub fn texts(folder: &Path) -> Result<BTreeMap<String, String>, String> {
     let failed = |e: std::io::Error| format!("cannot read {}: {e}", folder.display());
     let mut texts = BTreeMap::new();
@@ -287,7 +289,7 @@ fn read(path: &Path) -> Result<String, String> {
 /// Parses all files of a folder.
 ///
 /// # Errors
-/// The first invalid file, with its name and the reason: one line.
+/// A file is invalid. The message is one line with the name of the first such file and the reason.
 pub fn files(texts: &BTreeMap<String, String>) -> Result<BTreeMap<String, File>, String> {
     let each = texts.iter().map(|(name, text)| match parse(name, text) {
         Ok(file) => Ok((name.clone(), file)),

@@ -1,7 +1,9 @@
-//! Why a pod is pending, leaving or ended: translates a Kubernetes Pod into the engine's phase and reason. No I/O.
+//! Explains why a pod is pending, terminating or ended: translates a Kubernetes Pod into the `cluster` crate's `Phase`
+//! and `Reason`. No I/O.
 //!
-//! Kubernetes reports the cause in several places: pod conditions, the pod's own reason, and the states of its containers. The
-//! first specific one wins. Events are ignored, because Kubernetes delivers them only on a best-effort basis.
+//! Kubernetes reports the cause in several places: pod conditions, the pod's own reason, and the states of its
+//! containers. The most specific cause is used. Events are ignored, because Kubernetes delivers them only on a
+//! best-effort basis.
 //!
 //! Sources: *Pod v1 core* in the API reference (`PodStatus`, `PodCondition`, `ContainerStateWaiting`,
 //! `ContainerStateTerminated`), and in the documentation *Pod Lifecycle*, *Disruptions* (pod disruption conditions) and
@@ -15,15 +17,15 @@ use k8s_openapi::api::core::v1::{
 use crate::client::line;
 use crate::pod::CONTAINER;
 
-/// Maximum number of bytes in a reason's word.
+/// Maximum number of bytes in a reason's word, which is a short code such as "Evicted".
 const WORD: usize = 64;
 /// Maximum number of bytes in a reason's text.
 const TEXT: usize = 256;
 
-/// The word by which the engine recognises a container that ran out of memory.
+/// The reason word by which the leader recognises a container that ran out of memory.
 const OUT_OF_MEMORY: &str = gristmill_cluster::control::pools::decide::OUT_OF_MEMORY;
 
-/// Makes a one-line reason, with at most 64 bytes for the word and 256 for the text.
+/// Builds a one-line `Reason`. Truncates the word to 64 bytes and the text to 256.
 pub fn reason(word: &str, text: &str) -> Reason {
     Reason { word: cut(&line(word), WORD), text: cut(&line(text), TEXT) }
 }
@@ -42,15 +44,15 @@ pub fn standing(pod: &Pod) -> (Phase, bool, Option<Reason>) {
         Phase::Ended => ended(pod, status),
         _ if leaving => of_itself(status).or_else(|| disrupted(status)).or_else(|| deleted(pod)),
         Phase::Pending => waiting(status).or_else(|| unscheduled(status)).or_else(|| of_itself(status)),
-        // A running pod has a reason of its own if its node is unreachable (`NodeLost`).
+        // Kubernetes sets a reason on a running pod if its node is unreachable (`NodeLost`).
         Phase::Running => of_itself(status),
     };
     (phase, leaving, reason)
 }
 
-/// The phase of the worker container, not of the pod. Once that container has terminated the pod counts as ended, since
-/// `restartPolicy` is `Never` (*Pod Lifecycle*, container restart policy). Other containers may run on: a service mesh's proxy
-/// may never exit.
+/// The phase of the worker container, not of the pod. Once that container has terminated, the pod is treated as ended,
+/// since `restartPolicy` is `Never` (*Pod Lifecycle*, container restart policy). Other containers may keep running: a
+/// service mesh's proxy may never exit.
 fn phase(status: &PodStatus) -> Phase {
     let state = worker(status).and_then(|container| container.state.as_ref());
     match (status.phase.as_deref(), state) {
@@ -68,8 +70,8 @@ fn worker(status: &PodStatus) -> Option<&ContainerStatus> {
     status.container_statuses.iter().flatten().find(|container| container.name == CONTAINER)
 }
 
-/// The pod is being deleted (*ObjectMeta*, `deletionTimestamp`) or about to be (*Disruptions*: Kubernetes sets
-/// `DisruptionTarget` before it deletes the pod, and resets it if it does not).
+/// Whether the pod is being deleted (*ObjectMeta*, `deletionTimestamp`) or is about to be (*Disruptions*). Kubernetes
+/// sets the `DisruptionTarget` condition before it deletes a pod, and clears it if the deletion does not happen.
 fn leaving(pod: &Pod, status: &PodStatus) -> bool {
     pod.metadata.deletion_timestamp.is_some() || condition(status, "DisruptionTarget", "True").is_some()
 }
@@ -78,8 +80,9 @@ fn condition<'s>(status: &'s PodStatus, kind: &str, is: &str) -> Option<&'s PodC
     status.conditions.iter().flatten().find(|condition| condition.type_ == kind && condition.status == is)
 }
 
-/// Why the pod ended, most specific cause first. The pod's own reason comes first: it names a cause outside of the container,
-/// such as an eviction. An out-of-memory kill comes before a disruption, because it explains the exit better.
+/// Why the pod ended. Prefers the most specific cause. The pod's `status.reason` comes first, because it names a cause
+/// outside the container, such as an eviction. An out-of-memory kill takes precedence over a disruption, because it
+/// explains the exit better.
 fn ended(pod: &Pod, status: &PodStatus) -> Option<Reason> {
     let end = worker(status).and_then(|container| container.state.as_ref()?.terminated.as_ref());
     let out_of_memory = end.filter(|end| end.reason.as_deref() == Some(OUT_OF_MEMORY));
@@ -141,8 +144,8 @@ fn unscheduled(status: &PodStatus) -> Option<Reason> {
     Some(reason(word, condition.message.as_deref().unwrap_or_default()))
 }
 
-/// The failure of another container. An init container that fails makes the pod fail before the worker starts (*Init
-/// Containers*).
+/// The failure of a container other than the worker. For example, a failed init container fails the pod before the
+/// worker starts (*Init Containers*).
 fn other_container(status: &PodStatus) -> Option<Reason> {
     let init = status.init_container_statuses.iter().flatten();
     let others = status.container_statuses.iter().flatten().filter(|container| container.name != CONTAINER);
@@ -161,8 +164,8 @@ fn exit(end: &ContainerStateTerminated) -> String {
     format!("exit code {}{signal}{more}", end.exit_code)
 }
 
-/// Describes an out-of-memory kill with the memory limit: the actual one (`ContainerStatus.resources`, which follows a resize),
-/// otherwise the requested one.
+/// Describes an out-of-memory kill, including the memory limit. Uses the actual limit if it is known
+/// (`ContainerStatus.resources`, which reflects resizes), and otherwise the limit in the pod's spec.
 fn out_of_memory_text(pod: &Pod, status: &PodStatus, end: &ContainerStateTerminated) -> String {
     let held = worker(status).and_then(|container| container.resources.as_ref()?.limits.as_ref()?.get("memory"));
     let spec = pod.spec.as_ref();

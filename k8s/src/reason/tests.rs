@@ -67,7 +67,7 @@ fn reasons_name_containers_other_than_the_worker() {
     let status = json!({"phase": "Failed", "initContainerStatuses": failed, "containerStatuses": worker_status});
     let says = Some("Error: container fetch: exit code 3".to_string());
     assert_eq!(standing_of(json!({}), status), (Phase::Ended, false, says));
-    // A sidecar that runs on after the worker has exited does not keep the pod from counting as ended.
+    // The pod has ended once the worker has exited, even if a sidecar is still running.
     let ends = |state: &str| {
         let both = json!([
             worker(json!({"terminated": {"exitCode": 0, "reason": "Completed"}}))[0],
@@ -103,7 +103,8 @@ fn ended_pods_report_the_most_specific_cause() {
             json!({"phase": "Running", "containerStatuses": worker(killed.clone())}),
             "OOMKilled: exit code 137, its memory limit is 4Gi",
         ),
-        // Out of memory comes before a disruption; an eviction comes before the exit code of the killed container.
+        // An out-of-memory kill takes precedence over a disruption, and an eviction over the killed container's exit
+        // code.
         (
             json!({"phase": "Failed", "containerStatuses": worker(killed.clone()), "conditions": disrupted("PreemptionByScheduler")}),
             "OOMKilled: exit code 137, its memory limit is 4Gi",
@@ -160,7 +161,7 @@ fn disrupted_and_deleted_pods_are_leaving_with_a_reason() {
         let status = json!({"phase": "Running", "containerStatuses": running, "conditions": disrupted(word)});
         assert_eq!(standing_of(json!({}), status), (Phase::Running, true, Some(format!("{word}: it goes"))));
     }
-    // Kubernetes has reset the condition to `False`, so the pod stays.
+    // Kubernetes has reset the condition to `False`, so the pod will not be deleted.
     let back = json!([{"type": "DisruptionTarget", "status": "False", "reason": "PreemptionByScheduler"}]);
     let status = json!({"phase": "Running", "containerStatuses": running, "conditions": back});
     assert_eq!(standing_of(json!({}), status), (Phase::Running, false, None));

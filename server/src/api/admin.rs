@@ -32,8 +32,8 @@ pub fn service<E: Env, S: StateMachine>(node: Node<E, S>, (gathering, token): (u
     forwarding(node, (gathering, token), None)
 }
 
-/// Like [`service`]. With `channels`, a follower forwards changes to the leader, which a caller behind a port forward or
-/// a load balancer cannot reach.
+/// Like [`service`]. With `channels`, a follower forwards membership changes to the leader, because a caller behind a
+/// port forward or a load balancer cannot reach the leader directly.
 pub(crate) fn forwarding<E: Env, S: StateMachine>(
     node: Node<E, S>,
     (gathering, token): (u64, u64),
@@ -81,7 +81,8 @@ impl<E: Env, S: StateMachine> Admin for Members<E, S> {
         }
         let node = request.node.filter(|node| node.id != 0);
         let node = node.ok_or_else(|| Status::invalid_argument("the request to add a node lacks the node's id"))?;
-        // Check only the form: each node decides for itself whether it makes plain connections to that address.
+        // Check only the address's syntax. Each node decides for itself whether it allows unencrypted connections to
+        // that address.
         address::check_plain(&node.address, true).map_err(|e| Status::invalid_argument(e.to_string()))?;
         let peer = Peer { id: node.id, address: node.address };
         self.node.add_member(&peer).await.map_err(|e| status(&e))?;
@@ -128,7 +129,7 @@ impl<E: Env, S: StateMachine> Admin for Members<E, S> {
 }
 
 impl<E: Env, S: StateMachine> Members<E, S> {
-    /// A client that forwards this request to the leader; `None` if this node answers the request itself.
+    /// A client for forwarding this request to the leader. `None` if this node must answer the request itself.
     fn forward<T>(&self, request: &Request<T>) -> Option<Client> {
         let (leadership, headers) = (self.node.leadership(), request.metadata());
         let leader = leadership.leader.filter(|_| !leadership.here && !headers.contains_key(PASSED_ON))?;
@@ -170,7 +171,7 @@ fn status(error: &gristmill_raft::Error) -> Status {
     }
 }
 
-/// The status of a forwarded request that failed.
+/// Converts the error of a forwarded request to a gRPC status.
 fn forwarded(error: Error) -> Status {
     match error {
         Error::Call { source: net::Error::NotSent(_), .. } | Error::NoLeader { .. } => grpc_status::not_leader(None),
@@ -182,7 +183,7 @@ fn forwarded(error: Error) -> Status {
 /// Why a request failed, or why its outcome is not known.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The address is malformed, or not allowed for plain connections.
+    /// The address is malformed, or unencrypted connections to it are not allowed.
     #[error(transparent)]
     Address(#[from] address::Error),
     /// The node refused the request, or did not answer.
@@ -215,7 +216,7 @@ impl Client {
         Self { channels, at: at.to_string(), within, bearer: None, passed_on: false }
     }
 
-    /// Returns the same client, which authenticates with a user's token.
+    /// Makes the client authenticate with a user's token.
     #[must_use]
     pub fn showing(self, bearer: Option<AsciiMetadataValue>) -> Self {
         Self { bearer, ..self }
@@ -320,7 +321,7 @@ impl Client {
                 continue;
             }
             let outcome = grpc_status::outcome(&status);
-            // The node that was named as the leader may have stopped since.
+            // If a redirect led to a leader that has since stopped, start again at the original address.
             let gone = matches!(outcome, net::Error::NotSent(_)) && address != self.at;
             if !gone {
                 return Err(failed(outcome));

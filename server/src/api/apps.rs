@@ -1,10 +1,11 @@
-//! `gristmill.v1.Apps`: apps that users push, as files and versions in the store. Any master answers, without the
-//! replicated log.
+//! `gristmill.v1.Apps`: keeps the apps that users push in the store, as files and versions. Any master can serve these
+//! calls, because they do not go through the replicated log.
 //!
 //! A file is stored under its SHA-256 and never changes. It is deleted a day after it was last written, unless a
-//! version or an unfinished job refers to it. A version is one object with its number in the name. Removing a version
-//! empties its object, so that its number is not reused. The empty object is deleted after a day, when no push that saw
-//! the number as free can still be running. The newest version's empty object is never deleted.
+//! version or an unfinished job refers to it. Each version is one object, whose name contains the version number.
+//! Removing a version truncates its object to zero bytes, as a tombstone that prevents reuse of the number. The
+//! tombstone is deleted after a day, when no push that saw the number as free can still be running. The newest
+//! version's tombstone is never deleted.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -34,24 +35,25 @@ use crate::dates::now_ms;
 use crate::store::Shared;
 use crate::world::World;
 
-/// Minimum age at which an unreferenced file is deleted. A submission may be about to refer to a newer file.
+/// Minimum age at which an unreferenced file is deleted. A younger file may belong to a submission that is still in
+/// progress.
 const MIN_FILE_AGE: Duration = Duration::from_secs(24 * 60 * 60);
-/// Pause between deletions of unreferenced files.
+/// Interval between garbage collections of unreferenced files.
 const COLLECT_EVERY: Duration = Duration::from_secs(6 * 60 * 60);
 /// Limits for one page of a list: number of versions, and their total bytes.
 const PAGE: (usize, usize) = (500, 2 << 20);
-/// Maximum attempts of one call while other calls write the same object.
+/// Maximum number of attempts when a write conflicts with concurrent writes to the same object.
 const MAX_TRIES: u32 = 100;
 
 #[derive(Clone)]
 pub(crate) struct Apps {
     store: Shared,
     data: Data,
-    /// Lists the files that jobs need, and writes the audit log.
+    /// Used to list the files that jobs need, and to write the audit log.
     node: MasterNode<World>,
-    /// Reports failed deletions to the operator.
+    /// Used to log failed deletions.
     world: World,
-    /// Held while a file is rewritten, because the whole file may then be in memory.
+    /// Lock that allows only one `renew` at a time, because each holds a whole file in memory.
     renewing: Arc<Mutex<()>>,
 }
 
@@ -94,8 +96,8 @@ impl Apps {
         }
     }
 
-    /// Whether a file exists. Rewrites it if it is older than half of [`MIN_FILE_AGE`], so that the caller has time to
-    /// refer to it.
+    /// Whether a file exists. If the file is older than half of [`MIN_FILE_AGE`], rewrites it to reset its age, so that
+    /// it is not garbage-collected before the caller refers to it.
     async fn has(&self, digest: &[u8]) -> Result<bool, Status> {
         let name = Name::new(commit::app_file(digest)).map_err(status)?;
         for _ in 0..MAX_TRIES {
@@ -191,8 +193,8 @@ impl Apps {
             let bytes = Arc::new(pushed.encode_to_vec());
             match patiently(|| self.store.put(&at, bytes.clone())).await {
                 (Ok(()), _) => return Ok(api::PushAppResponse { version, existed: false }),
-                // Another push took this version, or an earlier attempt succeeded but its response was lost. The next
-                // iteration shows which.
+                // Another push took this version number, or an earlier attempt succeeded but its response was lost. The
+                // next iteration tells the two cases apart by comparing the stored app.
                 (Err(e), _) if e.kind == Kind::AlreadyExists => {}
                 (Err(e), _) => return Err(status(e)),
             }
@@ -209,9 +211,8 @@ impl Apps {
         }
     }
 
-    /// Deletes old files that no version and no unfinished job refers to, and the empty objects of versions that were
-    /// removed long ago. Returns the number of deleted files. Does nothing on a master that does not lead, because only
-    /// the leader knows all jobs.
+    /// Deletes old files that no version and no unfinished job refers to, and the old tombstones of removed versions.
+    /// Returns the number of deleted files. Does nothing on a follower, because only the leader knows all jobs.
     async fn collect(&self) -> Result<u32, Status> {
         if self.node.app_files().await.is_err() {
             return Ok(0);
@@ -219,7 +220,8 @@ impl Apps {
         let root = format!("{ROOT}/apps/files/");
         let mut files = patiently(|| list_all(&self.store, &root)).await.0.map_err(status)?;
         files.retain(|(_, meta)| is_older(meta, MIN_FILE_AGE));
-        // Read the jobs last: a job may be submitted just before the version that it uses is removed.
+        // Read the versions before the jobs. In the opposite order, both reads would miss a file if a job is submitted
+        // and its version removed between them.
         let versions = self.versions("").await?;
         let mut needed = BTreeSet::new();
         for kept in &versions {
@@ -249,8 +251,7 @@ impl Apps {
         Ok(gone)
     }
 
-    /// Like [`Apps::collect`], but reports an error to the operator instead of returning it. The next collection tries
-    /// again.
+    /// Like [`Apps::collect`], but logs an error instead of returning it. The next collection tries again.
     async fn collected(&self) -> u32 {
         self.collect().await.unwrap_or_else(|e| {
             let what = format!("some unused files of apps were not deleted: {}", e.message());
@@ -321,7 +322,7 @@ impl Service for Apps {
             Status::invalid_argument(format!("{:?} is not a SHA-256 of 64 hexadecimal digits", begin.name))
         })?;
         let name = Name::new(commit::app_file(&digest)).map_err(status)?;
-        // Held until the file is stored.
+        // Hold an upload slot until the file is stored.
         let _slot = self.data.budgets.uploads.one(&who.name).await;
         let received = self.data.receive(&who, &name, limits::FILE_BYTES, &mut messages).await?;
         let (bytes, crc32c) = (received.bytes, received.crc32c);
@@ -449,7 +450,7 @@ impl Service for Apps {
 
 fn unhex(text: &str) -> Option<[u8; 32]> {
     let mut digest = [0; 32];
-    // `from_str_radix` would accept a sign.
+    // Check the digits here, because `from_str_radix` also accepts a leading `+`.
     if text.len() != 64 || !text.bytes().all(|b| b.is_ascii_hexdigit()) {
         return None;
     }
@@ -490,7 +491,7 @@ mod tests {
         for other in ["x/words/7", &below("words/x"), &below("words")] {
             assert!(kept(other.trim_end_matches('/'), 1).is_none(), "{other}");
         }
-        // Objects without a modification time count as new, and are kept.
+        // Objects without a modification time are treated as new, and are kept.
         for (modified_ms, is) in [(0, false), (1, true), (now_ms(), false), (u64::MAX, false)] {
             assert_eq!(is_older(&meta(1, modified_ms), MIN_FILE_AGE), is, "{modified_ms}");
         }

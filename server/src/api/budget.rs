@@ -13,9 +13,10 @@ pub(crate) struct Budgets {
     pub(crate) uploads: Arc<Budget>,
     /// Bytes that uploads in progress have on disk. They are limited only by the disk's free space.
     pub(crate) disk: Arc<Budget>,
-    /// Number of downloads and logs that are being sent. Each holds up to about 1 MiB.
+    /// Number of downloads and log streams in progress. Each uses up to about 1 MiB of memory.
     pub(crate) streams: Arc<Budget>,
-    /// Bytes of memory for large buffers. When this budget is exhausted, downloads and logs continue in small pieces.
+    /// Bytes of memory for large buffers. When this budget is exhausted, downloads and log streams fall back to small
+    /// buffers.
     pub(crate) memory: Arc<Budget>,
 }
 
@@ -50,7 +51,7 @@ impl Budget {
         Arc::new(Self { of_a_user, of_all, held: Mutex::default(), freed: Notify::new() })
     }
 
-    /// Reserves `amount`, capped at the limit for one user. `None` if that much is not available.
+    /// Reserves `amount`, or the per-user limit if that is smaller. `None` if that much is not available.
     pub(crate) fn take(self: &Arc<Self>, user: &Arc<str>, amount: u64) -> Option<Share> {
         let (mut held, amount) = (lock(&self.held), amount.min(self.of_a_user));
         let (own, all) = (held.get(user).copied().unwrap_or(0), held.values().sum::<u64>());
@@ -79,7 +80,8 @@ impl Budget {
 }
 
 impl Share {
-    /// Grows the share without checking limits, so use it only on an unlimited budget. Returns the user's new total.
+    /// Grows the share without checking limits, so use it only on an unlimited budget. Returns the new total of all the
+    /// user's shares.
     pub(crate) fn grow(&mut self, amount: u64) -> u64 {
         self.amount += amount;
         let mut held = lock(&self.budget.held);

@@ -1,8 +1,8 @@
 //! Authenticates callers and checks their rights, before a call reaches any service of the node.
 //!
-//! The path identifies the call. JSON routes arrive here as the gRPC calls that they map to. `control::rights` lists what
-//! each call requires; unlisted calls are rejected. Services find the caller's [`Principal`] in the request, and check
-//! ownership of jobs and files themselves.
+//! The request path identifies the call. JSON requests have already been translated to gRPC calls when they arrive
+//! here. `control::rights` lists the rights that each call requires, and unlisted calls are rejected. Services find the
+//! caller's [`Principal`] in the request, and check ownership of jobs and files themselves.
 
 use std::sync::Arc;
 
@@ -38,11 +38,11 @@ pub(crate) const FROM: &str = "gristmill-from";
 pub(crate) struct Guard(Arc<Inner>);
 
 struct Inner {
-    /// Authenticates users. `None` on a worker without a master.
+    /// The local master, which authenticates users. `None` if this node is only a worker.
     node: Option<MasterNode<World>>,
     /// Whether users must log in.
     login: bool,
-    /// Reviews tokens of Kubernetes service accounts. If `None`, they are rejected.
+    /// Verifies tokens of Kubernetes service accounts. If `None`, such tokens are rejected.
     #[cfg(feature = "objects")]
     reviewer: Option<Reviewer>,
 }
@@ -64,7 +64,7 @@ impl Guard {
         }))
     }
 
-    /// Returns the same guard, which also accepts service accounts that `reviewer` confirms.
+    /// Makes the guard also accept service account tokens, which `reviewer` verifies.
     #[cfg(feature = "objects")]
     pub(crate) fn reviewing(self, reviewer: Option<Reviewer>) -> Self {
         Self(Arc::new(Inner { node: self.0.node.clone(), login: self.0.login, reviewer }))
@@ -76,7 +76,7 @@ impl Guard {
         Routes::from(router.layer(from_fn_with_state(self, admitted)))
     }
 
-    /// Identifies the caller, as far as the call requires it.
+    /// Identifies the caller. Skips user authentication if the call does not need a user.
     async fn caller(
         &self,
         needs: Needs,
@@ -95,7 +95,8 @@ impl Guard {
         match (bearer(headers)?, &self.0.node) {
             (Some(token), Some(node)) => {
                 let known = user(self.user_of_token(node, token, false).await?);
-                // This master may lag behind: before it denies a call, it checks again with the latest state.
+                // This master's state may be stale. Before denying a call, authenticate again with the latest committed
+                // state.
                 if rights::decide(&known, needs).is_ok() {
                     Ok(known)
                 } else {
@@ -165,7 +166,7 @@ fn bearer(headers: &HeaderMap) -> Result<Option<&str>, ApiError> {
     token.map(Some).ok_or_else(|| none("the header 'authorization' does not contain a bearer token"))
 }
 
-/// The error that the caller gets for a denial.
+/// Converts a denial to the error that is returned to the caller.
 fn of_denial(denial: Denial, shown: &PeerIdentity) -> ApiError {
     let mut message = denial.to_string();
     if let Denial::Nodes { masters, workers } = denial {
@@ -204,7 +205,7 @@ async fn admitted(State(guard): State<Guard>, request: Request, next: Next) -> R
         }
         return answered(guard, request.uri().path().trim_start_matches('/').to_string(), request, next).await;
     }
-    // This is a page and not a gRPC call: browsers open it too, and need HTTP errors.
+    // The metrics endpoint is plain HTTP, not gRPC. Browsers open it too, so return HTTP errors.
     let call = format!("{} {}", request.method(), metrics::PATH);
     if guard.0.node.is_none() {
         let why =
@@ -249,7 +250,8 @@ async fn answered(guard: Guard, call: String, mut request: Request, next: Next) 
             next.run(request).await
         }
         Err(why) => {
-            // Audit invalid tokens here: they fail before the rights check, which audits all other rejections.
+            // Record invalid tokens in the audit log. They fail before the rights check above, which records all other
+            // rejections.
             if matches!(&why, ApiError::Refused { code: Code::Unauthenticated, message, .. } if *message != Denial::Unknown.to_string())
             {
                 guard.audit_rejection(&Caller::Nobody, &call, &from, &why);

@@ -1,9 +1,9 @@
 //! Health checks of a node: as gRPC (`grpc.health.v1`), and as two HTTP pages for probes. Also provides gRPC reflection
 //! (`grpc.reflection.v1`).
 //!
-//! A node is alive as long as it answers, even without a quorum, because a restart would not restore the quorum. A master
-//! is ready while the leader replicates to it, once it has caught up with the log after its start: only then may a
-//! rolling update stop the next master. A worker is ready while it is registered with the cluster.
+//! A node is alive as long as it responds, even without a quorum, because a restart would not restore the quorum. A
+//! master is ready if it has caught up with the log since it started, and the leader is replicating to it. Only then
+//! may a rolling update stop the next master. A worker is ready while it is registered with the cluster.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -27,9 +27,9 @@ use crate::net::channels::{Channels, Lane};
 use crate::net::grpc_status;
 use crate::world::World;
 
-/// Interval between checks whether there is a leader.
+/// Interval at which a master updates its health and readiness.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// Time limit for the leader to return the index of its log.
+/// Timeout for asking the leader for its read index.
 const WITHIN: Duration = Duration::from_secs(2);
 
 /// The reflection service, which describes the calls of `gristmill.v1`.
@@ -42,7 +42,7 @@ pub(crate) fn reflection() -> Result<ServerReflectionServer<impl ServerReflectio
 pub(crate) struct Ready(Arc<Mutex<Option<String>>>);
 
 impl Ready {
-    /// Creates the state of a node that is not ready, with the reason as one line.
+    /// Creates the state of a node that is not ready. `why` is a one-line reason.
     pub(crate) fn not_yet(why: &str) -> Self {
         Self(Arc::new(Mutex::new(Some(why.into()))))
     }
@@ -52,7 +52,7 @@ impl Ready {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = why_not.map(String::from);
     }
 
-    /// Updates the readiness of a worker from its notes.
+    /// Updates a worker's readiness when it registers or is fenced off. Ignores other notes.
     pub(crate) fn update(&self, note: &Note) {
         match note {
             Note::Registered { .. } => self.set(None),
@@ -81,9 +81,9 @@ pub(crate) fn probed(routes: Routes, ready: Ready) -> Routes {
     Routes::from(router.route("/readyz", get(is_ready)))
 }
 
-/// The gRPC health service. The node as a whole, which is the service "", is serving as long as it answers. A master's
-/// services are serving while it knows a leader, so that clients can otherwise switch to another master. `ready` has the
-/// stricter conditions described above.
+/// The gRPC health service. The whole node (service name "") reports `SERVING` as long as it responds. A master's
+/// services report `SERVING` only while it knows a leader, so that clients can switch to another master when it does
+/// not. Also keeps a master's `ready` up to date, whose conditions are stricter (see the module docs).
 pub(crate) fn health(
     master: Option<&MasterNode<World>>,
     channels: &Channels,
@@ -120,7 +120,7 @@ pub(crate) fn health(
 /// Whether a master has applied all entries that were committed before this call. False if the leader cannot be asked.
 pub(crate) async fn has_caught_up(node: &MasterNode<World>, channels: &Channels) -> bool {
     let leader = match node.read_index().await {
-        // This master leads, and has applied everything before `read_index` returns.
+        // This master is the leader. `read_index` returns only after all committed entries are applied.
         Ok(_) => return true,
         Err(CallError::NotLeader { leader: Some(leader) }) => leader,
         Err(_) => return false,

@@ -1,7 +1,7 @@
-//! The gRPC service through which masters call each other, apart from the replicated log.
+//! The gRPC service for calls between masters, other than Raft's own.
 //!
-//! It returns the master's feature level and the log index that a follower must apply to be up to date, and it accepts
-//! entries for the audit log.
+//! It reports the master's feature level and its read index (the log index that a follower must apply to be up to
+//! date). It also accepts entries for the audit log.
 
 use gristmill_cluster::node::master::MasterNode;
 use gristmill_proto::internal::v1 as wire;
@@ -11,7 +11,7 @@ use tonic::{Request, Response, Status};
 use super::services::of_call;
 use crate::world::World;
 
-/// The service of one master.
+/// A master's implementation of the `Masters` service.
 pub(crate) struct MastersService {
     /// Highest feature level whose commands this master understands.
     level: u32,

@@ -1,8 +1,8 @@
 //! Authenticates tokens of Kubernetes service accounts by asking the API server (TokenReview).
 //!
-//! Only the API server has the keys, and knows whether the pod that a token is bound to still exists. Requests to it carry
-//! the token of this node's own service account. Answers are cached for a few seconds. `control::access` maps service
-//! accounts to users and their rights.
+//! Only the API server has the keys to verify a token, and only it knows whether the token's pod still exists. This
+//! node authenticates to the API server with its own service account token. Results are cached for a few seconds.
+//! `control::access` maps service accounts to users and their rights.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,7 +26,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
-/// Folder in a pod with the token of its service account and the API server's CA certificate.
+/// The folder in which Kubernetes mounts a pod's service account token and the API server's CA certificate.
 pub const FOLDER: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// Default audience that tokens must name.
 pub const AUDIENCE: &str = "gristmill";
@@ -34,17 +34,17 @@ pub const AUDIENCE: &str = "gristmill";
 const PATH: &str = "/apis/authentication.k8s.io/v1/tokenreviews";
 /// Deadline of a review, including the wait for one of the [`MAX_CONCURRENT`] slots.
 const WITHIN: Duration = Duration::from_secs(5);
-/// Concurrent reviews.
+/// Maximum number of concurrent reviews.
 const MAX_CONCURRENT: usize = 8;
-/// Maximum bytes of a response, and of each of the pod's files.
+/// Maximum size in bytes. Applies separately to a response, the token file and the CA certificate file.
 const MAX_ANSWER_BYTES: usize = 64 << 10;
-/// Cache lifetime of a review: of a valid token, then of an invalid one.
+/// How long a review is cached, as (valid token, invalid token).
 const CACHE_LIFETIMES: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(2));
-/// Maximum cached reviews in each of the two generations.
+/// Maximum number of reviews in each of the two generations of `ReviewCache`.
 const MAX_REVIEWS: usize = 5_000;
-/// Prefix of issuers in tokens of Gristmill clusters. Kubernetes is not asked to review them.
+/// Issuer prefix of the tokens that Gristmill clusters issue. Such tokens are not sent to Kubernetes for review.
 const OURS: &str = "gristmill/";
-/// Prefix of a service account's user name in Kubernetes. NAMESPACE:NAME follows.
+/// Prefix of a service account's user name in Kubernetes. The rest of the name is NAMESPACE:NAME.
 const ACCOUNT: &str = "system:serviceaccount:";
 
 /// Settings for the review of tokens.
@@ -176,7 +176,8 @@ impl Reviewer {
         Ok(account)
     }
 
-    /// Sends a token to the API server for review. Errors never quote the response, because it repeats the token.
+    /// Sends a token to the API server for review. Errors never quote the response, because the response contains the
+    /// token.
     async fn ask(&self, token: &str) -> Result<Option<Arc<str>>, String> {
         let me = self.clone();
         let read = spawn_blocking(move || me.client()).await;
@@ -284,8 +285,8 @@ struct User {
 fn account_of(answer: &[u8], audience: &str) -> Result<Option<Arc<str>>, String> {
     let review: Review = serde_json::from_slice(answer).map_err(|_| "its answer is not a TokenReview".to_string())?;
     let Status { authenticated, audiences, user } = review.status;
-    // An API server that does not support audiences returns an empty list. The token is then meant for the API server
-    // itself.
+    // An API server that does not support audiences returns an empty list. Reject the token in that case too, because
+    // it is only valid for the API server itself.
     if !authenticated || !audiences.iter().any(|one| one == audience) {
         return Ok(None);
     }
@@ -387,7 +388,7 @@ mod tests {
         let later = now + Duration::from_secs(2);
         assert!(known.get(&digest(0), later).is_some() && known.get(&digest(1), later).is_none());
         assert!(known.get(&digest(0), now + Duration::from_secs(10)).is_none());
-        // An entry in use stays; unused entries are dropped when the cache is full.
+        // Keep reading entry 0 while the cache fills up. It must survive, while unused entries are evicted.
         for n in 2..5 * MAX_REVIEWS {
             known.put(digest(n), kept(10, None));
             assert!(known.get(&digest(0), now).is_some(), "entry {n} has replaced entry 0");

@@ -18,7 +18,7 @@ const WORKER: &str = "worker";
 /// Why a folder cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The system reports an error, or a file has unexpected content.
+    /// An I/O error occurred, or a file has unexpected content.
     #[error("cannot use {}: {source}", path.display())]
     Unusable {
         /// The folder or a file in it.
@@ -75,7 +75,7 @@ pub fn lock(data: &Path) -> Result<File, Error> {
     }
 }
 
-/// How far the folder's master has got in becoming a member of a cluster.
+/// Cluster membership state of the master that owns this data folder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
     /// The master is creating its cluster.
@@ -101,7 +101,7 @@ impl Stage {
     }
 }
 
-/// Reads the id of the folder's cluster, and the stage. `None` for a new folder.
+/// Reads the id of the folder's cluster and the membership stage. `None` for a new folder.
 ///
 /// # Errors
 /// The file cannot be read, or has unexpected content.
@@ -124,7 +124,8 @@ fn parse(text: &str) -> Option<(u64, Stage)> {
     Some((u64::from_str_radix(cluster, 16).ok()?, stage))
 }
 
-/// Records the id of the folder's cluster, and the stage. In a new folder, call this before the log is created.
+/// Records the id of the folder's cluster and the membership stage. In a new folder, call this before the log is
+/// created.
 ///
 /// # Errors
 /// The file cannot be written.

@@ -1,10 +1,10 @@
 //! Forms a new cluster from several masters that start together.
 //!
-//! Each master is given the addresses of all. Once all of them wait with the same settings, the master with the first
-//! address in sorted order creates the cluster, and the other masters join it. A master that finds a cluster with its
-//! own token joins that cluster, even if the cluster was started with another list of peers. So a master that lost its
-//! folder never creates a second cluster while another master still knows the first, and a single master can grow to
-//! three.
+//! Each master is given the addresses of all masters. Once all are up and waiting with the same settings, the master
+//! whose address sorts first creates the cluster, and the others join it. If a master finds an existing cluster with
+//! the same cluster token, it joins that cluster, even if the cluster was started with a different list of peers. As a
+//! result, a master that lost its folder never creates a second cluster while another master still knows the first, and
+//! a single-master cluster can grow to three masters.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ use crate::net::listener::Listener;
 
 /// Pause between rounds of calls to the other masters.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// Time limit for the answer of one master.
+/// Timeout of a call to one master.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
 /// The masters that start a cluster together.
@@ -49,7 +49,7 @@ pub(crate) enum Turn {
     Join(u64),
 }
 
-/// Returns a digest of these parts. It is never 0, which means "no digest".
+/// Hashes `parts`. The result is never 0, because 0 means "no digest".
 fn digest<'p>(parts: impl IntoIterator<Item = &'p str>) -> u64 {
     let mut hasher = Sha256::new();
     for part in parts {
@@ -74,8 +74,8 @@ impl Peers {
         self.addresses.iter().filter(|address| *address != here).cloned().collect()
     }
 
-    /// Waits until it is clear which master creates the cluster. Calls `report` with the reason for the wait whenever
-    /// the reason changes.
+    /// Waits until this master can either create the cluster or join an existing one. Calls `report` whenever the
+    /// reason for waiting changes.
     pub(crate) async fn wait(
         &self,
         listener: &Listener,
@@ -139,7 +139,7 @@ impl Peers {
             if makes && waiting == others.len() {
                 return Turn::Make;
             }
-            // Report wrong settings first, because waiting does not correct them.
+            // Report mismatched settings in preference to unreachable masters, because waiting does not fix them.
             let missing = otherwise.unwrap_or(missing);
             if !missing.is_empty() && missing != reported {
                 report(format!("waiting for other masters: {missing}"));
@@ -150,7 +150,7 @@ impl Peers {
     }
 }
 
-/// The service of a master that has no cluster yet.
+/// The `Admin` service of a master that has no cluster yet. It only answers status requests.
 struct Waiting {
     gathering: u64,
     token: u64,

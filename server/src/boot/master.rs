@@ -1,4 +1,4 @@
-//! The master of a process: its part of the replicated log, and the services that only masters have.
+//! Starts the master role of a process: its replica of the log, and the services that only masters offer.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ pub(super) struct Master {
     pub(super) node: MasterNode<World>,
     pub(super) membership: Membership,
     pub(super) apps: apps::Apps,
-    /// Runs the MapReduceJobs of Kubernetes while this node leads.
+    /// The task that runs the Kubernetes operator for MapReduceJobs while this node is the leader.
     pub(super) operator: Option<JoinHandle<()>>,
 }
 
@@ -70,7 +70,8 @@ impl Master {
         let pods = kubernetes.as_ref().and_then(crate::pools::Kubernetes::pods).or(pods);
         let options = master::Options { log: log.clone(), leader, accounts, pods };
         let node = MasterNode::start(world.clone(), options, disks, |_| transport).await?;
-        // The node may have created or joined its cluster, but crashed before it recorded that in its folder.
+        // If the log already has members, treat this node as a member. It may have created or joined the cluster, and
+        // crashed before it recorded that in its folder.
         let known = node.log().metrics();
         let is_new = known.voters.is_empty() && known.learners.is_empty();
         let membership = if is_new { membership } else { Membership::Member(log.cluster) };

@@ -79,8 +79,8 @@ async fn join(cluster: u64, masters: &[String], channels: &Channels, me: &Peer) 
 
 async fn join_at(client: &admin::Client, cluster: u64, me: &Peer) -> Result<(), admin::Error> {
     client.add(cluster, me).await?;
-    // Two nodes cannot share an address, so another member with this one is this master's old identity, from before it
-    // lost its folder.
+    // Remove any other member with this address. Two nodes cannot share an address, so such a member is this master's
+    // old identity, from before it lost its folder.
     let status = client.status().await?;
     let before = status.voters.iter().chain(&status.learners).filter(|m| m.address == me.address && m.id != me.id);
     for member in before {
@@ -110,7 +110,7 @@ pub(super) async fn say_where(node: MasterNode<World>, channels: Channels, here:
     }
 }
 
-/// The id of the cluster of the master at an address. Waits for a master that is starting.
+/// Asks the master at `at` for its cluster's id. Waits if that master is still starting.
 async fn cluster_at(process: &Process, at: &str) -> Result<u64, Error> {
     process.common.wire.check(at)?;
     let finder = Finder::of_node(process.channels.connector(), vec![at.into()], JOIN_WITHIN);

@@ -1,7 +1,7 @@
 //! Runs a node: a master, a worker, or both in one process.
 //!
-//! Opens the node's folder, store and listener, creates or joins the cluster if it is a master, and serves until it is
-//! asked to stop. A stopping worker first puts its segments into the store.
+//! Opens the node's folder, store and listener. A master then creates or joins the cluster. The node serves until it is
+//! asked to stop. Before a worker exits, it uploads its segments to the store.
 
 pub mod folder;
 mod form_cluster;
@@ -43,20 +43,20 @@ use process::Process;
 
 /// The worker's scratch folder, inside the node's data folder.
 pub(super) const SCRATCH: &str = "scratch";
-/// Timeout for a stopping worker to put its segments into the store.
+/// Timeout for a stopping worker to upload its segments to the store.
 const DRAIN_WITHIN: Duration = Duration::from_secs(300);
 /// Interval at which a draining worker with nothing to hand over checks whether the cluster still has a leader.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a starting worker looks for a master before it logs why it finds none.
+/// How long a starting worker tries to reach a master before it logs the reason for the failure.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(5);
 
 /// Why a node did not start, or why it stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The listen address is malformed, taken, or not allowed for plain connections.
+    /// The listen address is malformed or in use, or unencrypted connections are not allowed on it.
     #[error(transparent)]
     Listener(#[from] listener::Error),
-    /// The advertised address is malformed, or not allowed for plain connections.
+    /// The advertised address is malformed, or unencrypted connections to it are not allowed.
     #[error(transparent)]
     Address(#[from] address::Error),
     /// The replicated log failed.
@@ -104,7 +104,7 @@ pub enum Error {
     #[cfg(feature = "kubernetes")]
     #[error(transparent)]
     Kubernetes(#[from] super::pools::Error),
-    /// The node stopped by itself.
+    /// The node stopped unexpectedly.
     #[error("the node stopped: {0}")]
     Ended(String),
 }
@@ -116,7 +116,7 @@ pub struct Common {
     pub data: PathBuf,
     /// The store that all nodes share.
     pub store: Location,
-    /// Further buckets that jobs may use.
+    /// Additional buckets that jobs may use.
     pub attach: Vec<Attach>,
     /// Address and port to listen on.
     pub listen: String,
@@ -124,8 +124,8 @@ pub struct Common {
     pub advertise: Option<String>,
     /// Whether connections are plain or use TLS.
     pub wire: Wire,
-    /// Extra address that serves metrics and health over plain HTTP, without login. If unset, only the main listener serves
-    /// them, and metrics require the right to read them.
+    /// Extra address that serves metrics and health checks over plain HTTP, without login. If unset, only the main
+    /// listener serves them, and the caller needs the right to read metrics.
     pub metrics: Option<String>,
 }
 
@@ -133,7 +133,7 @@ pub struct Common {
 #[derive(Debug, Clone, Copy, Default)]
 #[non_exhaustive]
 pub struct Network {
-    /// The IP address behind the advertised name, if DNS may not know it yet.
+    /// The IP address of the advertised host name. Other nodes are sent this address, because DNS may not have it yet.
     pub ip: Option<IpAddr>,
     /// Shortest time without a heartbeat after which a master starts an election. Connection timeouts are derived from
     /// it.
@@ -154,8 +154,8 @@ pub struct MasterPart {
     pub peers: Vec<String>,
     /// Cluster token, which must be the same on all `peers`.
     pub token: String,
-    /// Backup to start a new cluster from, named as `gristmill_cluster::node::backup::find` accepts. Excludes `join` and
-    /// `peers`.
+    /// Backup to start a new cluster from, in any form that `gristmill_cluster::node::backup::find` accepts. Cannot be
+    /// combined with `join` or `peers`.
     pub restore: Option<String>,
     /// How users are authenticated.
     pub access: Access,
@@ -196,7 +196,7 @@ pub struct WorkerPart {
     pub memory: u64,
     /// Disk space for cached bucket objects that no task is reading, in bytes.
     pub input_cache: u64,
-    /// Disk space for all files of tasks, in bytes, if it is less than the disk has.
+    /// Limit on the disk space that all task files may use, in bytes. If unset, they may fill the disk.
     pub scratch: Option<u64>,
     /// UID of the worker's Kubernetes pod. Empty outside Kubernetes.
     pub uid: String,
@@ -204,20 +204,20 @@ pub struct WorkerPart {
     pub capabilities: Vec<String>,
 }
 
-/// Receives the events of a node, for its operator.
+/// Callback that receives a node's events, for logging.
 pub type Notes = Arc<dyn Fn(Note) + Send + Sync>;
 
 /// A running node: a master, a worker, or both.
 pub struct Node {
     master: Option<Master>,
     worker: Option<Worker<World>>,
-    /// The masters that the worker was given. Empty if its master is in this process.
+    /// The configured addresses of the worker's masters. Empty if it uses the master in this process.
     masters: Vec<String>,
-    /// Runs the worker until it has drained.
+    /// The task that runs the worker. It ends when the worker has drained.
     working: Option<JoinHandle<()>>,
-    /// Tasks that end with the node.
+    /// Background tasks, which are aborted when the node stops.
     tasks: Vec<JoinHandle<()>>,
-    /// Serves connections until `end` is set.
+    /// The task that serves connections until `end` is set.
     serving: JoinHandle<()>,
     end: watch::Sender<bool>,
     process: Process,
@@ -282,7 +282,7 @@ impl Node {
     /// address once the node belongs to the cluster.
     ///
     /// # Errors
-    /// Why the node has ended. Do not call `stop` after an error.
+    /// Why the node stopped. Do not call `stop` after an error.
     pub async fn serve(&mut self, ready: impl FnOnce(&str), stop: impl Future<Output = ()>) -> Result<(), Error> {
         let mut stop = pin!(stop);
         let leading = self.lead();
@@ -298,7 +298,7 @@ impl Node {
                 None => std::future::pending().await,
             }
         };
-        // A drained worker ends the process, unless a master runs beside it.
+        // The process exits when its worker has drained, unless it also runs a master.
         let drained = async {
             match &mut self.working {
                 Some(working) if self.master.is_none() => drop(working.await),
@@ -330,7 +330,7 @@ impl Node {
         })
     }
 
-    /// Starts the tasks of a node that belongs to its cluster.
+    /// Starts the background tasks and the worker, once the node has joined its cluster.
     fn begin(&mut self) {
         if let Some(master) = &self.master {
             let (node, channels, here) = (&master.node, &self.process.channels, &self.process.here);
@@ -349,13 +349,14 @@ impl Node {
         self.working = self.worker.clone().map(|worker| tokio::spawn(async move { worker.run().await }));
     }
 
-    /// Hands over the leadership, and the worker's segments if there is no master in the process. Then closes all
-    /// connections.
+    /// Stops the node. A master hands over its leadership. A worker uploads its segments to the store, unless the
+    /// process also runs a master. Then all connections are closed.
     pub fn stop(mut self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let working = self.working.take().filter(|working| !working.is_finished());
             if let (Some(worker), Some(working)) = (&self.worker, working) {
-                // The master in this process stops too, so there may be no cluster left to take the segments.
+                // Do not drain if this process also runs a master: that master stops too, so there may be no cluster
+                // left to use the segments.
                 if self.master.is_some() {
                     worker.stop()
                 } else {
@@ -381,7 +382,8 @@ impl Node {
         })
     }
 
-    /// Completes once a draining worker has nothing to hand over and finds no leader to deregister from.
+    /// Completes once a draining worker has nothing left to hand over and no leader is reachable. Waiting to deregister
+    /// is then pointless.
     async fn idle_and_alone(&self, worker: &Worker<World>) {
         loop {
             tokio::time::sleep(LEADER_CHECK_INTERVAL).await;
@@ -431,7 +433,7 @@ fn start_worker(process: &Process, part: WorkerPart, apps: Apps) -> Result<Worke
     Ok(worker)
 }
 
-/// Puts the guard before the services, and adds health checks, metrics, JSON routes and pages.
+/// Wraps the services in the guard, and adds health checks, metrics, JSON routes and web pages.
 fn guarded(process: &Process, master: Option<&Master>, access: Option<Access>, routes: Routes) -> Routes {
     let Process { channels, metrics, page, readiness, .. } = process;
     let node = master.map(|master| &master.node);
@@ -458,15 +460,15 @@ pub(super) struct Times {
 }
 
 impl Times {
-    /// The timeouts of release builds.
+    /// The default timeouts, as used in release builds.
     pub(super) fn released() -> Self {
         let times = Self {
             log: gristmill_raft::Options::new(0),
             leader: Config::default(),
             master_timeout: worker::MASTER_TIMEOUT,
         };
-        // A heartbeat must be answered before the next one is due, even if the follower is in another zone and its
-        // container is throttled for 100 ms.
+        // The heartbeat interval is a third of this timeout. Each heartbeat must be answered within one interval, even
+        // if the follower is in another zone and its container is throttled for 100 ms.
         times.with(Network { election_timeout: Some(Duration::from_millis(600)), ..Network::default() })
     }
 
@@ -486,7 +488,7 @@ impl Times {
         }
         log.heartbeat = network.heartbeat.unwrap_or(log.heartbeat);
         if let Some(time) = network.worker_timeout {
-            // At least three polls fit into a lease.
+            // Shorten the long poll if necessary, so that a worker polls at least three times per lease.
             (leader.lease, leader.poll_wait) = (time, leader.poll_wait.min(time / 3));
         }
         self

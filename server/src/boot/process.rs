@@ -37,16 +37,16 @@ pub(super) struct Process {
     pub(super) readiness: Ready,
     has_master: bool,
     pub(super) notes: Notes,
-    /// The lock of the data folder.
+    /// Holds the lock on the data folder.
     _lock: File,
-    /// Renews certificates.
+    /// The task that renews certificates.
     _renewing: JoinSet<()>,
-    /// Serves metrics and health at the extra address.
+    /// The task that serves metrics and health checks at the extra address.
     _aside: JoinSet<()>,
 }
 
 impl Process {
-    /// Opens the folder, the store and the listener, which does not serve yet.
+    /// Opens the folder and the store, and binds the listener. The listener does not serve requests yet.
     pub(super) async fn open(
         common: Common,
         network: Network,
@@ -61,8 +61,9 @@ impl Process {
         let connector = Connector { wire: common.wire.clone(), ..Connector::new(times.log.election_min) };
         let metrics = Metrics::new()?;
         let counted = metrics.clone();
-        // A member starts even if the store is down, because the other masters need it for their quorum. On a first
-        // start, the store's address is more likely to be wrong, so fail.
+        // A master whose folder already belongs to a cluster starts even if the store is down, because the other
+        // masters need it for their quorum. On a first start, the error more likely means a wrong store address, so
+        // fail.
         let is_member = has_master && matches!(folder::cluster(&common.data), Ok(Some(_)));
         let tolerate = |e| {
             if !is_member {
@@ -83,7 +84,8 @@ impl Process {
             channels.announce(&here, ip, crate::dates::now_ms());
         }
         let readiness = Ready::not_yet("this node has not joined the cluster yet");
-        // Serve metrics and health early: a master may wait long for its peers, and operators must see why.
+        // Serve metrics and health checks early. A master may wait a long time for its peers, and operators need to see
+        // why.
         let page = Page::new(metrics.clone(), common.data.clone(), common.wire.clone());
         let aside = aside(&common, &page, &readiness).await?;
         let process = Self {
@@ -105,7 +107,7 @@ impl Process {
         Ok((process, listener))
     }
 
-    /// The environment of this process's master or worker.
+    /// Creates the `World` for this process's master or worker.
     pub(super) fn world(
         &self,
         (folder, limit): (&Path, Option<u64>),
@@ -113,7 +115,7 @@ impl Process {
         slots_and_threads: (usize, usize),
     ) -> World {
         let (notes, metrics) = (self.notes.clone(), self.metrics.clone());
-        // With a master in this process, readiness follows the master, not the worker.
+        // If this process also runs a master, the master determines readiness, so the worker must not update it.
         let readiness = (!self.has_master).then(|| self.readiness.clone());
         let noted = move |note: Note| {
             metrics.record(&note);
@@ -127,7 +129,7 @@ impl Process {
         World::new(self.channels.clone(), self.store.clone(), scratch, apps, slots_and_threads, noted)
     }
 
-    /// Reports an event to the operator.
+    /// Logs a problem.
     pub(super) fn trouble(&self, what: String) {
         (self.notes)(Note::Trouble { what });
     }

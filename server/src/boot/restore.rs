@@ -1,8 +1,9 @@
 //! Starts a new cluster from a backup in the store, in the folder of its first master.
 //!
-//! The backup is read and checked completely before anything is written. The new log gets a new cluster id, so that masters
-//! of the old cluster are not accepted as members. The cluster's name in job ids and in the store is part of the restored
-//! state, and stays the same. An unfinished restore is marked in the folder, and starts again from the beginning.
+//! The backup is read and verified completely before anything is written. The new Raft log gets a new cluster id, so
+//! that masters of the old cluster are not accepted as members. The cluster name that appears in job ids and store
+//! paths is part of the restored state, so it does not change. The folder is marked while the restore runs, and an
+//! interrupted restore starts over.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -38,7 +39,7 @@ pub enum Error {
     Raft(#[from] gristmill_raft::Error),
 }
 
-/// Fills the folder `data` of a master at address `here` from the backup `wanted`.
+/// Restores the backup `wanted` into `data`, the folder of the master whose address is `here`.
 ///
 /// # Errors
 /// Why the restore failed. The folder is then unchanged, or marked as incomplete.

@@ -1,8 +1,9 @@
-//! What a finder learns from a master: whether it currently has a leader, and the addresses of the other masters.
+//! How a `Finder` learns whether a master currently has a leader, and the addresses of the other masters.
 //!
-//! The leader check is a gRPC health check of the service `gristmill.leader`, which needs no login. Unlike the other
-//! checks it asks a quorum each time, because a follower keeps naming a dead leader until the next election. The
-//! addresses are in the response headers of `Access.WhoAmI`, so that only authenticated users see them.
+//! The leader check is a gRPC health check of the service `gristmill.leader`, and needs no login. Unlike the other
+//! health checks, it confirms the leader with a quorum each time, because a follower keeps reporting a dead leader
+//! until the next election. The masters' addresses are sent in the response headers of `Access.WhoAmI`, so that only
+//! authenticated users see them.
 
 use std::time::Duration;
 
@@ -24,9 +25,10 @@ use crate::world::World;
 
 /// Service name of the leader check. With `/ID` appended, the check succeeds only in the cluster with that id.
 const LEADER: &str = "gristmill.leader";
-/// Status code with which a worker answers the leader check. Proxies do not use this code.
+/// Status code with which a worker answers the leader check. Proxies never return this code, so it is unambiguous.
 pub(super) const NO_MASTER: Code = Code::FailedPrecondition;
-/// Status code with which a master that has no cluster yet answers the leader check. Proxies do not use this code.
+/// Status code with which a master that has no cluster yet answers the leader check. Proxies never return this code, so
+/// it is unambiguous.
 pub(super) const NO_CLUSTER: Code = Code::Aborted;
 /// Time limit for a quorum to confirm the leader.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(2);
@@ -35,12 +37,12 @@ const CLUSTER: &str = "gristmill-cluster";
 /// Header with the addresses of the masters, separated by commas.
 const MASTERS: &str = "gristmill-masters";
 
-/// The service name that checks for a leader of this cluster, or of any cluster if `cluster` is `None`.
+/// The service name for a leader check. With `cluster`, the check also verifies the cluster's id.
 pub(super) fn service(cluster: Option<&str>) -> String {
     cluster.map_or_else(|| LEADER.into(), |cluster| format!("{LEADER}/{cluster}"))
 }
 
-/// Whether a service is serving.
+/// Sends a health check, and returns whether `service` reports `SERVING`.
 pub(super) async fn ask(channel: Channel, service: String) -> Result<bool, Status> {
     let answer = HealthClient::new(channel).check(HealthCheckRequest { service }).await?;
     Ok(answer.get_ref().status() == ServingStatus::Serving)
@@ -48,7 +50,7 @@ pub(super) async fn ask(channel: Channel, service: String) -> Result<bool, Statu
 
 /// The kind of node that answers the checks.
 pub(crate) enum Answering {
-    /// A master. With `login`, it is not serving before the first user exists.
+    /// A master. If `login` is set, it reports `NOT_SERVING` until the first user exists.
     Master {
         node: MasterNode<World>,
         channels: Channels,
@@ -60,7 +62,7 @@ pub(crate) enum Answering {
 }
 
 impl Answering {
-    /// The health service of the node. `reporter` has the states of all other services.
+    /// Creates the node's health service. It answers the leader check itself, and all other checks from `reporter`.
     pub(crate) fn health(self, reporter: HealthReporter) -> HealthServer<impl Health> {
         HealthServer::new(Checks { node: self, others: HealthService::from_health_reporter(reporter) })
     }
@@ -76,7 +78,8 @@ impl Answering {
             return Err(Status::not_found("this master belongs to another cluster"));
         }
         let is_current = timeout(CONFIRM_WITHIN, has_caught_up(node, channels)).await.unwrap_or(false);
-        // The first command initialises the cluster. The key that signs tokens is created with the first user.
+        // The cluster is usable once its first command, which initialises it, has been applied. With login, it also
+        // needs the key that signs tokens, which is created with the first user.
         Ok(is_current && node.applied() > 0 && !(*login && node.jwks().keys.is_empty()))
     }
 }
@@ -108,7 +111,7 @@ fn id(node: &MasterNode<World>) -> String {
     format!("{:016x}", node.log().identity().cluster)
 }
 
-/// An answer with the cluster's id and masters in its headers.
+/// Wraps `message` in a response whose headers have the cluster's id and the masters' addresses.
 pub(crate) fn with_members<T>(message: T, node: &MasterNode<World>) -> Response<T> {
     let metrics = node.log().metrics();
     let masters = metrics.voters.into_iter().chain(metrics.learners).take(MAX_MASTERS);
@@ -123,7 +126,8 @@ pub(crate) fn with_members<T>(message: T, node: &MasterNode<World>) -> Response<
 }
 
 impl Members {
-    /// Reads the headers of an answer to `Access.WhoAmI`; `None` for a master of an earlier release.
+    /// Reads the headers of an `Access.WhoAmI` response. `None` if they are missing, as with masters of earlier
+    /// releases.
     pub fn of(headers: &MetadataMap) -> Option<Self> {
         let text = |name: &str| headers.get(name)?.to_str().ok();
         let addresses = text(MASTERS)?.split_terminator(',').take(MAX_MASTERS).map(String::from).collect();

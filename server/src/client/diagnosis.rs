@@ -1,5 +1,5 @@
-//! Explains why no call gets through to an address. The errors of gRPC hide the cause, so this opens a connection of
-//! its own, begins HTTP/2, and looks at the first bytes of the answer.
+//! Explains why calls to an address fail. gRPC errors hide the cause, so this module opens its own connection, sends
+//! the HTTP/2 preface, and examines the first bytes of the response.
 
 use std::io::{self, ErrorKind};
 
@@ -21,7 +21,7 @@ const ALERT: u8 = 21;
 pub(crate) struct Miss {
     /// What is wrong and what to do, in one line.
     pub(crate) why: String,
-    /// Whether the problem may be temporary, because a master that is still starting shows the same symptom.
+    /// Whether the problem may be temporary, because a master that is still starting would cause the same symptom.
     pub(super) may_pass: bool,
 }
 
@@ -35,7 +35,7 @@ impl Miss {
     }
 }
 
-/// What is wrong with connections to an address; `None` if they work. `advice` applies if nothing listens there.
+/// Diagnoses connections to an address. `None` if they work. `advice` is added to the message if nothing listens there.
 pub(crate) async fn diagnose(connector: &Connector, address: &str, advice: &str) -> Option<Miss> {
     let greeted = async {
         let (mut stream, mut first) = (connector.open(address).await?, [0; 4]);
@@ -90,7 +90,7 @@ fn of_network(e: &io::Error, address: &str, wire: &Wire, advice: &str) -> Miss {
         (ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset, Wire::Plain(Plain { nodes: Some(_), .. })) => {
             Miss::lasting(format!("{address} closed the connection; give all nodes the same --node-secret"))
         }
-        // A forwarded port does this while its server is starting.
+        // A port forward accepts and then closes connections while the server behind it is starting.
         (ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe, _) => Miss::passing(format!(
             "{address} closed the connection without an answer; check the address and the --tls flags"
         )),

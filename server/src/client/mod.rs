@@ -29,14 +29,14 @@ pub const MAX_MASTERS: usize = 16;
 pub(crate) const START_THE_MASTER: &str = "start the master, or correct its address";
 /// Pause between two attempts at one address.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// Head start of each address over the next one, so that a healthy first master is the only one asked.
+/// Delay before each further address is tried. If the first master is healthy, no other is contacted.
 const HEAD_START: Duration = Duration::from_millis(100);
-/// Time limit for the answer of a master that has accepted the connection.
+/// Timeout for a master's response to the health check.
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
-/// How long a search may take before the user is notified of the wait.
+/// How long a search may take before a "waiting" message is shown to the user.
 const REPORT_AFTER: Duration = Duration::from_secs(2);
 
-/// The masters of a cluster, as one of them listed them.
+/// The masters of a cluster, as reported by one master.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Members {
     /// Id of the cluster, in hexadecimal.
@@ -51,10 +51,10 @@ pub struct Finder {
     pub connector: Connector,
     /// The addresses that the user named, in order of preference.
     pub named: Vec<String>,
-    /// Further masters. Each is used only if it confirms the cluster's id, because another cluster may have taken over
-    /// its address.
+    /// Fallback masters, in addition to `named`. Each must confirm the cluster's id before it is used, because another
+    /// cluster may have taken over its address.
     pub others: Members,
-    /// How long to wait for a master that listens and has a leader.
+    /// How long to wait for a master that is reachable and has a leader.
     pub wait: Duration,
     /// Whether a master with a leader is preferred. If false, any node that answers is used.
     pub wants_leader: bool,
@@ -63,18 +63,18 @@ pub struct Finder {
 }
 
 impl Finder {
-    /// A finder with which a node looks for these masters.
+    /// Creates a finder for use by a node, which looks for the masters in `named`.
     pub(crate) fn of_node(connector: &Connector, named: Vec<String>, wait: Duration) -> Self {
         let (connector, others) = (connector.clone(), Members::default());
         Self { connector, named, others, wait, wants_leader: true, advice: START_THE_MASTER }
     }
 
-    /// Returns a connection that looks for a master on first use, and again after it breaks. All attempts during one
-    /// outage share a single wait. `report` is as in [`Finder::find`].
+    /// Returns a channel that looks for a master on first use, and again whenever the connection breaks. All attempts
+    /// during one outage share one deadline, `wait` after the first attempt. `report` is as in [`Finder::find`].
     ///
     /// # Errors
     ///
-    /// A named address is malformed, or not allowed for plain connections.
+    /// An address in `named` is malformed, or unencrypted connections to it are not allowed.
     pub fn channel(self, report: fn(&str)) -> Result<Channel, address::Error> {
         self.named.iter().try_for_each(|address| self.connector.wire.check(address))?;
         let endpoint = self.connector.endpoint(self.named.first().map_or("", String::as_str))?;
@@ -88,7 +88,8 @@ impl Finder {
                 loop {
                     let finder = Self { wait: until.saturating_duration_since(Instant::now()), ..finder.clone() };
                     let address = finder.find(report).await.map_err(io::Error::other)?;
-                    // Behind a load balancer, this connection may lead to another master, which has just stopped.
+                    // This can fail even though `find` succeeded: a load balancer may route the new connection to
+                    // another master, which has just stopped.
                     let opened = finder.connector.open(&address).await;
                     if opened.is_ok() || Instant::now() >= until {
                         *outage() = None;
@@ -100,9 +101,9 @@ impl Finder {
         Ok(endpoint.connect_with_connector_lazy(tower::service_fn(connect)))
     }
 
-    /// Returns the address of a master that has a leader. If none has one by the end of the wait, returns any master
-    /// that answers, because some requests need no leader. `report` is called with a message if the search takes long,
-    /// and if it finds no leader.
+    /// Returns the address of a master that has a leader. If no master has a leader within `wait`, returns any master
+    /// that responds, because some requests need no leader. `report` is called with a message if the search is slow, or
+    /// if it finds no leader.
     ///
     /// # Errors
     ///
@@ -127,7 +128,7 @@ impl Finder {
         self.search().await.is_ok_and(|(_, is_led)| is_led)
     }
 
-    /// Asks all addresses at the same time. Returns the best one, and whether it has a leader.
+    /// Probes all addresses concurrently. Returns the best address, and whether its master has a leader.
     async fn search(&self) -> Result<(String, bool), String> {
         let until = Instant::now() + self.wait;
         let others = self.others.addresses.iter().filter(|address| !self.named.contains(address));
@@ -161,7 +162,7 @@ impl Finder {
         }
     }
 
-    /// Asks one address until it has a leader, waiting cannot help, or the time is up.
+    /// Probes one address repeatedly, until its master has a leader, the error is permanent, or `until` has passed.
     async fn ask_until(&self, address: &str, until: Instant) -> Result<bool, Miss> {
         loop {
             let answer = self.ask(address).await;
@@ -200,7 +201,8 @@ impl Finder {
             check::NO_MASTER => Err(Miss::lasting(refusal)),
             check::NO_CLUSTER => Err(Miss::passing(refusal)),
             _ if must_confirm => Err(Miss::lasting(format!("{address} belongs to another cluster"))),
-            // Assume a leader: this is an earlier release, or a proxy that does not forward health checks.
+            // The check is not supported: this is an earlier release, or a proxy that does not forward health checks.
+            // Assume that there is a leader.
             _ => Ok(true),
         }
     }

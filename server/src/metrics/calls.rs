@@ -1,4 +1,4 @@
-//! Measures the calls of clients. Runs before the guard, so that rejected calls are included.
+//! Records metrics for clients' API calls. Runs before the guard, so that rejected calls are included.
 //!
 //! Each call is recorded with its name, its status code, and the time until the last byte of its answer.
 
@@ -32,13 +32,13 @@ impl Metrics {
 async fn measured(State(metrics): State<Metrics>, request: Request, next: Next) -> Response {
     let path = request.uri().path().trim_start_matches('/');
     let known = CALLS.iter().find(|(name, _)| *name == path).and_then(|(name, _)| name.strip_prefix(PUBLIC));
-    // A forwarded call is recorded by the master that the client asked.
+    // Skip forwarded calls: the master that the client called records them.
     let Some(name) = known.filter(|_| !request.headers().contains_key(PASSED_ON)) else {
         return next.run(request).await;
     };
     let mut call = Call { metrics, name, begun: Instant::now(), code: None };
     let (head, body) = next.run(request).await.into_parts();
-    // An error without a body has its status code in the headers. Other answers have it in the trailers, after the body.
+    // A call that fails without a body has its gRPC status in the headers. All other calls have it in the trailers.
     call.read_status(&head.headers);
     Response::from_parts(head, Body::new(Answer { body, call }))
 }
@@ -60,7 +60,7 @@ impl Call {
 
 impl Drop for Call {
     fn drop(&mut self) {
-        // Without a status code, the client did not wait for the end.
+        // A missing status code means that the client disconnected before the response was complete.
         let code = format!("{:?}", self.code.unwrap_or(Code::Cancelled));
         let metrics = &self.metrics.0;
         metrics.api_calls.with_label_values(&[self.name, &code]).inc();
@@ -68,7 +68,7 @@ impl Drop for Call {
     }
 }
 
-/// The body of an answer, with the call that it belongs to.
+/// A response body that owns its `Call`, so that the call is recorded when the body is dropped.
 struct Answer {
     body: Body,
     call: Call,

@@ -1,10 +1,10 @@
 //! Metrics of a node for Prometheus: `GET /metrics`, in its text format (version 0.0.4).
 //!
 //! `table` defines every metric, and the documentation is generated from it. Some metrics are updated as things happen:
-//! events that the engine reports, syncs of the log's database (`sync`), calls of clients (`calls`), and calls to the store
-//! (`store::Shared`). `page` reads all other metrics when the page is requested.
+//! cluster events (`Note`), syncs of the log's database (`sync`), clients' calls (`calls`), and calls to the store
+//! (`store::Shared`). `page` reads all other metrics on each scrape.
 //!
-//! Labels have few distinct values: never the name of a job, a user or a file.
+//! Labels have low cardinality: they never contain the name of a job, a user or a file.
 
 mod calls;
 mod page;
@@ -77,7 +77,7 @@ impl Metrics {
         Ok(Self(Arc::new(inner)))
     }
 
-    /// Creates a master's metrics at zero. Prometheus can compute an increase only if the metric existed before.
+    /// Initialises a master's metrics to zero. Prometheus can compute an increase only if the series already existed.
     fn of_master(&self) {
         self.0.jobs_submitted.with_label_values::<&str>(&[]);
         self.0.job_start_seconds.with_label_values::<&str>(&[]);
@@ -93,13 +93,13 @@ impl Metrics {
         table::LEAVINGS.iter().for_each(|how| drop(self.0.workers_left.with_label_values(&[how])));
     }
 
-    /// Creates a worker's metrics at zero.
+    /// Initialises a worker's metrics to zero.
     fn of_worker(&self) {
         self.0.shuffled.with_label_values::<&str>(&[]);
         self.0.spilled.with_label_values::<&str>(&[]);
     }
 
-    /// Updates the metrics for an event that the engine reports.
+    /// Updates the metrics for an event that the master or worker reports.
     pub(super) fn record(&self, note: &Note) {
         let inner = &self.0;
         match note {

@@ -25,7 +25,7 @@ use super::super::world::World;
 use super::{Metrics, PATH, process, table};
 use crate::net::wire::Wire;
 
-/// States of unfinished jobs. The page shows each of them, even if no job is in that state.
+/// States of unfinished jobs. The page has a series for each state, even if its count is zero.
 const OPEN: [JobState; 5] =
     [JobState::Queued, JobState::Mapping, JobState::Shuffling, JobState::Reducing, JobState::Committing];
 
@@ -40,11 +40,11 @@ struct Sources {
     counted: Metrics,
     /// The node's data folder.
     data: PathBuf,
-    /// Provides the expiry of the node's certificate, if it has one.
+    /// Used to read the expiry time of the node's certificate, if it has one.
     wire: Wire,
     master: OnceLock<MasterNode<World>>,
     worker: OnceLock<Worker<World>>,
-    /// Bytes in a worker's scratch, and when they were counted.
+    /// When the worker's scratch folder was last measured, and its size in bytes.
     scratch: Mutex<Option<(Instant, u64)>>,
 }
 
@@ -148,7 +148,7 @@ fn put_log(node: &MasterNode<World>, page: &Registry) -> Result<(), Error> {
     let log = node.log().metrics();
     let count = |n: u64| [([], n as f64)];
     table::TERM.put(page, count(log.leadership.term))?;
-    // A leader that has lost its quorum no longer leads.
+    // A leader that has lost its quorum reports 0.
     table::LEADS.put(page, count((log.leadership.here && node.log().has_quorum()).into()))?;
     table::LED.put(page, count(log.leadership.leader.is_some().into()))?;
     table::VOTERS.put(page, count(log.voters.len() as u64))?;

@@ -1,6 +1,7 @@
-//! Metrics of this process from /proc (see proc(5)), with the names that all Prometheus clients use.
+//! Metrics of this process from /proc (see proc(5)), with the standard names of Prometheus client libraries.
 //!
-//! The collector in the `prometheus` crate counts CPU time in whole seconds only, and adds a second parser of /proc.
+//! The collector in the `prometheus` crate is not used, because it counts CPU time in whole seconds only, and would add
+//! a second /proc parser to the build.
 
 use std::fs;
 
@@ -24,7 +25,7 @@ pub(super) fn put(page: &Registry) -> Result<(), Error> {
         }
     }
     if let Ok(open) = fs::read_dir("/proc/self/fd") {
-        // Do not count the descriptor through which this folder is read.
+        // Exclude the descriptor that `read_dir` itself has opened.
         table::OPEN_FILES.put(page, [([], open.count().saturating_sub(1) as f64)])?;
     }
     let limit = getrlimit(Resource::Nofile).current;
@@ -44,7 +45,7 @@ struct Stat {
 fn read(stat: &str) -> Option<Stat> {
     // The second field is the program's name in parentheses, which may itself contain parentheses.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-    // The first remaining field has number 3 in the manual.
+    // `number` is the field's number in proc(5). `fields` starts at field 3.
     let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
     let (cpu, threads) = (field(14)? + field(15)?, field(20)?);
     Some(Stat { cpu, threads, started: field(22)?, size: field(23)?, resident: field(24)? })

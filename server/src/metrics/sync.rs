@@ -17,7 +17,7 @@ pub struct Synced<K> {
 }
 
 impl<K> Synced<K> {
-    /// Returns the same database, which reports each sync to `report`.
+    /// Reports the duration of each sync to `report`.
     #[must_use]
     pub fn on_sync(self, report: impl Fn(Duration) + Send + Sync + 'static) -> Self {
         Self { report: Some(Arc::new(report)), ..self }

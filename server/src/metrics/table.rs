@@ -1,7 +1,7 @@
 //! Defines every metric: its name, its kind, which nodes have it, and its description.
 //!
-//! Names follow the conventions of Prometheus: units at the end, and `_total` for counters. Metrics of the process are
-//! named as in all Prometheus clients.
+//! Names follow the conventions of Prometheus: units at the end, and `_total` for counters. Process metrics have the
+//! standard names of Prometheus client libraries.
 
 use prometheus::{CounterVec, Error, GaugeVec, HistogramOpts, HistogramVec, IntCounterVec, Opts, Registry};
 
@@ -102,9 +102,9 @@ metrics! {
     SPILLED "gristmill_worker_spilled_bytes_total" Kind::Counter, Worker, [] "Bytes that tasks on this worker spilled to scratch because memory was short";
 }
 
-/// Label for the reason of completed jobs, which have none.
+/// Value of the `reason` label for completed jobs, which have no failure reason.
 pub(super) const NO_REASON: &str = "none";
-/// How jobs can end: state and reason.
+/// All ways in which a job can end, as (state, reason).
 pub(super) const ENDS: [(&str, &str); 8] = [
     ("completed", NO_REASON),
     ("cancelled", "cancelled"),

@@ -1,6 +1,6 @@
 //! Checks addresses of nodes, which have the form HOST:PORT.
 //!
-//! Plain connections stay on this machine, unless the user allows other addresses.
+//! Unencrypted ("plain") connections are limited to this machine, unless the user allows other addresses.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -39,7 +39,7 @@ pub fn advertised(configured: Option<&str>, listens: SocketAddr) -> Result<Strin
 }
 
 /// Rejects addresses of other machines, unless `insecure` allows plain connections to them. `localhost` is the only
-/// name that counts as this machine, because DNS decides what other names mean.
+/// host name that is treated as local, because DNS could resolve any other name to another machine.
 ///
 /// # Errors
 ///
@@ -53,7 +53,7 @@ pub fn check_plain(address: &str, insecure: bool) -> Result<(), Error> {
         None => (host.parse::<SocketAddr>().ok().map(|a| a.ip()).or(host.parse().ok()), is_name(host)),
     };
     match ip {
-        // Without brackets, the last part of an IPv6 address could be a port.
+        // Require brackets around an IPv6 address. Without them, its last group could be mistaken for the port.
         Some(IpAddr::V6(_)) if !host.starts_with('[') => Err(form()),
         Some(ip) if ip.is_loopback() || insecure => Ok(()),
         None if !named => Err(form()),

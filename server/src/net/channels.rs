@@ -18,8 +18,8 @@ use super::routes::{self, Routes};
 use super::wire::PeerIdentity;
 use crate::tls::roles::Roles;
 
-/// Maximum number of addresses with open connections. Beyond it, the least recently used address is dropped, and its
-/// connections close after their last call.
+/// Maximum number of addresses with open connections. Beyond that, the least recently used address is evicted. Its
+/// connections close once their calls have finished.
 pub const MAX_ADDRESSES: usize = 256;
 
 /// The kind of traffic on a connection.
@@ -69,7 +69,7 @@ impl Channels {
     ///
     /// # Errors
     ///
-    /// The address is malformed, or not allowed for plain connections.
+    /// The address is malformed, or unencrypted connections to it are not allowed.
     pub fn to(&self, address: &str, lane: Lane) -> Result<Channel, address::Error> {
         let mut kept = self.kept();
         kept.clock += 1;
@@ -93,27 +93,27 @@ impl Channels {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records that the master at `address` has this IP address. Later calls and answers carry the route to other
-    /// nodes.
+    /// Records a route: the master at `address` has this IP address. The headers of later requests and responses pass
+    /// the route on to other nodes.
     pub(crate) fn announce(&self, address: &str, ip: IpAddr, now_ms: u64) {
         self.kept().routes.add(address, ip, now_ms);
     }
 
-    /// Adds the known routes to the headers of a call or an answer.
+    /// Adds the known routes to the headers of a request or response.
     pub(crate) fn write_routes(&self, headers: &mut HeaderMap) {
         if let Some(Ok(value)) = self.kept().routes.header().map(|header| header.parse()) {
             headers.insert(routes::HEADER, value);
         }
     }
 
-    /// Learns the routes in the headers that a master has sent.
+    /// Records the routes in the headers that a master has sent.
     pub(crate) fn read_routes(&self, headers: &HeaderMap) {
         if let Some(Ok(header)) = headers.get(routes::HEADER).map(|value| value.to_str()) {
             self.kept().routes.read(header);
         }
     }
 
-    /// Makes a call to a master, and exchanges routes with it.
+    /// Calls a master. Sends the known routes with the request, and records the routes in the response.
     pub(crate) async fn routed<T, A, F>(
         &self,
         mut request: tonic::Request<T>,
@@ -128,8 +128,8 @@ impl Channels {
         answer
     }
 
-    /// Wraps a master's services, so that they read routes from the calls of masters and add all known routes to
-    /// answers to nodes.
+    /// Wraps a master's services to exchange routes. Routes are read from requests by other masters, and added to
+    /// responses to any node.
     pub(crate) fn routing(&self, services: tonic::service::Routes) -> tonic::service::Routes {
         let channels = self.clone();
         let exchange = move |request: Request, next: Next| {

@@ -1,4 +1,4 @@
-//! Opens connections to other nodes, with a time limit, and with growing pauses after failures.
+//! Opens connections to other nodes, with a timeout, and with exponential backoff after failures.
 //!
 //! Pings detect dead connections, which are then replaced.
 
@@ -22,7 +22,7 @@ use super::wire::{Stream, Wire};
 /// First pause after a failed attempt to connect. It doubles with each further failure.
 const FIRST_WAIT: Duration = Duration::from_millis(5);
 
-/// Head start of each IP address of a host over the next one, as in RFC 8305, section 5.
+/// Delay before each further IP address of a host is tried ("Happy Eyeballs", RFC 8305, section 5).
 const HEAD_START: Duration = Duration::from_millis(100);
 
 /// Flow-control window of a connection: bytes in flight that the receiver has not read yet. Twice the largest message.
@@ -31,7 +31,7 @@ const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 /// Flow-control window of one call or stream.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 
-/// Largest frame of an answer. With HTTP/2's default of 16 KiB, each megabyte of segments would take 64 writes.
+/// Maximum HTTP/2 frame size of responses. With the default of 16 KiB, each megabyte of segments would take 64 writes.
 const FRAME_BYTES: u32 = 256 << 10;
 
 /// Settings for opening connections.
@@ -41,17 +41,18 @@ pub struct Connector {
     pub wire: Wire,
     /// Time limit for opening a connection, including the lookup of its name and the handshake.
     pub connect_within: Duration,
-    /// Longest pause between attempts to connect, and so the longest delay until a node that comes back is reached.
+    /// Maximum backoff between connection attempts. This bounds how long it takes to reconnect to a node that comes
+    /// back.
     pub longest_wait: Duration,
     /// Interval of pings.
     pub ping_every: Duration,
-    /// A connection is replaced if a ping gets no answer for this long. TCP alone would need up to twice the length of a
-    /// network failure to recover.
+    /// A connection is replaced if a ping gets no answer for this long. With TCP retransmission alone, recovery could
+    /// take up to twice as long as the network outage.
     pub ping_within: Duration,
 }
 
 impl Connector {
-    /// Default settings for this minimum election timeout. Plain connections stay on this machine.
+    /// Default settings, scaled to the minimum election timeout. Plain connections are limited to this machine.
     pub fn new(election_min: Duration) -> Self {
         Self {
             wire: Wire::default(),
@@ -66,7 +67,7 @@ impl Connector {
     ///
     /// # Errors
     ///
-    /// The address is malformed, or not allowed for plain connections.
+    /// The address is malformed, or unencrypted connections to it are not allowed.
     pub(crate) fn channel(&self, address: &str) -> Result<Channel, address::Error> {
         self.channel_via(address, None)
     }
@@ -93,7 +94,7 @@ impl Connector {
             .keep_alive_while_idle(true))
     }
 
-    /// Opens one connection to an address that the wire allows, and performs the handshake.
+    /// Opens one connection and performs the handshake. The caller must have checked the address with `Wire::check`.
     pub(crate) async fn open(&self, address: &str) -> io::Result<Stream> {
         self.open_via(address, None).await
     }
@@ -110,8 +111,8 @@ impl Connector {
     }
 }
 
-/// Connects to the first IP address that accepts. The attempts overlap, because the address of a deleted pod never
-/// answers.
+/// Connects to the first IP address that accepts. The attempts run concurrently, because an attempt to a deleted pod's
+/// address hangs instead of failing.
 async fn connect(address: &str, ip: Option<IpAddr>) -> io::Result<TcpStream> {
     let resolved = async {
         let all = (0..).zip(lookup_host(address).await?);
@@ -125,7 +126,7 @@ async fn connect(address: &str, ip: Option<IpAddr>) -> io::Result<TcpStream> {
 }
 
 async fn after<T>(pause: Duration, work: impl Future<Output = T>) -> T {
-    // Even a zero sleep lasts until the timer's next millisecond tick.
+    // Skip a zero sleep, which would still last until the timer's next millisecond tick.
     if !pause.is_zero() {
         sleep(pause).await;
     }
@@ -148,7 +149,7 @@ struct Opening {
     pause: Arc<Mutex<Pause>>,
 }
 
-/// Pause between attempts to connect to one address.
+/// Backoff state of the connection attempts to one address.
 #[derive(Default)]
 struct Pause {
     until: Option<Instant>,
@@ -157,7 +158,7 @@ struct Pause {
 }
 
 impl Pause {
-    /// Returns an error during the pause.
+    /// Fails if the backoff has not elapsed yet.
     fn check(&self, now: Instant) -> io::Result<()> {
         let waits = |left| io::Error::other(format!("{}; next attempt in {left:?}", self.why));
         self.left(now).map_or(Ok(()), |left| Err(waits(left)))

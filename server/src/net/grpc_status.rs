@@ -41,7 +41,7 @@ pub(crate) fn deadline(headers: &HeaderMap) -> Option<Duration> {
     }
 }
 
-/// Waits at most `within` for an answer, including the time to connect, which the deadline in the header does not cover.
+/// Waits at most `within` for a response. Unlike the deadline in the header, this includes the time to connect.
 ///
 /// # Errors
 ///
@@ -82,7 +82,7 @@ pub fn outcome(status: &Status) -> Error {
 pub fn status(error: Error) -> Status {
     match error {
         Error::Refused(why) => Status::failed_precondition(why),
-        // Never report `NotSent` to the caller: the caller's own request did arrive here.
+        // Never pass on `NotSent`. It refers to an onward request; the caller's own request did reach this node.
         Error::NotSent(why) | Error::Unknown(why) => Status::unknown(why),
     }
 }
@@ -94,7 +94,7 @@ pub(crate) const OUTPUT_EXISTS: &str = "OUTPUT_EXISTS";
 /// because the network stack uses it too.
 pub(crate) const UNAVAILABLE: &str = "UNAVAILABLE";
 
-/// Whether a master has answered that it cannot serve a call now, and has changed nothing.
+/// Whether a master rejected the call temporarily, without changing anything. The call can be retried.
 pub fn is_postponed(status: &Status) -> bool {
     status.code() == Code::Aborted || status.get_details_error_info().is_some_and(|info| info.reason == UNAVAILABLE)
 }
@@ -105,8 +105,8 @@ pub fn output_exists(status: &Status) -> bool {
         && status.get_details_error_info().is_some_and(|info| info.reason == OUTPUT_EXISTS)
 }
 
-/// What failed, and the next step, which is empty if the status has none in its details. A status's message ends with
-/// the next step, for clients that do not read details.
+/// Splits a status into what failed and the suggested next step, which is empty if the error details have none. The
+/// full message also ends with the next step, for clients that do not read details, so that suffix is removed.
 pub(crate) fn message_and_next_step(status: &Status) -> (&str, String) {
     let next_step = status.get_details_error_info().and_then(|mut info| info.metadata.remove("next_step"));
     let (message, next_step) = (status.message(), next_step.unwrap_or_default());
@@ -136,7 +136,7 @@ fn never_connected(status: &Status) -> bool {
 /// The status's message, followed by the messages of its causes that it does not contain.
 fn text(status: &Status) -> String {
     let mut text = match status.message() {
-        // A master that waits for its peers has almost no services.
+        // A master that is still waiting for its peers offers almost no services, so it returns `Unimplemented`.
         "" if status.code() == Code::Unimplemented => {
             "the node does not offer this call; if it is a master, it may still wait for the other masters".into()
         }

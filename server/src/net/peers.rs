@@ -15,7 +15,8 @@ use tonic::{Request, Response, Status, Streaming};
 use super::grpc_status;
 use super::transport::MAX_FRAME_BYTES;
 
-/// A stream without data for this long is ended: its sender may be frozen while other nodes wait to send.
+/// A snapshot stream that delivers no data for this long is ended. Its sender may be frozen, and would block other
+/// nodes that want to send one.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The replicated log as a gRPC service.

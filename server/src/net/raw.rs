@@ -1,4 +1,4 @@
-//! A gRPC codec that passes messages through as bytes, because the engine encodes and decodes its own messages.
+//! A gRPC codec that passes messages through as bytes, for callers that encode and decode messages themselves.
 
 use bytes::{Buf, BufMut, Bytes};
 use tonic::Status;

@@ -1,10 +1,11 @@
 //! IP addresses of nodes, which the nodes exchange directly because DNS lags behind.
 //!
-//! A pod that is replaced keeps its name and gets another IP address. For 30 s, the TTL that kubeadm gives CoreDNS,
-//! other pods then resolve the name to the old address, or not at all. So a master that knows its IP address puts it
-//! into a header of its calls and answers, together with the addresses that it has learned from other masters. A worker
-//! appends its IP address to the address that it registers. Such an IP address is only a hint that is tried first: DNS
-//! is still queried, and certificates are checked against the host name.
+//! A replaced pod keeps its name but gets a new IP address. For 30 s (the TTL that kubeadm configures for CoreDNS),
+//! other pods still resolve the name to the old address, or not at all. To avoid that delay, a master that knows its IP
+//! address sends it in a header of its requests and responses, together with the addresses that it has learned from
+//! other masters. Each such mapping is a *route*. A worker appends its IP address to the address that it registers.
+//! These IP addresses are only hints that are tried first: DNS is still queried, and certificates are checked against
+//! the host name.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -27,7 +28,7 @@ pub(crate) fn split(address: &str) -> (&str, Option<IpAddr>) {
     joined.unwrap_or((address, None))
 }
 
-/// The IP address of each master, and since when the master has had it, in milliseconds since 1970.
+/// For each master's address: when the master got its IP address (in milliseconds since 1970), and that IP address.
 #[derive(Debug, Default)]
 pub(super) struct Routes(BTreeMap<String, (u64, IpAddr)>);
 

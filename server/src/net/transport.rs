@@ -25,8 +25,8 @@ use super::{address, grpc_status};
 /// Maximum bytes of an encoded frame: its content, plus the tag and length of its only field.
 pub(crate) const MAX_FRAME_BYTES: usize = MAX_MESSAGE_BYTES + 16;
 
-/// Minimum rate at which another node must store and load a streamed snapshot, in bytes per second. Pings on the connection
-/// show whether that node is alive.
+/// Slowest rate, in bytes per second, at which a receiver is expected to store and load a snapshot. It sets the timeout
+/// for the response. A dead receiver is detected separately, by pings.
 const SLOWEST_BYTES_A_SECOND: u64 = 4 << 20;
 
 /// Sends messages to other nodes over gRPC.
@@ -49,8 +49,8 @@ impl Transport {
     }
 }
 
-/// Sends chunks as frames, and signals each chunk that the connection accepts. This type has a name because the compiler
-/// cannot infer it otherwise.
+/// Stream of frames that signals on `taken` each time the connection takes a chunk. It is a named type because type
+/// inference fails for the equivalent anonymous stream.
 struct Frames {
     chunks: BoxStream<'static, Bytes>,
     taken: mpsc::Sender<()>,
@@ -64,7 +64,7 @@ impl Stream for Frames {
         let chunk = ready!(self.chunks.as_mut().poll_next(context));
         Poll::Ready(chunk.map(|content| {
             self.bytes.fetch_add(content.len() as u64, Ordering::Relaxed);
-            // If the previous signal is still unread, another one adds nothing.
+            // Ignore a full channel: one pending signal is enough.
             let _ = self.taken.try_send(());
             Frame { content }
         }))
@@ -110,7 +110,7 @@ impl Net for Transport {
                     }
                     note = timeout(stall, notes.recv()) => match note {
                         Ok(Some(())) => {}
-                        // All chunks were accepted. Only the answer is missing.
+                        // All chunks have been sent. Wait for the response below.
                         Ok(None) => break,
                         Err(_) => return Err(Error::Unknown(format!("the receiver accepted no data for {stall:?}"))),
                     },

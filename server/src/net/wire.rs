@@ -1,8 +1,8 @@
-//! Connections between nodes and clients, plain or with TLS 1.3, and what the peer has proved about its identity.
+//! Plain and TLS 1.3 connections between nodes and clients, and the peer's authenticated identity.
 //!
-//! With TLS, a node also presents its certificate when it connects, and a server accepts only certificates that the same
-//! authority signed. On plain connections, nodes that share a secret first send a proof that they know it. Clients need
-//! neither a certificate nor the secret. `guard` decides who may make which call.
+//! With TLS, a node also presents its certificate when it connects, and a server accepts only certificates from the
+//! cluster's certificate authority. On plain connections, a node that has the node secret first sends a proof that it
+//! knows the secret. Clients need neither a certificate nor the secret. `guard` decides who may make which call.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -37,9 +37,9 @@ pub enum Wire {
 /// Settings of plain connections.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Plain {
-    /// Whether plain connections may leave this machine, which the user has to allow.
+    /// Whether the user has allowed plain connections to and from other machines.
     pub beyond: bool,
-    /// The proof that nodes of the cluster send. If unset, every connection is treated as a node's.
+    /// The proof that nodes of the cluster must send. If unset, every peer is trusted as a node.
     pub nodes: Option<Proof>,
 }
 
@@ -67,9 +67,9 @@ impl Default for Wire {
 }
 
 impl Wire {
-    /// Plain connections on this machine only. Every connection is treated as a node's.
+    /// Plain connections on this machine only. Every peer is trusted as a node.
     pub const LOOPBACK: Self = Self::Plain(Plain { beyond: false, nodes: None });
-    /// Plain connections to any machine. Every connection is treated as a node's.
+    /// Plain connections to any machine. Every peer is trusted as a node.
     pub const INSECURE: Self = Self::Plain(Plain { beyond: true, nodes: None });
 
     /// Checks that a node may connect to an address, or listen at it.
@@ -123,7 +123,8 @@ impl Plain {
         Ok(Stream::Plain(stream, Roles::NONE))
     }
 
-    /// Distinguishes nodes from clients by the first byte. Both send their first byte without waiting for the server.
+    /// Tells nodes from clients by the first byte. Waiting for it cannot deadlock, because both send data before the
+    /// server does.
     async fn accept(self, mut stream: TcpStream) -> io::Result<Stream> {
         let mut first = [0xff];
         stream.peek(&mut first).await?;
@@ -147,7 +148,8 @@ impl Plain {
 pub struct PeerIdentity {
     /// Whether the connection is TLS.
     pub tls: bool,
-    /// Whether the peer presented a certificate, which the authority is then known to have signed.
+    /// Whether the peer presented a certificate. If so, the handshake has verified that the cluster's authority signed
+    /// it.
     pub certificate: bool,
     /// The peer's roles, from its certificate or because it knows the cluster's secret.
     pub roles: Roles,
@@ -156,7 +158,7 @@ pub struct PeerIdentity {
 }
 
 impl PeerIdentity {
-    /// Why the peer may not make calls that are reserved for these roles.
+    /// Explains why the peer may not make calls that require one of the roles in `whom`.
     pub(crate) fn lacks(&self, whom: Roles) -> String {
         if !self.tls {
             return "the caller did not prove that it knows the node secret".into();
@@ -187,7 +189,7 @@ impl Connected for Stream {
             }
             Self::Tls(stream) => {
                 let (tcp, tls) = stream.get_ref();
-                // The first certificate is the holder's own; the others are intermediates.
+                // The first certificate is the peer's own. The others are intermediates.
                 let own = tls.peer_certificates().and_then(|shown| shown.first());
                 let roles = own.map_or(Roles::NONE, Roles::of);
                 PeerIdentity { tls: true, certificate: own.is_some(), roles, peer: tcp.peer_addr().ok() }

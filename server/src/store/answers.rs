@@ -50,13 +50,13 @@ impl HttpService for Reader {
         let lists = query.split('&').any(|part| matches!(part, "list-type=2" | "comp=list"));
         let reads = matches!(*request.method(), Method::GET | Method::HEAD);
         if self.cloud == Cloud::Google && reads && query.is_empty() {
-            // Without this header, objects with `Content-Encoding: gzip` arrive decompressed, without a length, and
-            // complete even if only a range was requested: https://cloud.google.com/storage/docs/transcoding
+            // Without this header, Google decompresses objects that have `Content-Encoding: gzip`. It then sends no
+            // length, and ignores a requested range: https://cloud.google.com/storage/docs/transcoding
             request.headers_mut().insert(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
         }
-        // MinIO closes a connection without notice after it has refused a write. The library retries the next request
-        // if that connection was closed cleanly, but not if it was reset. So report a reset as an error kind that it
-        // retries.
+        // After refusing a write, MinIO closes the connection without notice, which breaks the next request on it. The
+        // library retries that request after a clean close, but not after a reset. Map a reset to an error kind that
+        // the library retries.
         let mut response = self.client.execute(request).await.map_err(|e| match e.kind() {
             HttpErrorKind::Interrupted => HttpError::new(HttpErrorKind::Request, std::io::Error::other(e)),
             _ => e,
@@ -76,12 +76,13 @@ impl HttpService for Reader {
     }
 }
 
-/// Removes the keys that the library cannot represent from a page of a listing. Returns the page and the removed keys,
-/// such as `a//b`, except for the empty objects called `folder/` that web consoles create as folders.
+/// Removes the keys that the library cannot represent, such as `a//b`, from a page of a listing. Returns the page and
+/// the removed keys. Folder markers (empty objects named `folder/`, which web consoles create) are removed but not
+/// returned.
 fn without_odd_keys(page: &[u8]) -> Result<(Bytes, OddKeys), quick_xml::Error> {
     let mut reader = quick_xml::Reader::from_reader(page);
     let (mut kept, mut odd, mut copied) = (Vec::with_capacity(page.len()), OddKeys::default(), 0);
-    // Start of the current entry, its key, and its length.
+    // The current entry's offset in the page, its key, and its object size.
     let (mut begin, mut key, mut length) = (0, None, None);
     loop {
         let at = reader.buffer_position() as usize;

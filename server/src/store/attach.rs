@@ -1,4 +1,4 @@
-//! The flag `--attach`: a bucket that jobs may use beside the store, with its rights and its credentials.
+//! The flag `--attach`: an additional bucket that jobs may use, with its access rights and credentials.
 
 use std::str::FromStr;
 

@@ -1,5 +1,5 @@
-//! Finds credentials, region and address of S3 where Amazon's own tools find them, with the library `aws-config`:
-//! <https://docs.aws.amazon.com/sdkref/latest/guide/standardized-credentials.html>.
+//! Finds the credentials, region and endpoint for S3 in the same places as Amazon's own tools, using the `aws-config`
+//! library: <https://docs.aws.amazon.com/sdkref/latest/guide/standardized-credentials.html>.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -30,26 +30,26 @@ use super::silence;
 /// Credentials are renewed this long before they expire. Credentials without an expiry are reloaded at this interval,
 /// because their file may have changed.
 const RENEWAL: Duration = Duration::from_secs(300);
-/// Shortest interval between lookups while the last credentials are valid.
+/// Minimum interval between lookups while the cached credentials are still valid.
 const PAUSE: Duration = Duration::from_secs(10);
 
 type Cause = Box<dyn std::error::Error + Send + Sync>;
 
-/// Fills in the settings that the variables do not set from the selected profile in `~/.aws`, and sets the source of
-/// credentials.
+/// Completes the builder from the selected profile in `~/.aws`, for settings that environment variables have not set.
+/// Also sets the source of credentials.
 pub(super) fn configured(
     mut builder: AmazonS3Builder,
     variables: &[(String, String)],
     options: &ClientOptions,
 ) -> Result<AmazonS3Builder, Cause> {
     let (files, env) = (Fs::real(), Env::from(HashMap::from_iter(variables.iter().cloned())));
-    // `load` is async, but reads the files synchronously.
+    // `load` is async but reads the files synchronously, so it is ready at the first poll.
     let profiles = aws_config::profile::load(&files, &env, &<_>::default(), None).now_or_never();
     let profiles = profiles.ok_or("cannot read the profiles in ~/.aws")?;
     let has = |builder: &AmazonS3Builder, key| builder.get_config_value(&key).is_some_and(|value| !value.is_empty());
     let says_yes = |key| builder.get_config_value(&key).is_some_and(|value| is_yes(&value));
-    // The variables take precedence. `object_store` reads them itself, and unlike `aws-config` it can fall back to
-    // IMDSv1.
+    // Credentials from environment variables take precedence. Leave those to `object_store`, which reads them itself
+    // and, unlike `aws-config`, can fall back to IMDSv1.
     let is_settled = [Key::AccessKeyId, Key::SecretAccessKey].into_iter().any(|key| has(&builder, key))
         || [Key::WebIdentityTokenFile, Key::RoleArn].into_iter().all(|key| has(&builder, key))
         || [Key::SkipSignature, Key::ImdsV1Fallback].into_iter().any(says_yes);
@@ -57,7 +57,8 @@ pub(super) fn configured(
         Err(_) if is_settled => return Ok(builder),
         profiles => profiles.map_err(|e| with_causes(&e))?,
     };
-    // Without this check, `aws-config` would fall back to the machine's credentials if there are no profiles at all.
+    // Fail if the named profile does not exist. With no profiles at all, `aws-config` would silently fall back to the
+    // machine's credentials.
     if let Ok(name) = env.get("AWS_PROFILE")
         && !(is_settled || name.is_empty() || profiles.get_profile(&name).is_some())
     {
@@ -88,7 +89,7 @@ struct Chain {
     region: String,
     /// The address of the instance metadata service, if `object_store`'s variable for it is set.
     metadata: Option<String>,
-    /// The last credentials, and when to look them up again.
+    /// The cached credentials, and when to renew them.
     found: Mutex<Option<(Credentials, SystemTime)>>,
 }
 
@@ -151,12 +152,12 @@ fn with_causes(e: &dyn std::error::Error) -> String {
     causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }
 
-/// Sends the requests of `aws-config` with the store's own client, and so through its proxy.
+/// Sends the requests of `aws-config` through the store's own HTTP client, so that they use the same proxy.
 #[derive(Clone, Debug)]
 struct Http {
     client: HttpClient,
-    /// The request timeout that `aws-config` asks for. It concludes that this machine has no credentials only if a
-    /// request to the instance metadata service ends by this timeout.
+    /// The request timeout that `aws-config` asks for. It must be enforced: `aws-config` relies on a request to the
+    /// instance metadata service timing out to conclude that this machine has no credentials.
     within: Option<Duration>,
 }
 

@@ -1,11 +1,12 @@
-//! Converts errors of object stores to errors of the engine, which say whether a retry can succeed, and what to do if not.
+//! Converts errors of object stores to the store's own `Error`, which says whether a retry can succeed, and otherwise
+//! what the user should do.
 //!
 //! The HTTP status alone is misleading: S3 uses 409 to ask for a retry, but Azure also uses it if a blob exists or is
 //! archived. So the service's own error code takes precedence:
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/ErrorResponses.html>,
-//! <https://learn.microsoft.com/rest/api/storageservices/blob-service-error-codes>. Only lost connections and errors that
-//! services call temporary are retried. A response that cannot be parsed is not retried, because the next one would be the
-//! same.
+//! <https://learn.microsoft.com/rest/api/storageservices/blob-service-error-codes>. Only lost connections and errors
+//! that the services document as temporary are retried. A response that cannot be parsed is not retried, because the
+//! next one would be the same.
 
 use gristmill_cluster::store::{Error, Kind};
 use object_store::client::HttpError;
@@ -61,8 +62,8 @@ pub(super) fn of(action: &str, what: impl std::fmt::Display, e: &object_store::E
         Theirs::InvalidPath { .. } | Theirs::NotSupported { .. } | Theirs::NotImplemented { .. } => (Kind::Denied, ""),
         Theirs::UnknownConfigurationKey { .. } => (Kind::Denied, ""),
         _ => match status(&message) {
-            // Azure refused a deletion within a batch. These deletions set no condition, so the cause is a snapshot, a
-            // lease or a policy.
+            // Azure refused a deletion within a batch. These deletions are unconditional, so the conflict must come
+            // from a snapshot, a lease or a policy.
             Some(409 | 412) if message.contains("(code: ") => (Kind::Denied, ""),
             Some(status) => by_status(status),
             None if is_of_connection(e) => (Kind::Retryable, ""),
@@ -80,7 +81,7 @@ pub(super) fn of(action: &str, what: impl std::fmt::Display, e: &object_store::E
     of_kind(kind, action, what, &message, advice)
 }
 
-/// Creates the error of a request that was sent without the library, from the status and body of its response.
+/// Creates an error from a response's status and body, for requests that bypass the library.
 pub(super) fn of_status(action: &str, what: impl std::fmt::Display, status: u16, body: &str) -> Error {
     let (kind, advice) = coded(body).unwrap_or_else(|| by_status(status));
     of_kind(kind, action, what, &format!("the store answered {status}: {body}"), advice)
@@ -92,7 +93,7 @@ fn by_status(status: u16) -> (Kind, &'static str) {
         412 => (Kind::Changed, ""),
         401 | 403 => (Kind::Denied, CREDENTIALS),
         408 | 409 | 429 | 500 | 502..=599 => (Kind::Retryable, ""),
-        // Includes redirects, which mean that the bucket has another address.
+        // This includes redirects, which mean that the bucket is at another endpoint.
         _ => (Kind::Denied, SETTINGS),
     }
 }

@@ -1,7 +1,8 @@
 //! Checks whether a worker has the same store as its master. Comparing their `--store` values is not enough: one folder
 //! may have two paths, and two services may have a bucket of the same name.
 //!
-//! So the first master writes a random id into the store, and workers send the id that they find when they register.
+//! Instead, the first master writes a random id to the store. When a worker registers, it sends the id that it finds in
+//! its own store.
 
 use std::sync::Arc;
 
@@ -34,14 +35,15 @@ pub(crate) async fn create(store: &impl Store) -> Result<String, Error> {
     }
 }
 
-/// Adds the id of a worker's store to its registration, unless the store does not answer.
+/// Adds the id of a worker's store to the headers of its registration. Adds nothing if the store does not respond.
 pub(crate) async fn show(store: &impl Store, headers: &mut MetadataMap) {
     if let Ok(Ok(id)) = read(store).await.map(|id| id.parse()) {
         headers.insert(HEADER, id);
     }
 }
 
-/// Whether a registration is known to come from a worker with another store. Earlier releases send no id.
+/// Whether a registering worker definitely has a different store. False if it sent no id, as workers of earlier
+/// releases do.
 pub(crate) async fn differs(store: &impl Store, headers: &MetadataMap) -> bool {
     let Some(theirs) = headers.get(HEADER) else { return false };
     create(store).await.is_ok_and(|ours| *theirs != *ours)

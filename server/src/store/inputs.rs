@@ -21,8 +21,8 @@ use super::outage::persistently;
 use super::read_ahead::{Download, ReadAhead, Readers, io_error, stopped, unless_stopped};
 use super::{Location, variables};
 
-/// Objects of at least this many bytes have their first bytes downloaded when the inputs are listed, because the engine
-/// examines those bytes before it splits an input.
+/// For objects of at least this many bytes, the first bytes are downloaded during listing, because the engine examines
+/// them before it splits an input.
 const EXAMINED: u64 = 256 << 10;
 /// Maximum number of concurrent URL lookups, and of concurrent reads of first bytes.
 const ABREAST: usize = 64;
@@ -36,8 +36,8 @@ struct Object {
     meta: Meta,
 }
 
-/// Lists the objects that these URLs name, sorted by URL: one object, all objects below a folder, or else those that match
-/// a glob. `runtime` downloads them while the job reads.
+/// Lists the objects that these URLs name, sorted by URL. Each URL names one object, all objects below a folder, or
+/// else the objects that match it as a glob. `runtime` downloads the objects while the job reads them.
 ///
 /// # Errors
 /// A URL names no object, or a bucket cannot be read.
@@ -45,7 +45,7 @@ pub fn list(urls: &[String], readers: Readers, runtime: &Handle) -> Result<Vec<I
     list_without(urls, Hidden::Hadoop, readers, runtime)
 }
 
-/// Like [`list`], with this rule for hidden names.
+/// Like [`list`], but `hidden` selects which hidden names are skipped.
 ///
 /// # Errors
 /// Same as [`list`].
@@ -94,7 +94,8 @@ async fn find_all(urls: &[String], hidden: Hidden) -> Result<(Vec<Object>, Vec<B
         places.push((url.clone(), store, location, name.to_string(), hidden));
     }
     let mut objects = each(places, find).await?.concat();
-    // Jobs read their inputs in this order, and the objects after the current one are downloaded ahead.
+    // Sort in the order in which jobs read their inputs, because read-ahead downloads the objects that follow the
+    // current one.
     objects.sort_by(|a, b| a.url.cmp(&b.url));
     let heads = each(objects.clone(), Object::head).await?;
     Ok((objects, heads))
@@ -151,8 +152,8 @@ pub(super) fn divided(url: &str) -> Result<(Location, &str), Error> {
 }
 
 impl Object {
-    /// The first bytes, if the object has at least [`EXAMINED`] bytes or is named like a compressed file; otherwise
-    /// empty.
+    /// Downloads the object's first bytes if it has at least [`EXAMINED`] bytes, or has the extension of a compressed
+    /// file. Otherwise returns no bytes.
     async fn head(self) -> Result<Bytes, input::Error> {
         if self.meta.len < EXAMINED && Compression::of(Path::new(self.name.as_str())).is_none() {
             return Ok(Bytes::new());
@@ -185,7 +186,8 @@ struct Content {
     all: Arc<ReadAhead<Listed>>,
     number: usize,
     head: Bytes,
-    /// Whether a job may need only a small part of the object. If so, a peek downloads only the requested bytes.
+    /// Whether a job may need only a small part of the object, as with a large Parquet file. If so, `peek_at` downloads
+    /// only the requested bytes.
     is_picked: bool,
     version: String,
 }

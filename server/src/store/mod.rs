@@ -1,11 +1,11 @@
 //! The store that all nodes of a cluster share, opened by its URL: a folder, or a bucket of S3, Azure or Google Cloud.
 //!
-//! Calls to a folder run on blocking threads, because syncing files may take long. `objects` is the adapter for buckets
-//! (feature `objects`). `shared` wraps both, adds the buckets of `attach`, and reports each call. `inputs` and `output`
-//! read and write buckets for jobs that run without a cluster; `read_ahead` downloads inputs in advance, and `outage`
-//! waits for a bucket that is down. `aws` finds credentials for S3, and `silence` times out uploads. `identity` checks that
-//! a worker has the masters' store.
-//! `docs/guides/stores.md` lists the environment variables for addresses and credentials.
+//! Calls to a folder run on blocking threads, because syncing files can be slow. `objects` is the adapter for buckets
+//! (feature `objects`). `shared` wraps either backend, adds the buckets of `attach`, and reports each call to the
+//! metrics. `inputs` and `output` read and write buckets for jobs that run without a cluster. `read_ahead` prefetches
+//! their inputs, and `outage` waits for a bucket that is down. `aws` finds credentials for S3, and `silence` times out
+//! stalled uploads. `identity` checks that a worker uses the same store as the masters. `docs/guides/stores.md` lists
+//! the environment variables for addresses and credentials.
 
 #[cfg(feature = "objects")]
 mod answers;

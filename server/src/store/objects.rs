@@ -1,9 +1,10 @@
 //! A store in a bucket of S3, Azure or Google Cloud. Names are keys below a prefix, versions are entity tags, and puts and
 //! copies never overwrite.
 //!
-//! Large objects are uploaded in parts (`upload`), and S3 has no create-only copy (`signed`): both modules still publish an
-//! object whole or not at all. The `object_store` library retries transient errors. If a request succeeded but its response
-//! was lost, the retry fails with [`Kind::AlreadyExists`] or [`Kind::Changed`], and callers compare the content.
+//! Two cases need extra work to publish an object atomically: large objects are uploaded in parts (`upload`), and S3
+//! has no create-only copy (`signed`). The `object_store` library retries transient errors. If a request succeeded but
+//! its response was lost, the retry fails with [`Kind::AlreadyExists`] or [`Kind::Changed`], and callers then compare
+//! the content.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -45,7 +46,7 @@ pub struct Limits {
     pub tries: usize,
     /// First and longest pause between attempts. The pause doubles after each attempt.
     pub pauses: (Duration, Duration),
-    /// No retry starts later than this after the first attempt.
+    /// Time limit for retrying, measured from the first attempt.
     pub within: Duration,
     /// Time limit for opening a connection.
     pub connect: Duration,
@@ -124,7 +125,8 @@ fn version(meta: &ObjectMeta) -> Version {
 }
 
 fn meta_of(meta: &ObjectMeta) -> Meta {
-    // Whole seconds: MinIO lists milliseconds, but the header `Last-Modified` has none.
+    // Truncate to whole seconds, so that listings and lookups agree: MinIO lists milliseconds, but the `Last-Modified`
+    // header has none.
     let modified_ms = u64::try_from(meta.last_modified.timestamp()).unwrap_or(0).saturating_mul(1000);
     Meta { len: meta.size, version: version(meta), modified_ms }
 }
@@ -142,7 +144,7 @@ pub(super) fn shared(bytes: Arc<dyn Mapping>) -> Bytes {
 
 impl Objects {
     /// Creates a store at `location`, configured by these environment variables. Sends no request yet. If the variables
-    /// have no credentials for S3, those of this process are used: its profile, container or machine.
+    /// have no credentials for S3, they are taken from this process's AWS profile, its container or the machine.
     ///
     /// # Errors
     /// The configuration is invalid.
@@ -254,8 +256,8 @@ impl Objects {
             Ok((meta, bytes)) if version(&meta) == *listed && bytes.len() as u64 == range.end - range.start => {
                 return Ok(bytes);
             }
-            // Stores also reject a range beyond the end of an object, so a rejection may mean that the object has
-            // shrunk. Return the original error unless a lookup confirms a change.
+            // Stores reject a range beyond the end of an object, so `Denied` may mean that the object has shrunk.
+            // Return the original error unless a lookup confirms that the object changed.
             Err(e) if e.kind != Kind::Denied || !self.has_changed(name, listed).await => return Err(e),
             _ => {}
         }
@@ -341,7 +343,8 @@ impl Store for Objects {
     async fn list(&self, prefix: &str, after: Option<&Name>) -> Result<Page, Error> {
         let full = format!("{}{prefix}", self.0.prefix);
         let behind = after.filter(|after| after.as_str() >= prefix).map(|after| format!("{}{after}", self.0.prefix));
-        // Azure and its emulator escape queries differently, so send only the prefix up to the first special character.
+        // Azure and its emulator escape queries differently. To work with both, send the prefix only up to its first
+        // special character, and filter the results below.
         let plain = |c: char| c.is_ascii_alphanumeric() || "/-_.".contains(c);
         let sent_prefix = match &self.0.client {
             Client::Azure(_) => full.split(|c| !plain(c)).next().unwrap_or_default(),
@@ -364,7 +367,8 @@ impl Store for Objects {
             let nameless =
                 nameless.chain(odd.into_iter().flatten().map(String::as_str)).filter_map(|key| self.nameless(key));
             left_out.extend(nameless.filter(|key| key.starts_with(prefix)));
-            // Not every store supports an offset, so filter the page here too.
+            // Filter the page here too: not every store supports an offset, and the prefix that was sent may be
+            // shorter.
             objects.retain(|(name, _)| after.is_none_or(|after| name > after) && name.as_str().starts_with(prefix));
             // Azure's emulator omits the object whose name is the prefix itself.
             if let (Client::Azure(_), None, Ok(name)) = (&self.0.client, after, Name::new(prefix))
@@ -410,7 +414,7 @@ impl Store for Objects {
 }
 
 impl Objects {
-    /// Returns a key without the store's prefix if the rest is not a valid [`Name`].
+    /// Returns the key, without the store's prefix, if it is not a valid [`Name`]. Otherwise returns `None`.
     fn nameless(&self, key: &str) -> Option<String> {
         let key = key.strip_prefix(&self.0.prefix)?;
         (Name::new(key).is_err() || !Name::scheme(key).is_empty()).then(|| key.to_string())

@@ -1,8 +1,8 @@
 //! Opens the client of a bucket from its URL and environment variables.
 //!
-//! The variables are those of each cloud's own tools and of the `object_store` library (`AWS_…`, `AZURE_…`, `GOOGLE_…`). S3
-//! and Azure use plain connections only if `AWS_ALLOW_HTTP` or `AZURE_ALLOW_HTTP` allows them, Google only if a variable
-//! contains an `http://` address.
+//! The variables are those of each cloud's own tools and of the `object_store` library (`AWS_…`, `AZURE_…`,
+//! `GOOGLE_…`). S3 and Azure use plain HTTP only if `AWS_ALLOW_HTTP` or `AZURE_ALLOW_HTTP` allows it. Google uses plain
+//! HTTP only if a variable contains an `http://` address.
 
 use std::time::Duration;
 
@@ -55,7 +55,7 @@ pub(super) fn client(location: &Location, variables: &[(String, String)], limits
     })
 }
 
-/// Rejects an address for which the library would panic or report only "builder error".
+/// Rejects an invalid endpoint with a clear message. The library would panic on it, or report only "builder error".
 fn check_scheme(endpoint: Option<String>, allowed: Option<String>, variable: &str) -> Result<(), String> {
     let Some(endpoint) = endpoint else { return Ok(()) };
     match reqwest::Url::parse(&endpoint).as_ref().map(reqwest::Url::scheme) {
@@ -136,8 +136,9 @@ pub(super) fn is_yes(value: &str) -> bool {
     ["1", "true", "on", "yes", "y"].iter().any(|yes| yes.eq_ignore_ascii_case(value))
 }
 
-/// Converts a service's address to the bucket's own address. The library needs the bucket's address, but Amazon's tools
-/// expect the service's address in the variable, so both are accepted.
+/// Converts a service endpoint (`s3.example.org`) to the bucket's endpoint (`BUCKET.s3.example.org`), unless it already
+/// has that form. The library needs the bucket's endpoint, but Amazon's tools expect the service endpoint in the
+/// variable, so both are accepted.
 fn hosted(endpoint: &str, bucket: &str) -> String {
     let (scheme, host) = endpoint.split_once("://").unwrap_or(("https", endpoint));
     match host.strip_prefix(bucket).is_some_and(|rest| rest.starts_with('.')) {
@@ -193,8 +194,8 @@ fn connection(fields: &str) -> Vec<(AzureConfigKey, String)> {
 }
 
 fn google(bucket: &str, variables: &[(String, String)], limits: &Limits) -> GoogleCloudStorageBuilder {
-    // Bulk deletion needs the JSON API, even for one object. All other requests need only the XML API.
-    // Allow plain connections, because the metadata server provides the machine's credentials over plain HTTP.
+    // Disable bulk deletion, which uses the JSON API even for one object. All other requests need only the XML API.
+    // Plain HTTP stays allowed, because the metadata server provides the machine's credentials over it.
     let mut builder = GoogleCloudStorageBuilder::new().with_disable_bulk_delete(true);
     for (key, time) in times(limits) {
         builder = builder.with_config(GoogleConfigKey::Client(key), in_ms(time));

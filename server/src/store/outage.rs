@@ -1,4 +1,4 @@
-//! Lets a job that runs without a cluster wait for a bucket that has stopped answering, as a cluster's job does.
+//! Lets a job that runs without a cluster wait out an outage of a bucket, as jobs on a cluster do.
 //!
 //! The first calls of a job do not wait, so that a wrong address is reported at once.
 
@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::read_ahead::{stopped, unless_stopped};
 
-/// No retry starts later than this after the first attempt.
+/// Time limit for retrying, measured from the first attempt.
 const WITHIN: Duration = Duration::from_secs(3600);
 /// First and longest pause between attempts.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
@@ -20,7 +20,7 @@ const QUIET: Duration = Duration::from_secs(60);
 
 static TELL: OnceLock<fn(&str)> = OnceLock::new();
 
-/// Sets the function that notifies the user when this process waits for a bucket. Later calls have no effect.
+/// Sets the callback that tells the user that this process is waiting for a bucket. Only the first call has an effect.
 pub fn on_outage(tell: fn(&str)) {
     TELL.get_or_init(|| tell);
 }

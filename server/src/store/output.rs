@@ -1,5 +1,5 @@
-//! The output, in a bucket, of a job that runs without a cluster. The job writes it to a temporary folder. Its files
-//! are then uploaded, and published like the output of a cluster's job.
+//! Writes a job's output to a bucket, for jobs that run without a cluster. The job writes to a local temporary folder.
+//! The files are then uploaded, and published in the same way as on a cluster.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -46,8 +46,8 @@ pub struct Output<S: Store = Shared> {
 }
 
 impl Output {
-    /// Opens the bucket, and rejects an output that the job could not publish. The job's temporary folder is created in
-    /// `scratch`.
+    /// Opens the bucket, and fails early if the job would not be able to publish its output. Creates the job's
+    /// temporary folder in `scratch`.
     ///
     /// # Errors
     /// The output exists, or the bucket cannot be written.
@@ -70,7 +70,8 @@ impl Output {
     }
 }
 
-/// Splits the URL of an output into the location of the folder above it, where the job keeps its objects, and its name.
+/// Splits an output's URL into its parent folder and its name. The job keeps its temporary objects in the parent
+/// folder.
 fn placed(url: &str) -> Result<(Location, Name), Error> {
     let (bucket, name) = divided(url)?;
     let name = name.trim_end_matches('/');
@@ -135,11 +136,11 @@ impl<S: Store> Output<S> {
         self.folder.path().join("out")
     }
 
-    /// Publishes the output that the job has written, and waits up to an hour for a bucket that fails temporarily.
-    /// `stop` interrupts the upload and the waiting, but not the steps that make the output visible.
+    /// Publishes the output that the job has written. Retries temporary errors of the bucket for up to an hour. `stop`
+    /// interrupts the upload and the pauses between retries, but not the steps that make the output visible.
     ///
     /// # Errors
-    /// The output was created meanwhile, or the bucket cannot be written.
+    /// The output was created by someone else while the job ran, or the bucket cannot be written.
     pub fn publish(&self, stop: &AtomicBool) -> Result<(), error::Error> {
         let failed = |e| unwritable(&self.url, e);
         let decision = self.decision(stop)?;
@@ -150,7 +151,8 @@ impl<S: Store> Output<S> {
         };
         self.runtime.block_on(persistently(stop, publish)).map_err(|e| match e.kind {
             Kind::AlreadyExists => error::Error::OutputExists(PathBuf::from(&self.url)),
-            // The parts are not deleted here: `_SUCCESS` may have arrived, and another job may own parts of these names.
+            // Do not delete the published parts. `_SUCCESS` may have been written despite the error, and parts with
+            // these names may belong to another job.
             kind => failed(Error::new(kind, format!("{e}; run the job again with --overwrite"))),
         })
     }
@@ -186,7 +188,7 @@ impl<S: Store> Output<S> {
         manifest.job = Some(self.job.clone());
         let files = other_files(&self.folder(), &manifest).map_err(unreadable)?;
         if manifest.parts.is_empty() {
-            // A job of scripts may write no part, but publishing needs at least one: add an empty one.
+            // A script job may write no parts, but publishing needs at least one, so add an empty part.
             let part = PartEntry { name: part_name(0, None), summary: PartSummary::default() };
             fs::write(self.folder().join(&part.name), "").map_err(unreadable)?;
             manifest.parts.push(part);
@@ -227,7 +229,7 @@ async fn uploaded(uploading: &mut JoinSet<Result<(), Error>>) -> Result<(), Erro
 }
 
 async fn put<S: Store>(store: Arc<S>, name: Name, bytes: Arc<dyn Mapping>) -> Result<(), Error> {
-    // The caller stops the upload by dropping it.
+    // No stop flag is needed: the caller cancels the upload by dropping this future.
     created(persistently(&AtomicBool::new(false), || store.put(&name, bytes.clone())).await)
 }
 

@@ -1,8 +1,9 @@
 //! Read-ahead for jobs without a cluster: downloads the next parts of the inputs while the job's threads work.
 //!
-//! Objects are divided into blocks. A read waits for its own block and prefetches the next blocks, across object
-//! boundaries. Prefetching stops at the first block that another thread has read. At the memory limit, fully read blocks
-//! are evicted first, then the least recently used. An evicted block is downloaded again if it is needed.
+//! Objects are divided into blocks. A read waits for its own block and prefetches the following blocks, across object
+//! boundaries. Prefetching stops at the first block that has already been read completely. At the memory limit,
+//! completely read blocks are evicted first, then the least recently used. An evicted block is downloaded again if it
+//! is needed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -18,11 +19,12 @@ use tokio::runtime::Handle;
 
 /// Size of a block in bytes.
 const BLOCK: u64 = 4 << 20;
-/// A smaller block counts as this many bytes towards the memory limit, which bounds the number of blocks.
+/// Minimum weight of a block, in bytes. Charging small blocks this much against the memory limit bounds the number of
+/// blocks.
 const SMALLEST: u64 = 64 << 10;
-/// A block is divided into 64 slices of this many bytes, to track what was read.
+/// Size of a slice in bytes. Each block is divided into 64 slices, to track which parts of it have been read.
 const SLICE: u64 = BLOCK / 64;
-/// Maximum number of blocks that one read requests, including its own.
+/// Maximum number of blocks that one read requests: the block that it needs, plus prefetched blocks.
 const ABREAST: usize = 32;
 /// Maximum blocks in memory for each reader: the current one, the previous one, and six that are read ahead.
 const BLOCKS: u64 = 8;
@@ -41,15 +43,17 @@ pub struct Readers {
 }
 
 impl Readers {
-    /// Maximum total weight of the blocks in memory. Blocks that a reader waits for are downloaded even beyond it.
+    /// Maximum total weight of the blocks in memory, in bytes. A block that a reader is waiting for is downloaded even
+    /// if it exceeds the limit.
     fn limit(&self) -> u64 {
-        // With less than a block each, readers would evict each other's blocks and download them again for every read.
+        // Allow at least one block per reader. With less, readers would evict each other's blocks, and download them
+        // again on every read.
         let least = self.threads as u64 * BLOCK;
         (least * BLOCKS).min(least.max(self.memory / 4))
     }
 }
 
-/// Numbered objects that can be downloaded.
+/// A list of objects that can be downloaded by index.
 pub(super) trait Download: Send + Sync + 'static {
     /// Length of an object in bytes; `None` after the last one.
     fn length(&self, object: usize) -> Option<u64>;
@@ -58,7 +62,7 @@ pub(super) trait Download: Send + Sync + 'static {
     fn download(&self, object: usize, range: Range<u64>) -> impl Future<Output = Result<Bytes, Error>> + Send;
 }
 
-/// Number of an object, and number of a block in it.
+/// Identifies a block, as (object index, block index within the object).
 type Key = (usize, u64);
 
 /// The objects of a job, and the cache of their blocks.
@@ -88,7 +92,7 @@ struct Block {
     weight: u64,
     /// Value of [`Blocks::clock`] at the last read that requested the block.
     used: u64,
-    /// One bit for each slice. It is cleared when the slice's middle byte is read.
+    /// Bitmap of the unread slices. A slice's bit is cleared when its middle byte is read.
     unread: u64,
     /// Number of readers that wait for the block.
     waits: usize,
@@ -147,7 +151,7 @@ impl<D: Download> ReadAhead<D> {
         Arc::new(Self { objects, readers, small, runtime, blocks: Mutex::default(), arrived: Condvar::new() })
     }
 
-    /// Reads bytes of an object from `offset` on, and returns their number: 0 only at the end.
+    /// Reads from an object at `offset`, and returns the number of bytes read. Returns 0 only at the end of the object.
     pub(super) fn read_at(self: &Arc<Self>, object: usize, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         if buf.is_empty() || self.objects.length(object).is_none_or(|len| offset >= len) {
             return Ok(0);
@@ -155,8 +159,8 @@ impl<D: Download> ReadAhead<D> {
         let (key, at) = ((object, offset / BLOCK), offset % BLOCK);
         let end = BLOCK.min(at + buf.len() as u64);
         let is_gone = |blocks: &Blocks| blocks.finished.contains(&key) && !blocks.all.contains_key(&key);
-        // One thread's last chunk overlaps another thread's first chunk by a few bytes. If their block was evicted,
-        // download only these bytes.
+        // Adjacent chunks of different threads overlap by a few bytes, so a small read at the edge of a block may come
+        // after that block was finished and evicted. Download just these bytes instead of the whole block.
         if (end <= SLICE / 2 || at >= BLOCK - SLICE / 2) && is_gone(&lock(&self.blocks)) {
             return self.download_at(object, &mut buf[..(end - at) as usize], offset);
         }
@@ -168,12 +172,12 @@ impl<D: Download> ReadAhead<D> {
         Ok(n)
     }
 
-    /// Like [`ReadAhead::read_at`], but downloads only these bytes, unless all objects fit into memory.
+    /// Like [`ReadAhead::read_at`], but downloads only the requested bytes, unless all objects fit in memory.
     pub(super) fn peek_at(self: &Arc<Self>, object: usize, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         if self.small { self.read_at(object, buf, offset) } else { self.download_at(object, buf, offset) }
     }
 
-    /// Like [`ReadAhead::read_at`], but always downloads only these bytes.
+    /// Like [`ReadAhead::read_at`], but always downloads only the requested bytes.
     pub(super) fn download_at(&self, object: usize, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         let end = self.objects.length(object).unwrap_or(0).min(offset + buf.len() as u64);
         if offset >= end {
@@ -201,7 +205,8 @@ impl<D: Download> ReadAhead<D> {
     fn request(self: &Arc<Self>, blocks: &mut Blocks, wanted: Key) {
         blocks.clock += 1;
         let (now, limit) = (blocks.clock, self.readers.limit());
-        // A reader that needs a finished block again has begun a second pass.
+        // If a finished and evicted block is needed again, the reader has begun a second pass. Forget that this block
+        // and the later ones were finished, so that prefetching resumes.
         let is_again = !blocks.all.contains_key(&wanted) && blocks.finished.contains(&wanted);
         if is_again {
             blocks.finished.split_off(&wanted);
@@ -229,7 +234,7 @@ impl<D: Download> ReadAhead<D> {
         }
     }
 
-    /// A block and all that follow it, also in later objects, with their byte ranges.
+    /// Iterates over the block `first` and all later blocks, including those of later objects, with their byte ranges.
     fn following(&self, first: Key) -> impl Iterator<Item = (Key, Range<u64>)> {
         let range = |(object, number): Key| {
             let len = self.objects.length(object)?;
@@ -285,10 +290,10 @@ mod tests {
 
     static NEVER: AtomicBool = AtomicBool::new(false);
 
-    /// Objects of these lengths. Each byte is the number of its block.
+    /// Fake objects with these lengths. The value of each byte is the index of its block.
     struct Lengths {
         all: Vec<u64>,
-        /// Number of running downloads, its maximum so far, and the bytes of all downloads so far.
+        /// Counters: downloads currently running, the peak of that number, and total bytes downloaded.
         running: AtomicUsize,
         most: AtomicUsize,
         bytes: AtomicUsize,

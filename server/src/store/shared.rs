@@ -97,7 +97,8 @@ impl Shared {
     /// Attaches these buckets to the store. Their objects are then addressed by URL.
     ///
     /// # Errors
-    /// A bucket's configuration is invalid, it is given twice, or it overlaps with the store, whose rights it would bypass.
+    /// A bucket's configuration is invalid, the bucket is given twice, or it overlaps with the store. An overlap would
+    /// bypass the store's access rights.
     pub async fn attach(self, buckets: &[Attach]) -> Result<Self, Error> {
         let (mut attached, mut clients) = (Vec::<Attached>::new(), Vec::new());
         for bucket in buckets {
@@ -128,7 +129,7 @@ impl Shared {
         places.max_by_key(|place| place.url.len()).ok_or_else(|| Error::new(Kind::Denied, text()))
     }
 
-    /// Returns the same store, which reports its calls to `report`.
+    /// Reports each call to the store to `report`.
     #[must_use]
     pub fn on_call(self, report: impl Fn(&'static str, Duration, Option<Kind>) + Send + Sync + 'static) -> Self {
         Self { report: Some(Arc::new(report)), ..self }

@@ -1,8 +1,8 @@
 //! Requests to S3 that the `object_store` library cannot send. The library signs their URLs; this module sends and retries
 //! them.
 //!
-//! S3 can complete an upload only if no object has its name (`If-None-Match: *`), and the parts of an upload can be ranges
-//! of another object. Together, these features give a create-only copy of any size.
+//! S3 can make the completion of a multipart upload conditional on the name being free (`If-None-Match: *`), and the
+//! parts of an upload can be ranges of another object. Together, these features give a create-only copy of any size.
 
 use std::time::Duration;
 
@@ -78,7 +78,7 @@ impl<'s> Signed<'s> {
         Self { s3, http, limits, action, what: what.to_string() }
     }
 
-    /// Completes an upload if no object has its name.
+    /// Completes a multipart upload, unless an object with this key already exists.
     pub(super) async fn complete(&self, key: &Path, id: &MultipartId, parts: &[Part]) -> Result<(), Error> {
         let part = |(n, Part(part)): (usize, &Part)| format!("<Part><PartNumber>{}</PartNumber>{part}</Part>", n + 1);
         let parts: String = parts.iter().enumerate().map(part).collect();
@@ -93,7 +93,7 @@ impl<'s> Signed<'s> {
         })
     }
 
-    /// Copies an object in parts, if no object has the target's name. The source must still have the version in `meta`.
+    /// Copies an object in parts, unless the target already exists. The source must still have the version in `meta`.
     pub(super) async fn copy(&self, from: &Path, to: &Path, meta: &ObjectMeta) -> Result<(), Error> {
         // Check first, so that no parts are copied if the target exists.
         if object_store::ObjectStoreExt::head(self.s3, to).await.is_ok() {
@@ -211,7 +211,7 @@ impl<'s> Signed<'s> {
         let mut request = request.body(body.to_string().into()).map_err(|e| failed(Kind::Denied, &e))?;
         request.headers_mut().extend(signed.clone());
         request.headers_mut().extend(unsigned.clone());
-        // These errors leave out the URL, which contains the signature.
+        // Errors must not include the URL, because it contains the signature.
         let answer = self.http.execute(request).await.map_err(|e| failed(Kind::Retryable, &e))?;
         let status = answer.status().as_u16();
         let text = answer.into_body().bytes().await.map_err(|e| failed(Kind::Retryable, &e))?;

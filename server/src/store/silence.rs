@@ -1,9 +1,9 @@
 //! An HTTP client whose uploads time out only if they make no progress.
 //!
-//! The read timeout of `reqwest` runs from the start of a request until the head of its response, so it also ends an
-//! upload that is merely slow. Large requests therefore use a client without it. While they are sent, the kernel ends a
-//! connection whose data is not accepted for 30 seconds (`reqwest` sets `TCP_USER_TIMEOUT`). The wait for the response
-//! is limited here.
+//! `reqwest`'s read timeout runs from the start of a request until the response headers arrive, so it would also abort
+//! an upload that is merely slow. Large requests therefore use a client without that timeout. While the body is being
+//! sent, the kernel closes a connection that accepts no data for 30 seconds (`reqwest` sets `TCP_USER_TIMEOUT`). After
+//! that, this module times out the wait for the response.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,8 +41,8 @@ pub(super) fn client(options: &ClientOptions) -> object_store::Result<HttpClient
     }))
 }
 
-/// A piece of a request's body. The connection drops the pieces after writing the last one, which signals that the body
-/// has been sent.
+/// A piece of a request's body. All pieces share one `oneshot` sender. The connection drops the pieces once it has
+/// written the last one, which closes the channel and signals that the body has been sent.
 struct Piece {
     bytes: Bytes,
     _unsent: Arc<oneshot::Sender<()>>,

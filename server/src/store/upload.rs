@@ -1,10 +1,10 @@
-//! Uploads large objects in parts, a few at a time. An object appears only once all its parts are uploaded, and only if no
-//! object has its name.
+//! Uploads large objects in parts, a few at a time. An object appears only once all its parts are uploaded, and never
+//! overwrites an existing object.
 //!
-//! S3 checks the name when it completes an upload. Azure and Google check it only when they copy, so the parts first become
-//! an object with a random name, which is copied to its target and then deleted. If the process is killed before the
-//! deletion, this object remains, but no listing shows it. A lifecycle rule of the bucket should delete such objects after
-//! a day (`docs/guides/stores.md`).
+//! S3 can check that the name is free when it completes an upload. Azure and Google can check this only on a copy.
+//! There, the parts are first assembled into a staging object with a random name, which is copied to the target and
+//! then deleted. If the process is killed before the deletion, the staging object remains, but listings hide it. A
+//! lifecycle rule of the bucket should delete such objects after a day (`docs/guides/stores.md`).
 
 use std::ops::Range;
 
@@ -20,7 +20,7 @@ use super::objects::{Client, Objects, STAGED};
 use super::signed::Signed;
 use super::{Backend, failure};
 
-/// Concurrent uploads of parts.
+/// Maximum number of parts that are uploaded concurrently.
 const MAX_CONCURRENT: usize = 4;
 /// Maximum parts of an upload. The stores' own limits are 10,000 or more.
 const MAX_PARTS: u64 = 9_000;
@@ -52,7 +52,7 @@ impl Source {
 }
 
 impl Objects {
-    /// Copies an object of another store through this process, if no object has the name `to`.
+    /// Copies an object from another store by streaming it through this process. Fails if `to` already exists.
     pub(super) async fn copy_from(&self, store: &Backend, from: &Name, to: &Name) -> Result<(), Error> {
         static ROOM: Semaphore = Semaphore::const_new(COPYING_MIB as usize);
         let meta = store.head(from).await?;
@@ -61,7 +61,7 @@ impl Objects {
         self.put_from(to, Source::Object(store.clone(), from.clone(), meta)).await
     }
 
-    /// Uploads an object, if no object has its name.
+    /// Uploads an object. Fails if `name` already exists.
     pub(super) async fn put_from(&self, name: &Name, source: Source) -> Result<(), Error> {
         if source.len() <= self.0.limits.part {
             return self.put_whole(name, source.read(0..source.len()).await?, PutMode::Create).await;
@@ -88,7 +88,8 @@ impl Objects {
         let complete = async |id: &MultipartId, parts| {
             let done = self.0.client.parts().complete_multipart(&staged, id, parts).await;
             let Err(e) = done else { return Ok(()) };
-            // Nobody else uses this random name: if the object exists, an earlier attempt has completed the upload.
+            // The completion failed, but the response to an earlier attempt may have been lost. Nobody else uses this
+            // random name, so if the object exists, the upload is complete.
             let there = self.0.client.objects().head(&staged).await;
             match there.is_ok_and(|there| there.size == source.len()) {
                 true => Ok(()),
@@ -99,8 +100,8 @@ impl Objects {
         if done.is_ok() {
             done = self.copy_within(&staged, &key, source.len()).await;
         }
-        // If the outcome of the copy is unknown, the store may still be reading this object. Then leave it: it does no
-        // harm.
+        // Delete the staging object, unless the copy's outcome is unknown: the store may then still be reading it.
+        // Leaving it behind is harmless.
         if !matches!(&done, Err(e) if e.kind == Kind::Retryable) {
             let _ = self.remove(&staged).await;
         }

@@ -1,4 +1,4 @@
-//! Creates certificates for clusters that have no certificate authority: first an authority, then certificates for nodes.
+//! Creates a certificate authority and node certificates, for clusters that have no authority of their own.
 //!
 //! Keys are ECDSA over P-256. They are wiped from memory after use, except for the copy inside the cryptography library.
 
@@ -69,7 +69,7 @@ impl Authority {
     /// [`Error::Make`].
     pub fn new(now: SystemTime) -> Result<(Self, Pair), Error> {
         let key = Zeroizing::new(KeyPair::generate()?);
-        // The random number tells successive authorities apart.
+        // The random suffix gives each new authority a distinct name.
         let mut params = authority(&format!("gristmill authority {:08x}", rand::random::<u32>()));
         last(&mut params, now, AUTHORITY_DAYS);
         let signed = params.self_signed(&*key)?;

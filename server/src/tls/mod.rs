@@ -68,7 +68,7 @@ pub struct Files {
     pub authority: PathBuf,
     /// The node's or client's own certificate with its intermediates, and its private key. Optional for a client.
     pub own: Option<(PathBuf, PathBuf)>,
-    /// Roles that the own certificate must contain: the node's roles, or none for a client.
+    /// Roles that the certificate in `own` must contain: the node's roles, or none for a client.
     pub roles: Roles,
 }
 
@@ -100,7 +100,7 @@ struct Shared {
     sides: RwLock<Sides>,
 }
 
-/// TLS configurations for new connections.
+/// The client-side and server-side TLS configurations for new connections.
 #[derive(Debug, Clone)]
 pub(super) struct Sides {
     pub(super) client: Arc<ClientConfig>,
@@ -268,7 +268,7 @@ pub(super) mod tests {
         let (taken, _) = listener.accept().await.unwrap();
         let (server, client) = (Wire::Tls(server.clone()), Wire::Tls(client.clone()));
         let (server, client) = tokio::join!(server.accept(taken), client.connect(stream, &address));
-        // Read the address while the client is connected, because the system forgets it afterwards.
+        // Read the peer's address while the client is still connected. It is unavailable afterwards.
         let shown = server.ok().map(|stream| stream.connect_info());
         client.ok().and(shown)
     }
@@ -294,7 +294,8 @@ pub(super) mod tests {
         server.put(&authority(), Roles::MASTER);
         client.put(&other, Roles::MASTER);
         assert!(shaken(&server.load(), &client.load()).await.is_none());
-        // The client trusts the server's authority, but another authority signed its own certificate.
+        // Let the client trust the server's authority. The server must still reject the client, whose certificate is
+        // from another authority.
         let both = std::fs::read_to_string(server.0.path().join("ca.pem")).unwrap() + &other.1;
         client.write("ca.pem", &both);
         assert!(shaken(&server.load(), &client.load()).await.is_none());
@@ -320,7 +321,8 @@ pub(super) mod tests {
         assert!(matches!(asking.renew(), Some(Ok(()))));
         assert!(shaken(&holder, &asker).await.is_some());
 
-        // A key that does not match, a certificate without the master role, then a missing file.
+        // Three broken updates, in turn: a key that does not match, a certificate without the master role, and a
+        // missing file.
         server.write("own-key.pem", &new.0.sign(Roles::MASTER, &[], SystemTime::now(), 1).unwrap().key);
         assert!(matches!(serving.renew(), Some(Err(Error::Pair { .. }))) && serving.renew().is_none());
         server.put(&new, Roles::WORKER);

@@ -42,7 +42,7 @@ async fn renew_for_ever(tls: Tls, mut hangup: Signal, every: Duration, note: imp
         let what = match spawn_blocking(move || handle.renew()).await {
             Ok(Some(Ok(()))) => loaded(&tls),
             Ok(Some(Err(e))) => format!("cannot load new certificates, and keeps the old ones: {e}"),
-            // Nothing has changed, or the process is ending.
+            // Nothing has changed, or the runtime is shutting down.
             Ok(None) | Err(_) => continue,
         };
         note(Note::Trouble { what });
@@ -82,7 +82,8 @@ mod tests {
         runtime.shutdown_background();
     }
 
-    /// Waits until the new files are in use. The three files are replaced one after the other, so earlier messages vary.
+    /// Waits until the new files are in use. Skips earlier messages: the three files are replaced one at a time, so a
+    /// check may see an inconsistent set.
     fn wait_until_loaded(notes: &mpsc::Receiver<String>) {
         while !notes.recv_timeout(SOON).unwrap().contains("loaded new certificates") {}
     }

@@ -1,5 +1,5 @@
-//! The roles that a certificate gives its holder: master, worker, or both. Each role is a URI among the certificate's
-//! names.
+//! The roles that a certificate grants its holder: master, worker, or both. Each role is a URI among the certificate's
+//! subject alternative names.
 //!
 //! Signatures are not checked here: the caller has already verified the certificate's chain.
 
@@ -13,7 +13,7 @@ const MASTER: &str = "gristmill://master";
 /// The URI in certificates of workers.
 const WORKER: &str = "gristmill://worker";
 
-/// Roles of nodes: none, one or both.
+/// A set of node roles: none, master, worker, or both.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Roles {
     master: bool,

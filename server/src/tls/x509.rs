@@ -43,12 +43,13 @@ impl Certificate {
 }
 
 fn time(time: ASN1Time) -> String {
-    // The last day of 9999, which means "never" (RFC 5280, section 4.1.2.5), is beyond the range of `jiff::Timestamp`.
+    // Use a civil date, because the last day of 9999, which means "never expires" (RFC 5280, section 4.1.2.5), is
+    // outside the range of `jiff::Timestamp`.
     let epoch = civil::date(1970, 1, 1).at(0, 0, 0, 0);
     epoch.saturating_add(SignedDuration::from_secs(time.timestamp())).strftime("%F %T UTC").to_string()
 }
 
-/// A name as text. `None` for kinds of names that nodes do not use.
+/// Formats a subject alternative name. `None` for kinds of names that nodes do not use.
 fn name(name: &GeneralName<'_>) -> Option<String> {
     match *name {
         GeneralName::DNSName(name) | GeneralName::URI(name) => Some(name.into()),

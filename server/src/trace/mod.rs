@@ -1,7 +1,8 @@
 //! Reconstructs the attempts of a job from its events, for reports and charts.
 //!
-//! Events of a running job may arrive in batches and more than once, but each attempt is recorded once. `report` computes
-//! the figures, `rates` the curves, and `remaining` an estimate of the remaining time.
+//! Events of a running job may arrive in batches and more than once, but each attempt is recorded once. From these
+//! attempts, `report` computes summary statistics, `rates` computes throughput over time, and `remaining` estimates the
+//! remaining time.
 
 pub mod rates;
 pub mod remaining;
@@ -43,7 +44,7 @@ pub enum Outcome {
     Gone,
 }
 
-/// One attempt at a task. Times are in milliseconds since 1970, by the clock of the master that led.
+/// One attempt at a task. Times are in milliseconds since 1970, by the clock of the leader at that time.
 #[derive(Clone, Debug)]
 pub struct Attempt {
     /// Name of the attempt, as "TERM.COUNTER".
@@ -64,7 +65,7 @@ pub struct Attempt {
     pub output_records: u64,
     pub output_bytes: u64,
     pub spilled_bytes: u64,
-    /// Only for a reduce: milliseconds until it had fetched all segments.
+    /// For a reduce attempt: milliseconds from its start until it had fetched all segments.
     pub fetched_after_ms: u64,
     /// Why the attempt failed or was lost.
     pub detail: Box<str>,
@@ -76,7 +77,7 @@ impl Attempt {
         (self.given_ms > 0 && self.ended_ms > 0).then(|| self.ended_ms.saturating_sub(self.given_ms))
     }
 
-    /// The task's name for people, such as "map 12".
+    /// The task's display name, such as "map 12".
     pub fn task_name(&self) -> String {
         match self.stage {
             Stage::Survey => "survey".into(),

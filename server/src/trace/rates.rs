@@ -8,7 +8,7 @@ use super::{Attempt, Outcome, Stage, Trace};
 /// Number of points of a curve.
 const STEPS: usize = 120;
 
-/// Bytes per second in equal steps of time, starting at `from_ms`.
+/// Throughput curves, in bytes per second. Each has one value per time step, starting at `from_ms`.
 #[derive(Debug, Default, PartialEq)]
 pub struct Rates {
     pub from_ms: u64,

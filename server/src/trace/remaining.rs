@@ -1,19 +1,20 @@
 //! Estimates the remaining time of a job, as a range.
 //!
-//! It assumes that a stage continues at its average speed so far. While maps run, it only assumes that reducers seldom take
-//! longer than the maps did, so the range is wide until the reducers have started.
+//! The estimate assumes that a stage continues at its average speed so far. While maps run, nothing is known about the
+//! reducers, so they are assumed to take at most as long as the maps. The range is therefore wide until the reducers
+//! have started.
 
 use gristmill_proto::v1 as api;
 
 use super::{Stage, Trace};
 
-/// A stage gives no estimate before it has run for this long.
+/// Minimum time that a stage must have run before there is an estimate.
 const MIN_TIME_MS: u64 = 1_000;
-/// A stage gives no estimate below this progress, in parts per million.
+/// Minimum progress of a stage before there is an estimate, in parts per million.
 const MIN_PROGRESS_PPM: u32 = 20_000;
-/// Lower bound of a stage's remaining time, relative to the estimate.
+/// Factor from a stage's estimated remaining time to the lower end of the range.
 const LOWER_FACTOR: f64 = 0.75;
-/// Upper bound of a stage's remaining time, relative to the estimate.
+/// Factor from a stage's estimated remaining time to the upper end of the range.
 const UPPER_FACTOR: f64 = 1.5;
 
 /// Estimated remaining milliseconds of a stage, from its duration and progress so far. `None` if it is too early to tell.
@@ -37,7 +38,7 @@ pub fn remaining(job: &api::JobStatus, trace: &Trace, now_ms: u64) -> Option<(u6
             (left * LOWER_FACTOR, left * UPPER_FACTOR + reducing)
         }
         api::JobState::Shuffling | api::JobState::Reducing => {
-            // Fetching segments and reducing them each count as one half.
+            // Weight the shuffle and the reduce phase equally.
             let left = rest(since(Stage::Reduce)?, (job.shuffle_ppm + reduces.progress_ppm) / 2)?;
             (left * LOWER_FACTOR, left * UPPER_FACTOR)
         }

@@ -16,10 +16,11 @@ use super::{Attempt, Outcome, Stage, Trace};
 const MAX_SLOWEST: usize = 5;
 /// Number of most recent failures shown.
 const FAILURES: usize = 20;
-/// A stage is skewed if it has at least this many tasks, and its largest task has at least this many times the mean input.
+/// Thresholds for calling a stage skewed: the minimum number of tasks, and the minimum ratio of the largest task's
+/// input to the mean.
 const SKEWED: (usize, f64) = (4, 2.0);
 
-/// The figures of a job. Times are in milliseconds.
+/// Summary statistics of a job. Times are in milliseconds.
 #[derive(Debug, Serialize)]
 pub struct Report {
     pub job: String,
@@ -61,7 +62,7 @@ pub struct StageReport {
     pub backups: usize,
     /// Time from the start of the first attempt to the end of the last.
     pub took_ms: u64,
-    /// Durations of successful attempts. The other spreads are also of successful attempts only.
+    /// Durations of successful attempts. The other `Spread` fields also cover only successful attempts.
     pub durations_ms: Option<Spread>,
     pub input_bytes: Option<Spread>,
     pub output_records: Option<Spread>,
@@ -164,8 +165,8 @@ fn last<'a>(failed: &[&'a Attempt]) -> impl Iterator<Item = &'a Attempt> + use<'
     failed.into_iter().skip(left_out)
 }
 
-/// Keys with enough values to slow down a part. Keys with at most one value per map are left out, so the list is empty
-/// if the maps combine.
+/// Keys with enough values to slow down their reducer. Keys with no more values than there are map tasks are omitted,
+/// so the list is empty if the maps use a combiner.
 fn heaviest(job: &api::JobStatus) -> Vec<HeavyKey> {
     let maps = job.maps.as_ref().map_or(0, |maps| maps.total);
     let key = |heavy: &api::HeavyKey| String::from_utf8_lossy(&heavy.key).into_owned();

@@ -20,14 +20,15 @@ pub(crate) fn login(next: &str, user: &str, wrong: Option<&str>) -> Sections {
     vec![("login", form)]
 }
 
-/// The form for a user to change their own password. `must` says that the user has to do this before anything else.
+/// The form for a user to change their own password. `must` is true if the user has to change it before doing anything
+/// else.
 pub(crate) fn password(user: &str, must: bool, wrong: Option<&str>) -> Sections {
     let form = html! {
         h1 { "Change your password" }
         @if must { p.notice { "Your current password was generated. Choose your own before you continue." } }
         @if let Some(wrong) = wrong { p.trouble role="alert" { (wrong) } }
         form.fields method="post" action="/ui/password" {
-            // Password managers need the user's name.
+            // Include the user name as a hidden field, because password managers need it.
             input type="text" name="user" value=(user) autocomplete="username" hidden;
             label { "Old password" input type="password" name="old" required autocomplete="current-password"; }
             label { "New password" input type="password" name="new" required minlength="12" autocomplete="new-password";

@@ -45,7 +45,7 @@ fn master(master: &api::MasterStatus, applied: u64) -> Markup {
         0 => "unknown".into(),
         matched => entries(applied.saturating_sub(matched)),
     };
-    // A master that did not answer has 0 for all sizes.
+    // The sizes of a master that did not respond are all 0.
     let is_silent = master.log_bytes == 0;
     let known = |bytes: u64| match bytes {
         _ if is_silent => "unknown".into(),

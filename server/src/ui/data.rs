@@ -12,7 +12,7 @@ use gristmill_engine::sizes::counted;
 /// Files and folders directly inside a folder.
 #[derive(Default)]
 struct Listing<'f> {
-    /// Names of folders, with the number of files below each, their total bytes, and the time of the last change.
+    /// Subfolders by name, each with (number of files below it, their total bytes, latest modification time).
     folders: BTreeMap<&'f str, (u64, u64, u64)>,
     files: Vec<(&'f str, &'f api::FileInfo)>,
 }
@@ -35,22 +35,23 @@ impl<'f> Listing<'f> {
     }
 }
 
-/// The folder that contains a file or a folder. The names of folders are empty or end in '/'.
+/// The folder that contains a file or a folder. A folder's name ends in '/', or is empty for the root.
 pub(crate) fn parent(name: &str) -> &str {
     name.trim_end_matches('/').rfind('/').map_or("", |at| &name[..=at])
 }
 
-/// The address of a folder's page.
+/// The URL of a folder's page.
 pub(crate) fn address(folder: &str) -> String {
     format!("/ui/data?below={}", encoded(folder))
 }
 
-/// The address for downloading a file.
+/// The URL for downloading a file.
 fn bytes_of(name: &str) -> String {
     format!("/ui/data/file?name={}", encoded(name))
 }
 
-/// The content of a folder, whose name is empty or ends in '/'. `more` says that some files were not listed.
+/// Renders the contents of `folder`, which ends in '/' or is empty for the root. `more` is true if `files` is
+/// incomplete.
 pub(crate) fn sections(folder: &str, files: &[api::FileInfo], more: bool, visitor: &Visitor) -> Sections {
     let below = Listing::of(folder, files);
     let list = html! {
@@ -70,7 +71,7 @@ pub(crate) fn sections(folder: &str, files: &[api::FileInfo], more: bool, visito
     vec![("folder", title), ("upload", html! { @if writes { (upload(folder, visitor)) } }), ("files", list)]
 }
 
-/// The path to a folder or a file, with a link for each folder.
+/// Breadcrumbs for a folder or a file, with a link to each enclosing folder.
 fn path(name: &str) -> Markup {
     let (folder, file) = name.split_at(name.rfind('/').map_or(0, |at| at + 1));
     let ends = folder.match_indices('/').map(|(at, _)| at + 1);
@@ -150,7 +151,7 @@ fn remove(name: &str) -> Markup {
     }
 }
 
-/// The beginning of a file, as text. `whole` says that the text is the complete file.
+/// Renders the beginning of a file as text. `whole` is true if `text` is the complete file.
 pub(crate) fn view(name: &str, text: &str, whole: bool) -> Sections {
     let title = html! {
         div.title { (path(name)) div.actions { a.button.primary href=(bytes_of(name)) download { "Download" } } }
@@ -162,7 +163,8 @@ pub(crate) fn view(name: &str, text: &str, whole: bool) -> Sections {
     vec![("folder", title), ("file", shown)]
 }
 
-/// Log lines of a job's tasks, or of one task. `left_out` is the number of earlier lines.
+/// Renders the log lines of a job's tasks, or of one task. `left_out` is the number of earlier lines that are not
+/// shown.
 pub(crate) fn log(
     job: &api::JobStatus,
     task: &str,

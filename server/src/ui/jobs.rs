@@ -7,7 +7,7 @@ use maud::{Markup, html};
 use super::{Sections, data, duration, encoded, time};
 use crate::trace::report::{app, state};
 
-/// The choices above the list: the value of [`JobFilter::state`], and its label.
+/// The state filters above the list, as (value of [`JobFilter::state`], label).
 const STATES: [(&str, &str); 5] =
     [("", "All"), ("running", "Running"), ("completed", "Completed"), ("failed", "Failed"), ("cancelled", "Cancelled")];
 
@@ -43,7 +43,7 @@ impl JobFilter {
         named.into_iter().filter(|state| *state != Unspecified).collect()
     }
 
-    /// Whether the search finds this job. Case is ignored.
+    /// Whether this job matches the search text. Case is ignored.
     pub(crate) fn finds(&self, job: &api::JobStatus) -> bool {
         let search = self.search.trim().to_lowercase();
         let has = |text: &String| text.to_lowercase().contains(&search);
@@ -74,7 +74,7 @@ pub(super) fn badge(job: &api::JobStatus) -> Markup {
     html! { span class=(format!("badge {state}")) { (state) } }
 }
 
-/// A job's first input, and the number of the others.
+/// Renders a job's first input, followed by "and N more" if it has others.
 pub(super) fn inputs(spec: &api::JobSpec) -> Markup {
     html! {
         @if let Some((first, rest)) = spec.inputs.split_first() {
@@ -84,7 +84,8 @@ pub(super) fn inputs(spec: &api::JobSpec) -> Markup {
     }
 }
 
-/// Progress of the whole job, in percent. Map and reduce weigh 50 % each; steps weigh equally.
+/// Progress of the whole job, in percent. Map and reduce count for 50 % each. In a job with steps, all steps count
+/// equally.
 fn percent(job: &api::JobStatus) -> u32 {
     if let Some(percent) = (100 * job.steps.iter().filter(|step| step.done).count()).checked_div(job.steps.len()) {
         return percent as u32;
@@ -137,7 +138,8 @@ fn filter(wanted: &JobFilter) -> Markup {
 fn row(job: &api::JobStatus, now_ms: u64) -> Markup {
     let ended = if job.ended_ms > 0 { job.ended_ms } else { now_ms };
     let output = job.spec.as_ref().map_or("", |spec| &spec.output);
-    // A master of an earlier release lists archived jobs without their output and records.
+    // Masters of earlier releases list archived jobs without their output name and record count, so `output` may be
+    // empty.
     let has_result = job.state() == api::JobState::Completed && !output.is_empty();
     html! { tr {
         td { a.job.cut href=(format!("/ui/jobs/{}", job.id)) title=(job.id) { span.id { "#" (short_id(&job.id)) } " " (name(job)) } }

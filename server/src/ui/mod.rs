@@ -1,9 +1,9 @@
 //! HTML pages, rendered from messages of the API.
 //!
-//! This module uses neither the network nor a clock: `web` serves the pages on every master, and the command line serves
-//! the page of a local job. A page consists of sections with ids. The same functions render a page and its updates, and an
-//! open page receives only the sections that have changed. `maud` escapes all text from users, and `assets/live.js` inserts
-//! only whole sections that this module rendered.
+//! This module uses neither the network nor a clock: `web` serves the pages on every master, and the command line
+//! serves the page of a local job. A page consists of sections with ids. The same functions render a page and its live
+//! updates, and an open page receives only the sections that have changed. All text from users is escaped by `maud`,
+//! and `assets/live.js` inserts only whole sections that this module rendered.
 
 pub(crate) mod access;
 pub(crate) mod assets;
@@ -20,7 +20,7 @@ use maud::{DOCTYPE, Markup, html};
 use crate::dates::date;
 use gristmill_engine::sizes::Size;
 
-/// The user who looks at a page.
+/// The user who is viewing a page.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Visitor {
     pub(crate) name: String,
@@ -37,7 +37,7 @@ impl Visitor {
         self.rights.iter().any(|has| has == right)
     }
 
-    /// Whether the user has this right to things that belong to `owner`.
+    /// Whether the user may use `right` on an object that belongs to `owner`.
     pub(crate) fn may_to(&self, right: &str, owner: &str) -> bool {
         self.may(&format!("{right}.any")) || (self.name == owner && self.may(right))
     }
@@ -50,7 +50,7 @@ pub(crate) struct Page {
     pub(crate) title: String,
     /// Path of the page's entry in the navigation.
     pub(crate) tab: &'static str,
-    /// Address from which an open page receives changed sections.
+    /// URL from which an open page receives changed sections.
     pub(crate) live: Option<String>,
     pub(crate) sections: Sections,
 }
@@ -137,13 +137,13 @@ pub(crate) fn trouble(title: &str, message: &str, next_step: &str) -> Markup {
     }
 }
 
-/// A time in UTC, which the page's script converts to the reader's time zone.
+/// Renders a time in UTC. The page's script converts it to the viewer's time zone.
 pub(crate) fn time(ms: u64) -> Markup {
     let text = date(ms);
     html! { @if ms > 0 { time datetime=(text.replace(' ', "T") + "Z") { (text) " UTC" } } }
 }
 
-/// A duration in milliseconds, as text for people.
+/// Formats a duration in milliseconds for display, as in "1 min 1 s".
 pub(crate) fn duration(ms: u64) -> String {
     let s = ms / 1000;
     match (s / 86_400, s / 3600 % 24, s / 60 % 60, s % 60) {
@@ -160,7 +160,7 @@ pub(crate) fn size(bytes: u64) -> String {
     Size(bytes).to_string()
 }
 
-/// A form with a single button. The browser asks `confirm` before it sends the form.
+/// A form with a single button. If `confirm` is set, the browser asks that question before submitting the form.
 pub(crate) fn button(action: &str, label: &str, confirm: Option<&str>) -> Markup {
     html! { form.inline method="post" action=(action) data-confirm=[confirm] { button { (label) } } }
 }

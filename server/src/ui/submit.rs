@@ -27,7 +27,7 @@ pub(crate) struct Form {
 const CODE: [(&str, &str); 3] =
     [("python", "Python functions"), ("streaming", "scripts, as Hadoop Streaming"), ("wasm", "WebAssembly")];
 
-/// The form, with all choices. `wrong` is the error of the last attempt to submit the form.
+/// Renders the form. `wrong` is the error from the previous submission of the form, if any.
 pub(crate) fn sections(
     form: &Form,
     apps: &[api::AppInfo],
@@ -35,7 +35,7 @@ pub(crate) fn sections(
     visitor: &Visitor,
     wrong: Option<&str>,
 ) -> Sections {
-    // Each job has a folder of its own for uploads, so that no upload changes the inputs of another job.
+    // Each job gets its own upload folder, so that an upload never changes another job's inputs.
     let uploads = format!("{}uploads/{}/", visitor.prefix, form.key.get(..8).unwrap_or("new"));
     let fields = html! {
         h1 { "Submit a job" }

@@ -54,7 +54,8 @@ pub(super) async fn login(web: &Web, request: Request) -> Result<Response, Statu
     let request = call.request(api::LoginRequest { user, password, label: "browser".into() });
     match AccessClient::new(web.services()).login(request).await {
         Ok(tokens) => {
-            // Redirect only to pages of this server, because anybody can create a link with any `next`.
+            // Prefix `next` so that it stays on this server. Anybody can craft a link with any `next`, so it would
+            // otherwise be an open redirect.
             let mut response = to(&format!("/ui/{}", form.next.trim_start_matches('/')));
             if let Some(cookie) = web.cookie(Some(tokens.get_ref()), call.secure) {
                 response.headers_mut().insert(SET_COOKIE, cookie);
@@ -204,7 +205,7 @@ pub(super) async fn put(visit: Visit, parts: &[&str], request: Request) -> Resul
             forwarded(&visit, Method::PUT, &address, request.into_body()).await
         }
         ["app-files"] => {
-            // Accept one file at a time, because the whole file is in memory until its digest is known.
+            // Accept one file at a time, because the whole file is held in memory to compute its digest.
             let busy = |_| Status::unavailable("this master is stopping; try again");
             let _turn = visit.files().acquire().await.map_err(busy)?;
             let bytes = all_of(&name, request.into_body()).await?;
@@ -215,7 +216,8 @@ pub(super) async fn put(visit: Visit, parts: &[&str], request: Request) -> Resul
     }
 }
 
-/// Reads an uploaded file of an app. Gives up if no data arrives for a while, because other uploads are waiting.
+/// Reads an uploaded file of an app into memory. Times out if no data arrives for a while, because other uploads are
+/// waiting for their turn.
 async fn all_of(name: &str, body: Body) -> Result<Bytes, Status> {
     let (mut pieces, mut bytes) = (body.into_data_stream(), BytesMut::new());
     let (max_bytes, silence) = (submit::FILE_BYTES, bounds().silence);

@@ -22,7 +22,7 @@ use tonic::{Code, Status};
 
 use crate::ui::Sections;
 
-/// Maximum time without an event. Sending one shows whether the browser is still connected.
+/// Maximum time without an event. After that a keepalive is sent, which reveals whether the browser is still connected.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// A snapshot of a page's content.
@@ -40,12 +40,12 @@ impl Snapshot {
     }
 }
 
-/// The subject of an open page, which can render its current state.
+/// The source of a live page's content, such as a job. It renders its current state on demand.
 pub(super) trait Subject: Send {
     /// The current content of the page.
     fn snapshot(&mut self) -> Pin<Box<dyn Future<Output = Result<Snapshot, Status>> + Send + '_>>;
 
-    /// Pause between two renderings.
+    /// Delay between two snapshots.
     fn pause(&self) -> Duration {
         Duration::from_secs(2)
     }
@@ -64,10 +64,10 @@ pub(super) fn followed(mut subject: Box<dyn Subject>) -> Response {
         loop {
             let events = match subject.snapshot().await {
                 Ok(seen) => news(&mut shown, seen),
-                // End the stream. The browser reconnects, either with a renewed token or to learn that the user must log
-                // in.
+                // End the stream. The browser reconnects, and then either gets a renewed token or learns that the user
+                // must log in.
                 Err(status) if status.code() == Code::Unauthenticated => return,
-                // Without a leader there is nothing to show until the next one is elected.
+                // Other errors are usually temporary, such as a missing leader. Send nothing, and try again.
                 Err(_) => Vec::new(),
             };
             let over = events.last().is_some_and(|last| last.starts_with(b"event: end"));

@@ -95,7 +95,7 @@ pub async fn serve<J: Job>(job: Arc<J>, listener: Listener) {
         let name = path.iter().last().map(|(_, name)| name.to_string()).unwrap_or_default();
         async move { guarded(asset(&name)) }
     };
-    // The program's name on every page links to "/ui/".
+    // Also serve the page at "/ui/", which the program's name in the page header links to.
     let router = Router::new().route("/", get(page.clone())).route("/ui/", get(page)).route("/live", get(live));
     let router = router.route("/ui/assets/{version}/{name}", get(assets));
     listener.serve(Routes::from(router), std::future::pending()).await;

@@ -1,8 +1,9 @@
 //! Serves the pages of `ui` to browsers, on a master's listener.
 //!
-//! Pages call the same services as programs do, inside this process and through the same guard. `session` identifies
-//! the user by a cookie that only these pages receive. `pages` renders pages, and `live` updates open ones. `actions`
-//! handles forms, and `submit` handles the form for new jobs. Files go through the routes of `http`.
+//! Pages call the same services as API clients do, inside this process and through the same guard. `session` identifies
+//! the user by a cookie that is sent only to these pages. `pages` renders pages, and `live` updates open ones.
+//! `actions` handles forms, and `submit` handles the form for new jobs. File uploads and downloads go through the
+//! routes of `http`.
 //!
 //! A Content-Security-Policy blocks foreign scripts and content, and only pages of this origin may make changes.
 
@@ -33,14 +34,15 @@ use crate::api::http;
 use crate::ui::{Page, Visitor, assets, encoded, trouble};
 use session::{Visit, Web};
 
-/// The Content-Security-Policy of all pages. Forms are sent to this origin only, no other page may embed these pages in a
-/// frame, and scripts can turn only whole sections from this server into HTML.
+/// The Content-Security-Policy of all pages. Forms may be sent only to this origin, and no other page may embed these
+/// pages in a frame. Scripts may insert HTML only through the Trusted Types policy `sections`, which is used for whole
+/// sections from this server.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       form-action 'self'; base-uri 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; \
                       trusted-types sections";
 
-/// Adds the pages to the services that they call. `cluster` is the id of the cluster, or `None` on a node without these
-/// services.
+/// Adds the pages next to the services that they call. `cluster` is the cluster's id. It is `None` on a node that is
+/// not a master, which serves no pages.
 pub(super) fn beside(services: Routes, cluster: Option<u64>, login: bool) -> Routes {
     let Some(cluster) = cluster else { return services };
     let web = Web::new(services.clone().prepare(), cluster, login);
@@ -52,12 +54,12 @@ pub(super) fn beside(services: Routes, cluster: Option<u64>, login: bool) -> Rou
         }
     };
     let pages = Router::new().route("/ui/", any(answer.clone())).route("/ui/{*path}", any(answer));
-    // Redirect browsers to the pages, and answer other requests with 404.
+    // Redirect GET requests to the pages, and answer other methods with 404.
     let lead = get(|| async { to("/ui/") }).fallback(|| async { StatusCode::NOT_FOUND });
     Routes::from(services.into_axum_router().merge(pages).route("/", lead.clone()).route("/ui", lead))
 }
 
-/// Adds the security headers that all answers to browsers have.
+/// Adds the security headers that every response to a browser has.
 fn guarded(mut response: Response) -> Response {
     let headers = response.headers_mut();
     for (name, value) in [
@@ -72,7 +74,7 @@ fn guarded(mut response: Response) -> Response {
     response
 }
 
-/// Redirects a browser to another address, which it then requests with GET.
+/// Redirects a browser to another URL, which it then requests with GET.
 fn to(address: &str) -> Response {
     let location = HeaderValue::try_from(address).unwrap_or(HeaderValue::from_static("/ui/"));
     (StatusCode::SEE_OTHER, [(LOCATION, location)]).into_response()
@@ -88,7 +90,7 @@ fn query<T: DeserializeOwned>(request: &Request) -> Result<T, Status> {
     fields.map(|Query(fields)| fields).map_err(|e| Status::invalid_argument(e.to_string()))
 }
 
-/// Whether a page of this origin sent the request. Browsers state the origin of every request except plain navigation.
+/// Whether a page of this origin sent the request. Browsers send the origin with every request except plain navigation.
 fn is_from_here(headers: &HeaderMap, authority: Option<&str>) -> bool {
     let host = authority.map(str::as_bytes).or(headers.get(HOST).map(HeaderValue::as_bytes)).unwrap_or_default();
     match headers.get(ORIGIN).map(HeaderValue::as_bytes) {
@@ -107,7 +109,8 @@ async fn answered(web: Web, path: &str, request: Request) -> Response {
     }
     let wants_page = request.method() != Method::PUT && parts.first() != Some(&"live");
     let changes = !matches!(*request.method(), Method::GET | Method::HEAD);
-    // The page to return to, as written in the address. For a form, this is the page that contains the form.
+    // The page to return to after a login, still URL-encoded. For a form submission, this is the page that contains the
+    // form.
     let page = match changes {
         true => request.headers().get(REFERER).and_then(|page| page.to_str().ok()),
         false => request.uri().path_and_query().map(|page| page.as_str()),
@@ -156,7 +159,7 @@ fn asset(name: &str) -> Response {
     let Some((kind, content)) = assets::asset(name) else {
         return (StatusCode::NOT_FOUND, "no such file\n").into_response();
     };
-    // An asset's address changes with its content, so browsers may cache it for ever.
+    // An asset's URL changes with its content, so browsers may cache it forever.
     ([(CONTENT_TYPE, kind), (CACHE_CONTROL, "public, max-age=31536000, immutable")], content).into_response()
 }
 

@@ -27,7 +27,7 @@ use crate::ui::{Page, access, cluster, data, encoded, job, jobs};
 
 /// Number of jobs on one page of the list.
 const PAGE: u32 = 100;
-/// Maximum pages of the list that one search reads. The user continues with "Older jobs".
+/// Maximum number of list pages that one search reads. The user can search further with the "Older jobs" link.
 const SEARCHED_PAGES: usize = 10;
 /// Maximum files listed for a folder.
 const FILES: u32 = 10_000;
@@ -41,10 +41,11 @@ const PREVIEW: (usize, usize) = (10, 16 << 10);
 const PREVIEW_PARTS: u32 = 8;
 /// How long a job's page waits for the logs that contain its profile.
 const PROFILE_WITHIN: Duration = Duration::from_secs(5);
-/// Events may arrive this late, so each request starts this long before the newest known event.
+/// Maximum expected delay of an event, in milliseconds. Each request for new events starts this long before the newest
+/// known event, so that late events are not missed.
 const OVERLAP_MS: u64 = 5_000;
 
-/// Fields in the query of a page's address.
+/// Query parameters of a page's URL.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Named {
@@ -116,7 +117,7 @@ pub(super) async fn get(visit: Visit, parts: &[&str], request: Request) -> Resul
     }
 }
 
-/// The JSON route of a file in the store.
+/// The URL of a file in the store, in the JSON API.
 pub(super) fn file_route(name: &str, query: &str) -> String {
     let path = name.split('/').map(encoded).collect::<Vec<_>>().join("/");
     format!("/v1/data/{path}{query}")
@@ -125,7 +126,7 @@ pub(super) fn file_route(name: &str, query: &str) -> String {
 /// The title of a page, and its entry in the navigation.
 type TitleAndTab = (String, &'static str);
 
-/// The content of a page that is updated while it is open.
+/// Finds the live page at this path, and returns its title, its tab and its `Subject`.
 fn subject(visit: Visit, parts: &[&str], request: &Request) -> Result<(TitleAndTab, Box<dyn Subject>), Status> {
     Ok(match parts {
         [] => (("Jobs".into(), "/ui/"), Box::new(AllJobs { visit, wanted: query(request)? })),
@@ -171,7 +172,7 @@ impl Subject for AllJobs {
     }
 
     fn pause(&self) -> Duration {
-        // A search reads several pages of the list.
+        // Refresh a search less often, because it reads several pages of the list.
         Duration::from_secs(if self.wanted.search.is_empty() { 2 } else { 10 })
     }
 }
@@ -184,7 +185,7 @@ struct OneJob {
     visit: Visit,
     id: String,
     trace: Trace,
-    /// Number of workers that the page already knows.
+    /// Number of worker names that have been sent to the page.
     workers: usize,
 }
 
@@ -193,10 +194,11 @@ impl OneJob {
         Self { visit, id: id.into(), trace: Trace::default(), workers: 0 }
     }
 
-    /// Reads new events. Returns the new and changed attempts.
+    /// Fetches new events. Returns the indices of the new and changed attempts.
     async fn learn(&mut self, ended: bool) -> Result<Vec<u32>, Status> {
         if ended {
-            // The final history leaves out attempts whose results were not used, so read all of it again.
+            // A finished job's history omits attempts whose results were not used, so discard the trace and read the
+            // history from the start.
             (self.trace, self.workers) = (Trace::default(), 0);
         }
         let from_ms = self.trace.latest_ms().saturating_sub(OVERLAP_MS);
@@ -233,7 +235,8 @@ impl Subject for OneJob {
     }
 }
 
-/// The times of a Dataset's functions. `None` for other jobs, and if the logs are not read in time.
+/// Reads the time spent in each of a Dataset's functions from the job's logs. `None` for other jobs, or if reading the
+/// logs times out.
 async fn profile(visit: &Visit, job: &api::JobStatus) -> Option<Profile> {
     job.spec.as_ref()?.app.as_ref()?.arguments.iter().find(|flag| flag.starts_with("--plan="))?;
     let read = async {
@@ -258,7 +261,7 @@ async fn preview(visit: &Visit, job: &api::JobStatus) -> Option<Preview> {
         let answer = visit.jobs().result(request).await;
         let mut chunks = match answer {
             Ok(chunks) if is_text => chunks.into_inner(),
-            // An output without records may have no parts.
+            // Report an error only if the job has records, because an empty output may have no parts.
             Err(status) if part == 0 && job.output_records > 0 => {
                 let lasts = matches!(status.code(), Code::NotFound | Code::PermissionDenied);
                 return lasts.then(|| Preview::Refused(status.message().into()));

@@ -1,8 +1,8 @@
 //! Identifies the user behind a browser's request, and makes calls as that user.
 //!
-//! A login on a page creates the same tokens that programs get. They are stored in a cookie that scripts cannot read, and
-//! that browsers send only with requests from this origin (SameSite=Strict). When the access token is about to expire, the
-//! next request renews it.
+//! A login on a page creates the same tokens that API clients get. They are stored in a cookie that scripts cannot
+//! read, and that browsers send only with requests from this origin (SameSite=Strict). When the access token is about
+//! to expire, the next request renews it.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -35,14 +35,14 @@ use crate::ui::Visitor;
 
 /// An access token is renewed if it expires within this many milliseconds.
 const RENEWED_BEFORE_MS: u64 = 60_000;
-/// How long renewed tokens are also given to other requests with the same refresh token, because the tabs of a browser
-/// renew at the same time. Masters do not share renewed tokens: if pages of two masters under one host name renew at once,
-/// the user may have to log in again.
+/// How long the result of a renewal is reused for other requests with the same refresh token. This is needed because
+/// several browser tabs may renew at the same time. The cache is per master: if pages from two masters under one host
+/// name renew at once, the user may have to log in again.
 const SHARED: Duration = Duration::from_secs(10);
-/// Maximum number of renewals that are remembered for other requests.
+/// Maximum number of cached renewals.
 const MAX_SHARED: usize = 256;
 
-/// State that all visits share.
+/// State shared by all requests for pages.
 #[derive(Clone)]
 pub(super) struct Web(Arc<Inner>);
 
@@ -55,7 +55,7 @@ struct Inner {
     cookie: String,
     login: bool,
     renewed: Mutex<VecDeque<(String, Instant, api::TokenResponse)>>,
-    /// Held while an uploaded file of an app is in memory.
+    /// Limits uploads of app files to one at a time, because each is held in memory.
     pub(super) files: Semaphore,
 }
 
@@ -69,7 +69,7 @@ impl Web {
         self.0.services.clone()
     }
 
-    /// The whole id of the job with this short id.
+    /// Expands a job's number to its full id.
     pub(super) fn job_id(&self, number: u64) -> String {
         job_name(self.0.cluster, number)
     }
@@ -114,7 +114,7 @@ impl Web {
     }
 }
 
-/// Details of the browser's request that are needed for calls inside this process.
+/// The parts of a browser's request that are needed to make in-process API calls on its behalf.
 #[derive(Clone, Default)]
 pub(super) struct Call {
     token: Option<String>,
@@ -191,7 +191,8 @@ impl Visit {
         if now_ms() + RENEWED_BEFORE_MS < expires_ms {
             self.call.token = Some(access);
             match self.ask().await {
-                // The signing keys may have been rotated. The session is still valid, so renew the token.
+                // The token may be rejected because the signing keys were rotated. The session would then still be
+                // valid, so try to renew the token.
                 Err(status) if status.code() == Code::Unauthenticated => self.call.token = None,
                 result => return result.map(|()| self),
             }

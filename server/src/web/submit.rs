@@ -18,7 +18,7 @@ use super::{document, forwarded, to};
 use crate::ui::submit::{Form, sections};
 use crate::ui::{Page, encoded};
 
-/// Maximum bytes of an app's file that is uploaded through a page.
+/// Maximum size in bytes of an app file that is uploaded through a page.
 pub(super) const FILE_BYTES: usize = 64 << 20;
 
 /// A file of an app that is stored in the cluster.
@@ -35,18 +35,18 @@ pub(super) fn key() -> String {
     format!("{:032x}", rand::random::<u128>())
 }
 
-/// Shows the form for new jobs. `wrong` is the error of the last attempt to submit the form.
+/// Shows the form for new jobs. `wrong` is the error from the previous submission of the form, if any.
 pub(super) async fn form(visit: &Visit, form: &Form, wrong: Option<&Status>) -> Result<Response, Status> {
     let apps = visit.cluster().apps(visit.call.request(api::AppsRequest {})).await?.into_inner().apps;
     let listed = api::ListAppsRequest { newest: true, ..Default::default() };
     let pushed = match visit.apps().list(visit.call.request(listed)).await {
         Ok(pushed) => pushed.into_inner().apps,
-        // Users who may not see pushed apps can still run the apps of the workers.
+        // A user who may not list pushed apps can still run the workers' built-in apps.
         Err(status) if status.code() == Code::PermissionDenied => Vec::new(),
         Err(status) => return Err(status),
     };
     let mut filled = form.clone();
-    // Replace an invalid key from the browser, because folder names contain the key.
+    // Replace an invalid key from the browser, because the key becomes part of folder names.
     if filled.key.len() != 32 || !filled.key.bytes().all(|b| b.is_ascii_hexdigit()) {
         filled.key = key();
     }
@@ -114,7 +114,8 @@ async fn app(visit: &Visit, form: &Form) -> Result<api::App, Status> {
         let found = visit.apps().list(visit.call.request(request)).await?.into_inner().apps;
         let app =
             found.into_iter().next().and_then(|pushed| pushed.app).ok_or_else(|| wrong("this app does not exist"))?;
-        // The app's own flags come first, then the flags of the form, then the app's values after `--`.
+        // Order the arguments: the pushed app's own flags, then the flags from the form, then `--` and the app's
+        // positional values.
         let mut arguments = app.arguments.clone();
         let values = arguments.iter().position(|word| word == "--").map(|at| arguments.split_off(at));
         arguments.extend(flags.iter().cloned());
@@ -140,8 +141,8 @@ async fn app(visit: &Visit, form: &Form) -> Result<api::App, Status> {
     Ok(api::App { name: form.app.clone(), arguments, files, ..Default::default() })
 }
 
-/// The flags of an app with files. The first file is the app itself, unless a flag names it already. The other files are
-/// shipped with `--file`.
+/// Adds an app's uploaded files to its flags. For Python and WebAssembly, the first file is the app itself, and is
+/// appended unless a flag already names it. Other Python files, and all Streaming files, are shipped with `--file`.
 fn with_files(app: &str, flags: Vec<String>, files: &[&str]) -> Vec<String> {
     let named = |file: &str| flags.iter().any(|flag| flag.split([' ', '=']).any(|word| word == file));
     let ships = |file: &&str| format!("--file={file}");

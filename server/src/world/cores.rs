@@ -1,9 +1,9 @@
-//! Lends the cores of a worker's idle slots to large tasks. Without this, the slots that finish first would wait for
-//! the slowest task of a job.
+//! Lends the cores of a worker's idle slots to large tasks. Otherwise those cores would be unused while a job waits for
+//! its slowest task.
 //!
 //! A task that borrows a core runs on its own thread plus one helper thread. The helper starts only when a core is
-//! idle, and keeps that core until all slices of the current step have been claimed. A task that starts meanwhile does
-//! not wait: the operating system then shares the cores among the threads.
+//! idle, and keeps that core until all slices of the current `Exec::run` call have been claimed. A task that starts in
+//! the meantime does not wait for the core: the operating system then shares the cores among all threads.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use gristmill_engine::exec::Exec;
 
-/// No core is lent for this long after a task began or ended, because the next task may be about to take it.
+/// After a task starts or ends, no core is lent for this long, because the next task may be about to need it.
 const SETTLE: Duration = Duration::from_millis(5);
 
 /// The cores of a worker, one for each slot. As an [`Exec`] it runs slices on the calling thread and on a helper.
@@ -38,7 +38,7 @@ impl Cores {
         self.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs a task's work, and marks one core as busy meanwhile.
+    /// Runs a task's work, and counts one core as busy while it runs.
     pub(crate) fn occupy<T>(&self, work: impl FnOnce() -> T) -> T {
         let settle = |usage: &mut Usage| usage.settled_at = Instant::now() + SETTLE;
         self.change(|usage| {
@@ -59,7 +59,7 @@ impl Cores {
         self.changed.notify_all();
     }
 
-    /// Runs `work` as soon as a core is idle, unless `is_over` is set before.
+    /// Waits for an idle core, then runs `work` on it. Returns without running `work` if `is_over` is set first.
     fn help(&self, is_over: &AtomicBool, work: impl FnOnce()) {
         let mut usage = self.usage();
         loop {
@@ -80,7 +80,8 @@ impl Cores {
 
 impl Exec for Cores {
     fn threads(&self) -> usize {
-        // At most two, because a task divides its memory among all its threads, including helpers that never start.
+        // Report at most two threads, because a task divides its memory among all its threads, including helpers that
+        // never get a core.
         self.all.clamp(1, 2)
     }
 

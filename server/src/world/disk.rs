@@ -13,7 +13,8 @@ use gristmill_engine::scratch::{Error, Fill, Folder, Mapping, ReadAt, Scratch, T
 use gristmill_engine::sizes::Size;
 use gristmill_engine::sync::lock;
 
-/// The folder is measured again after this time, because user code also writes to it, bypassing the budget.
+/// Interval after which the folder is measured again. User code also writes to the folder, and those writes bypass the
+/// budget.
 const FRESH: Duration = Duration::from_secs(5);
 
 pub(crate) struct Disk {
@@ -54,7 +55,7 @@ fn size_of(root: &Path) -> u64 {
     bytes
 }
 
-/// The bytes of an unnamed file. They count against the budget until this is dropped.
+/// The budget that an unnamed file uses. It is released on drop.
 struct Charge {
     budget: Arc<Budget>,
     bytes: u64,
@@ -70,7 +71,7 @@ impl Drop for Charge {
 struct Counted<W> {
     file: W,
     charge: Charge,
-    /// A scan of the folder finds a named file, so its `charge` stays zero.
+    /// Whether the file has a name. Scans of the folder count named files, so their `charge` stays zero.
     is_named: bool,
 }
 

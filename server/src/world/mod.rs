@@ -1,6 +1,6 @@
 //! The environment of masters and workers in production: Tokio, gRPC, the shared store, a scratch folder and rayon.
 //!
-//! The engine accesses its environment through traits, which are implemented here.
+//! The `cluster` crate accesses its environment through traits, which are implemented here.
 
 mod cores;
 mod disk;
@@ -198,7 +198,7 @@ impl Grpcs {
     }
 }
 
-/// Converts a status to an error of the engine.
+/// Converts a gRPC status to the `cluster` crate's `CallError`.
 fn failed(status: &Status) -> CallError {
     if let Some(leader) = grpc_status::elsewhere(status) {
         return CallError::NotLeader { leader };
@@ -261,7 +261,7 @@ impl Net for Grpcs {
     }
 }
 
-/// Returns the items of a stream that is still being opened. The returned stream ends after the first error.
+/// Turns a future that opens a stream into a stream of its items. The returned stream ends after the first error.
 fn async_stream(
     begun: impl Future<Output = Result<tonic::Streaming<Bytes>, CallError>> + Send + 'static,
     stall: Duration,

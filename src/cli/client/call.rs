@@ -1,4 +1,4 @@
-//! Calls to a cluster: their deadline, the wait for a cluster that is starting, and the runtime that they share.
+//! Makes calls to a cluster: sets their deadlines, waits for a cluster that is starting, and provides a shared runtime.
 
 use std::future::Future;
 use std::pin::{Pin, pin};
@@ -52,7 +52,8 @@ pub(crate) fn stay() {
 
 /// Starts listening for Ctrl-C, for a command that reports the interruption itself.
 pub(crate) fn interrupts() -> Result<Signal, Failure> {
-    // The handler cannot be removed, so later commands of a shell have to watch for the signal too.
+    // A signal handler cannot be uninstalled, so Ctrl-C will never end the process again. Later commands in the same
+    // shell must therefore watch for the signal too.
     stay();
     let _entered = runtime()?.enter();
     signal(SignalKind::interrupt()).map_err(|e| Failure::System("install signal handlers", e))
@@ -65,8 +66,8 @@ pub(crate) fn block_on<T>(what: impl Future<Output = Result<T, Failure>>) -> Res
     done.unwrap_or_else(|| Err(Failure::Interrupted { begun: stdout::has_begun() }))
 }
 
-/// Runs a future until it completes, or until Ctrl-C if that aborts only the request. Takes a pointer, so that the
-/// runtime's code is not compiled again for each command.
+/// Runs a future to completion. After `stay` has been called, Ctrl-C aborts it. Takes a `dyn Future`, so that the
+/// runtime's code is not monomorphised for each command.
 fn wait(what: Pin<&mut dyn Future<Output = ()>>) -> Result<(), Failure> {
     let runtime = runtime()?;
     if !STAYS.load(Ordering::Relaxed) {

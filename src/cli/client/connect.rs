@@ -50,7 +50,7 @@ impl ClusterArgs {
         Self::from_arg_matches(&command.try_get_matches_from(ours).ok()?).ok()
     }
 
-    /// Picks the cluster: flags win over the environment.
+    /// Selects the cluster. Flags take precedence over environment variables.
     fn options(self) -> Result<Options, Failure> {
         let mut options = match (self.at, self.context) {
             (Some(at), _) => Options::at(at).saved_login(),

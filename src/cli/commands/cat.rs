@@ -147,7 +147,7 @@ fn copy(
     let path = || folder.join(&part.name);
     let fail = |e: io::Error| match e.kind() {
         io::ErrorKind::NotFound => damaged(&path(), "it is missing"),
-        // A codec's error already names the file and its fault.
+        // A codec's error already names the file and the problem.
         _ if e.get_ref().is_some() => Failure::Output(e.to_string()),
         _ => Failure::File { action: "read", path: path(), source: e },
     };

@@ -1,4 +1,5 @@
-//! The commands: a file or folder for each. `cluster` has those that run or call the nodes of a cluster.
+//! The commands, with a file or folder for each. `cluster` contains the commands that run a cluster's nodes or send
+//! requests to them.
 
 pub(crate) mod apps;
 pub(crate) mod cat;

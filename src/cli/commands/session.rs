@@ -1,9 +1,9 @@
-//! `__session`: the process that runs the jobs of one Python program, so that interpreters are reused between jobs. Its
-//! other side is `python/gristmill/_client/session.py`.
+//! `__session`: the process that runs the jobs of one Python program, so that interpreters are reused between jobs. The
+//! Python side is `python/gristmill/_client/session.py`.
 //!
-//! Both sides write lines of JSON. A session first sends the path of its folder. For each job it writes progress, and
-//! then a report or an error. It ends with its parent. A program has an additional session for each cluster that it
-//! uses.
+//! Both sides write JSON lines. A session first sends the path of its folder. For each job it sends progress messages,
+//! and then a report or an error. It exits when its parent does. A Python program has an additional session for each
+//! cluster that it uses.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -38,7 +38,7 @@ enum Request {
     Run(OsString, Vec<String>),
     /// Ends the interpreters, so that the next job starts new ones.
     Restart,
-    /// Stops the running job, if any. The answer echoes this number, and comes after the job's last message.
+    /// Stops the running job, if any. The reply echoes this number, and is sent after the job's last message.
     Cancel(u64),
     #[cfg(feature = "cluster")]
     Cluster(super::cluster::session::Request),
@@ -87,7 +87,8 @@ fn own_streams() -> io::Result<(File, File)> {
     Ok((taken.0.into(), taken.1.into()))
 }
 
-/// Forwards requests to the main thread. Sets the stop flag here, because a running job blocks that thread.
+/// Forwards requests to the main thread. Sets the stop flag for a cancellation here, because the main thread is blocked
+/// while a job runs.
 fn read(input: File, requests: &Sender<Request>) {
     for request in BufReader::new(input).lines().map_while(|line| serde_json::from_str::<Request>(&line.ok()?).ok()) {
         signals::STOP.store(matches!(request, Request::Cancel(_)), Ordering::SeqCst);
@@ -100,7 +101,7 @@ fn read(input: File, requests: &Sender<Request>) {
 struct Session {
     output: Mutex<File>,
     parent: Option<rustix::process::Pid>,
-    /// Set once the parent no longer reads.
+    /// Set once a write to the parent has failed.
     ends: AtomicBool,
 }
 
@@ -110,8 +111,8 @@ impl Session {
         self.ends.fetch_or(is_closed, Ordering::Relaxed);
     }
 
-    /// Whether the session should continue. The parent's pid is checked too, because its forked children may keep the
-    /// pipes open.
+    /// Whether the session should continue. Also checks the parent's pid, because children that the parent forked may
+    /// keep the pipes open after it has exited.
     fn goes_on(&self) -> bool {
         !self.ends.load(Ordering::Relaxed) && signals::received().is_none() && rustix::process::getppid() == self.parent
     }
@@ -127,7 +128,7 @@ impl Session {
         };
         let done = std::thread::scope(|scope| {
             let _running = running;
-            // If the thread cannot start, the job runs without progress.
+            // If the thread cannot start, the job runs without progress messages.
             let _ = std::thread::Builder::new().spawn_scoped(scope, tell);
             job(watch)
         });
@@ -142,11 +143,12 @@ impl Session {
     }
 }
 
-/// The message about a failure. Includes the exception, if any, of the attempt that failed the job.
+/// Builds the message that reports a failure. Includes the Python exception, if any, of the attempt that failed the
+/// job.
 fn failed(failure: &Failure, watch: &ProgressObserver) -> Value {
     let mut message = failure.as_json();
     if let Failure::Engine(Error::Code(code)) = failure {
-        // The error's task name may be prefixed with the name of a step.
+        // Match by suffix, because the task name in the error may be prefixed with a step's name.
         let is_last = |task: &str, earlier: u32| code.task.ends_with(task) && earlier + 1 == code.attempts;
         let exceptions = lock(&watch.exceptions);
         let found = exceptions.iter().find(|(task, (earlier, _))| is_last(task, *earlier));

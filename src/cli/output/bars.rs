@@ -48,7 +48,7 @@ impl Bars {
 
 impl Drop for Bars {
     fn drop(&mut self) {
-        // A terminal that is gone needs no clearing.
+        // Ignore the error: if the terminal is gone, there is nothing to clear.
         let _ = self.all.clear();
     }
 }

@@ -1,8 +1,8 @@
 //! Whether standard output was closed when the program began.
 //!
-//! The standard library opens /dev/null in place of closed standard streams before `main` runs, so a result would be
-//! lost without an error. The check must run before that: the C library calls the functions in the section
-//! `.init_array` first.
+//! The standard library opens /dev/null in place of closed standard streams before `main` runs, so a job's result would
+//! be lost silently. The check must run earlier, so it is registered in the `.init_array` section, whose functions the
+//! C library calls first.
 
 #![cfg_attr(target_os = "linux", allow(unsafe_code))]
 

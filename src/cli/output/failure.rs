@@ -25,7 +25,8 @@ Exit codes:
   6    check has found a mistake in the job
   130  interrupted (128 + the signal's number: 130 SIGINT, 143 SIGTERM, 129 SIGHUP)";
 
-/// If this variable is set, the last line of standard error has the failure as JSON. The Python package sets it.
+/// If this environment variable is set, a failure is printed as JSON on the last line of standard error. The Python
+/// package sets it.
 const AS_JSON: &str = "GRISTMILL_JSON_ERRORS";
 
 /// Why a command ended early.
@@ -34,19 +35,19 @@ pub(crate) enum Failure {
     /// An error of the engine.
     #[error(transparent)]
     Engine(#[from] Error),
-    /// An error of clap. Requests for help are among them.
+    /// An error from clap. This includes requests for help, which clap reports as errors.
     #[error(transparent)]
     Arguments(#[from] clap::Error),
-    /// Arguments that do not go together.
+    /// Invalid or conflicting arguments.
     #[error("{0}")]
     Usage(String),
-    /// An error with a file that the engine does not handle.
+    /// An I/O error on a file that is accessed outside the engine.
     #[error("cannot {action} {}: {source}", path.display())]
     File { action: &'static str, path: PathBuf, source: io::Error },
     /// The folder to read is not a complete output, or a file could not be transferred.
     #[error("{0}")]
     Output(String),
-    /// The folder of a node of the replicated log is damaged or cannot be read.
+    /// A node's Raft folder is damaged or cannot be read.
     #[cfg(feature = "cluster")]
     #[error(transparent)]
     Node(#[from] gristmill_raft::Error),
@@ -70,21 +71,22 @@ pub(crate) enum Failure {
     #[cfg(feature = "kubernetes")]
     #[error("{0}")]
     Kubernetes(String),
-    /// A job of a cluster did not complete.
+    /// A job on a cluster did not complete.
     #[cfg(feature = "cluster")]
     #[error("{message}{}{next_step}", if next_step.is_empty() { "" } else { "; " })]
     Job { message: String, next_step: String },
-    /// A signal asked the job to stop. `begun`: a part of the result is on standard output.
+    /// A signal interrupted the job. `begun` is set if part of the result was already written to standard output.
     #[error("interrupted; {}", if *begun { "the result on standard output is incomplete" } else { "nothing was written" })]
     Interrupted { begun: bool },
-    /// Ctrl-C ended a command, but not its job on a cluster. Holds a message on how to check on the job.
+    /// Ctrl-C ended the command, but its job keeps running on the cluster. Holds a message that explains how to check
+    /// on the job.
     #[cfg(feature = "cluster")]
     #[error("interrupted; {0}")]
     Detached(String),
     /// The system refused something that the command needs, such as threads.
     #[error("cannot {0}: {1}")]
     System(&'static str, #[source] io::Error),
-    /// The error is printed already. Holds the exit code.
+    /// The error has already been printed. Holds the exit code.
     #[cfg(any(feature = "cluster", feature = "scripts"))]
     #[error("the error is printed already")]
     Reported(u8),
@@ -107,7 +109,8 @@ impl Failure {
             #[cfg(any(feature = "cluster", feature = "scripts"))]
             Self::Reported(_) => {}
             Self::Engine(Error::Code(code)) => {
-                // Skip the code's last line, which the error message already contains.
+                // Print the user code's last lines of output, except the final one, which the error message already
+                // contains.
                 code.words.iter().rev().skip(1).rev().for_each(|word| say(&format!("  {word}")));
                 say(&format!("{program}: {}", self.line()));
             }
@@ -145,7 +148,7 @@ impl Failure {
         }
     }
 
-    /// The failure for the Python package, which has a class for each kind in `_client/errors.py`.
+    /// The failure as JSON for the Python package, which maps each `kind` to an exception class in `_client/errors.py`.
     pub(crate) fn as_json(&self) -> serde_json::Value {
         use input::Error::{EmptyFolder, Missing, NoMatch, NoObjects};
         let kind = match (self, self.code()) {
@@ -183,7 +186,7 @@ impl Failure {
         match self {
             Self::Arguments(e) => return usage_line(&e.render().to_string()),
             Self::Engine(Error::Read { source, .. }) => {
-                // A codec's message already has the file, the place and the next step.
+                // A codec error already includes the file name, the position and advice, so use it as it is.
                 if let Some(e) = source.get_ref().and_then(|e| e.downcast_ref::<codec::Error>()) {
                     return one_line(&e.to_string());
                 }
@@ -237,7 +240,8 @@ fn engine_code(error: &Error) -> u8 {
         ) => 2,
         Error::Input(input::Error::Remote { source, .. }) if source.kind() == io::ErrorKind::InvalidInput => 2,
         Error::Open { .. } | Error::Read { .. } | Error::Shrank { .. } | Error::Ragged { .. } => 3,
-        // Files in an unsupported format are rejected before the job begins, but standard input only while it is read.
+        // An unsupported format is detected before the job starts for files (exit code 1), but only while the job runs
+        // for standard input, so there it counts as a job failure.
         Error::Foreign { name, .. } if name == input::STDIN_NAME => 3,
         Error::BadRecord { .. } | Error::Panic { .. } | Error::Code(_) | Error::Segment(_) => 3,
         Error::Counters { .. } | Error::Unfit { .. } => 3,
@@ -245,7 +249,7 @@ fn engine_code(error: &Error) -> u8 {
     }
 }
 
-/// Prints a page of help. Clap prints it, because it knows whether colours are wanted.
+/// Prints help or version text. Clap does the printing, because it knows whether to use colours.
 fn page(e: &clap::Error) -> Result<(), Failure> {
     if !e.use_stderr() {
         stdout::check()?;
@@ -257,7 +261,7 @@ fn page(e: &clap::Error) -> Result<(), Failure> {
     }
 }
 
-/// Whether clap's error is a page of help, either requested or in answer to an incomplete command.
+/// Whether the clap error is really help or version text, either requested or shown for an incomplete command.
 fn is_page(e: &clap::Error) -> bool {
     use ErrorKind::{DisplayHelp, DisplayHelpOnMissingArgumentOrSubcommand, DisplayVersion};
     matches!(e.kind(), DisplayHelp | DisplayVersion | DisplayHelpOnMissingArgumentOrSubcommand)
@@ -276,7 +280,8 @@ fn usage_line(text: &str) -> String {
         if line.starts_with("For more information") {
             break;
         }
-        // Without a PATTERN argument, an unknown flag is a typo, and this hint would mislead.
+        // Drop clap's tip on passing a value that starts with `-`, unless the command takes a PATTERN. For other
+        // commands the unknown flag is a typo, and the tip would mislead.
         if line.starts_with("tip: to pass '-") && !text.contains("<PATTERN>") {
             continue;
         }

@@ -1,4 +1,4 @@
-//! Prints what libraries report through `tracing`, as `RUST_LOG` selects. Without the variable nothing is printed.
+//! Prints the `tracing` events of libraries, filtered by `RUST_LOG`. Nothing is printed if the variable is not set.
 //!
 //! Only libraries whose events were audited not to contain secrets can be selected: see [`allowed`].
 
@@ -10,8 +10,8 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::{self, MakeWriter};
 use tracing_subscriber::prelude::*;
 
-/// Passes each selected event to `print`, as a line that begins with its spans and its module. A subscriber that the
-/// program has installed before stays in place.
+/// Passes each event that `RUST_LOG` selects to `print`, as a line that begins with the event's spans and module. Does
+/// not replace a subscriber that is already installed.
 pub(crate) fn install(print: impl Fn(Level, &str) + Send + Sync + 'static) {
     match std::env::var("RUST_LOG").ok().filter(|text| !text.is_empty()).map(|text| text.parse()) {
         Some(Ok(selected)) => drop(subscriber(selected, print).try_init()),
@@ -25,12 +25,13 @@ fn subscriber(selected: Targets, print: impl Fn(Level, &str) + Send + Sync + 'st
     tracing_subscriber::registry().with(lines).with(allowed()).with(selected)
 }
 
-/// The libraries that may log, by the prefixes of their modules, and the finest level of each.
+/// The module prefixes of the libraries that may log, each with its most verbose allowed level.
 fn allowed() -> Targets {
     Targets::new()
-        // openraft shows only the length of a command, and object_store removes URLs from the errors that it logs.
+        // Safe at every level: openraft logs only the length of a command, and object_store removes URLs from the
+        // errors that it logs.
         .with_targets(["openraft", "kube", "object_store"].map(|library| (library, LevelFilter::TRACE)))
-        // At the level `trace` these describe headers and buffers.
+        // Limited to `debug`, because at `trace` these libraries log headers and buffers.
         .with_targets(["h2", "hyper", "tonic", "tower"].map(|library| (library, LevelFilter::DEBUG)))
         // kube 5.0 logs a whole response that it cannot parse (`client/mod.rs`), which may be a Secret or hold a token.
         .with_target("kube_client::client", LevelFilter::OFF)
@@ -41,7 +42,7 @@ fn allowed() -> Targets {
 
 struct Printer<P>(P);
 
-/// The writer of one event, which `fmt` writes in one call.
+/// Receives one formatted event, which `fmt` writes in a single call.
 struct Line<'p, P>(&'p P, Level);
 
 impl<'p, P: Fn(Level, &str) + 'p> MakeWriter<'p> for Printer<P> {

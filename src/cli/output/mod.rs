@@ -1,4 +1,5 @@
-//! What the user sees: results on `stdout`, and on standard error `progress`, the `report` and any `failure`.
+//! Prints everything that the user sees. `stdout` writes results; `progress`, `report` and `failure` write to standard
+//! error.
 
 #[cfg(feature = "cluster")]
 pub(crate) mod bars;

@@ -1,7 +1,7 @@
 //! `run --ui`: serves the page of a job to browsers on this machine while the job runs.
 //!
-//! A local job has no tasks. Instead, the page shows each piece of work that a thread takes: a chunk of the input or
-//! some keys.
+//! A local job has no tasks. Instead, the page shows each piece of work that a thread processes: a chunk of the input,
+//! or a batch of keys to reduce.
 
 use std::collections::HashMap;
 use std::io::{self, IsTerminal as _};
@@ -42,14 +42,14 @@ struct Inner {
     phase: Option<Phase>,
     /// When the phase began, in Unix milliseconds.
     since_ms: u64,
-    /// The number of each thread, and when it ended its last piece, in Unix milliseconds.
+    /// For each thread: its index, and the time at which it finished its last piece, in Unix milliseconds.
     threads: HashMap<ThreadId, (usize, u64)>,
     events: Vec<api::JobEvent>,
-    /// Bytes of input that were known before the job, and bytes that mappers have received.
+    /// The input size that was known in advance, and (next field) the bytes that mappers have received so far.
     known_bytes: u64,
     mapped_bytes: u64,
     steps: Vec<api::StepStatus>,
-    /// The step of the current pass, and when that began, in Unix milliseconds.
+    /// The index of the step that the current pass belongs to, and the pass's start time in Unix milliseconds.
     pass: Option<(usize, u64)>,
 }
 
@@ -208,7 +208,8 @@ impl Served {
         Ok(Self { program: program.into(), shown, runtime })
     }
 
-    /// Shows how the job ended, and prints its error. On a terminal, the page then stays until a signal comes.
+    /// Shows the job's final status, and prints its error if it failed. On a terminal, keeps serving the page until a
+    /// signal arrives.
     pub(crate) fn end(self, result: Result<Report, Failure>) -> Result<(), Failure> {
         let mut status = api::JobStatus { ended_ms: now_ms(), notices: Vec::new(), ..self.shown.status() };
         status.maps.iter_mut().for_each(|maps| maps.running = 0);

@@ -21,11 +21,11 @@ use gristmill_engine::sizes::{Size, counted, grouped};
 const PATIENCE: Duration = Duration::from_millis(300);
 /// Interval between updates of the bar.
 const TICK: Duration = Duration::from_millis(100);
-/// Interval between lines where there is no terminal.
+/// Interval between progress lines if standard error is not a terminal.
 const LINE: Duration = Duration::from_secs(1);
-/// On a terminal without a bar, work that takes longer prints a line.
+/// On a terminal that shows no progress bar, a status line is printed once work has taken this long.
 const SLOW: Duration = Duration::from_secs(2);
-/// Interval between further progress lines while a terminal waits for the result.
+/// Interval between the progress lines that follow the first, until the result starts to appear on the terminal.
 const REMINDER: Duration = Duration::from_secs(10);
 
 /// The counters of a job.
@@ -35,21 +35,21 @@ pub(crate) struct ProgressObserver {
     done: AtomicU64,
     begun: Mutex<Vec<(Phase, Instant)>>,
     notes: Mutex<Vec<String>>,
-    /// The data of warnings that are not passed on yet.
+    /// The data of the warnings that have not been forwarded yet.
     pub(crate) warnings: Mutex<Vec<String>>,
-    /// The data of each failed task's last exception, with the number of its earlier attempts.
+    /// For each failed task: the number of its earlier attempts, and the data of its last exception.
     pub(crate) exceptions: Mutex<BTreeMap<String, (u32, String)>>,
     /// Counters and statuses that user code reports while it runs.
     so_far: Mutex<LiveCounters>,
-    /// The arguments of [`Observer::records`] in the current phase, by task.
+    /// For each task of the current phase: the record count and input share last passed to [`Observer::records`].
     records: Mutex<BTreeMap<String, (u64, Option<f64>)>>,
     /// The last status before the first phase, such as "compiling app.wasm".
     preparation: Mutex<Option<String>>,
     /// The current step and round, as a prefix for lines; empty for a job without steps.
     step: Mutex<String>,
-    /// The program's name, if log lines of user code may be printed.
+    /// The program's name, used as a prefix for log lines of user code. `None` suppresses those lines.
     program: Option<String>,
-    /// Whether a bar is on the terminal. Then the thread that draws it prints the log lines.
+    /// Whether a progress bar is shown. If so, log lines are queued in `notes`, and the bar's thread prints them.
     barred: AtomicBool,
     /// The pieces of work of each thread, if a page shows them.
     #[cfg(feature = "ui")]
@@ -85,7 +85,7 @@ impl Observer for ProgressObserver {
 
     fn note(&self, message: &str) {
         let mut notes = lock(&self.notes);
-        // Each step may repeat the notes of the one before.
+        // In a job with steps, skip duplicates: each step may repeat the notes of the previous one.
         if lock(&self.step).is_empty() || !notes.iter().any(|note| note == message) {
             notes.push(message.into());
         }
@@ -122,7 +122,7 @@ impl Observer for ProgressObserver {
 }
 
 impl ProgressObserver {
-    /// Counters of a new job. Log lines of its code are printed if `talks` is set.
+    /// Creates the counters for a new job. Log lines of user code are printed if `talks` is set.
     pub(crate) fn new(program: &str, talks: bool) -> Self {
         Self { program: talks.then(|| program.into()), ..Self::default() }
     }
@@ -193,7 +193,7 @@ impl ProgressObserver {
 #[derive(Clone, Copy)]
 struct Now {
     phase: Phase,
-    /// Number of phases that have begun.
+    /// Number of phases that have started, including the current one.
     number: usize,
     total: u64,
     done: u64,
@@ -204,8 +204,8 @@ struct Now {
 }
 
 impl Now {
-    /// The finished work, the rate, and the estimated time left. The rate is the average of the phase, because threads
-    /// report their work in large pieces.
+    /// Formats the amount of finished work, the rate, and the estimated time left. The rate is averaged over the whole
+    /// phase, because threads report progress in large increments.
     fn text(&self, sized: bool) -> String {
         let done = Size(self.done);
         let rate = self.done as f64 / self.time.as_secs_f64().max(1e-9);
@@ -216,12 +216,13 @@ impl Now {
                 let rate = records as f64 / seconds;
                 let rate = if rate < 10.0 { format!("{rate:.2}") } else { grouped(rate as u64) };
                 let share = self.records.1.unwrap_or(self.done as f64 / self.total as f64);
-                // Once all input is read, the share says nothing about the remaining time, so show no estimate.
+                // Once all input has been read, the fraction read cannot predict the remaining time, so show no
+                // estimate.
                 let left = Duration::try_from_secs_f64(seconds * (1.0 - share) / share).ok().filter(|_| share < 1.0);
                 let left = left.map_or(String::new(), |left| format!(", {} left", clock(left)));
                 format!("{}, {rate}/s{left}", counted(records, "record"))
             }
-            // Input is counted when user code receives it, which may be long before the code has mapped it.
+            // Input counts as done when user code receives it, which may be long before the code has mapped it.
             Phase::Map if sized && self.total > 0 && self.done >= self.total => {
                 format!("{done} read, waiting for the mappers")
             }
@@ -265,10 +266,12 @@ pub(crate) struct ProgressDisplay {
 }
 
 impl ProgressDisplay {
-    /// Shows progress if it is wanted. `sized`: the size of the input is known before it is read.
+    /// Starts to show progress, if the flags and the terminal call for it. `sized` means that the input size is known
+    /// in advance.
     pub(crate) fn begin(program: &str, watch: &Arc<ProgressObserver>, flags: &JobFlags, sized: bool) -> Self {
         let terminal = io::stderr().is_terminal();
-        // If the result goes to a terminal, it is most likely the terminal that shows the progress.
+        // If standard output is a terminal, assume that it is the same terminal as standard error, which shows the
+        // progress.
         let shared = flags.folder().is_none() && io::stdout().is_terminal();
         let show: Option<fn(&str, &ProgressObserver, &AtomicBool, bool)> = match flags.progress {
             ShowProgress::Never => None,
@@ -291,7 +294,7 @@ impl ProgressDisplay {
         self.ended.store(true, Ordering::Release);
         if let Some(thread) = self.thread {
             thread.thread().unpark();
-            // The job is done: a panic of this thread does not matter.
+            // Ignore a panic of the progress thread, since the job has already ended.
             let _ = thread.join();
         }
     }
@@ -334,7 +337,7 @@ fn bar(program: &str, watch: &ProgressObserver, ended: &AtomicBool, sized: bool)
         bar.tick();
         if !runs_on(ended, TICK) {
             bar.finish_and_clear();
-            // The last lines of user code often explain why the job failed.
+            // Print the remaining log lines of user code, which often explain why the job failed.
             return print_notes();
         }
     }

@@ -29,7 +29,7 @@ pub(crate) struct Summary<'r> {
     pub(crate) app: &'r str,
     pub(crate) folder: Option<&'r Path>,
     pub(crate) report: &'r Report,
-    /// The file in the folder that lists the bad records.
+    /// Path of the file that lists the bad records, relative to the output folder.
     pub(crate) bad_records: String,
     pub(crate) compressed_inputs: usize,
     pub(crate) phases: Vec<(&'static str, f64)>,

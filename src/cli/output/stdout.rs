@@ -1,5 +1,5 @@
-//! Standard output for results: without the line buffering of the standard library, and with writes that a signal
-//! interrupts while they wait for the reader.
+//! Writes results to standard output. Bypasses the standard library's line buffering, and lets a signal interrupt a
+//! write that is blocked on a slow reader.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufWriter, IsTerminal, Write};
@@ -17,15 +17,15 @@ use crate::cli::signals;
 
 /// Size of the write buffer, in bytes.
 const BUFFER: usize = 256 << 10;
-/// Bytes that a pipe accepts without blocking once it is writable.
+/// Number of bytes that can be written without blocking once `poll` reports a pipe as writable.
 const PIPE: usize = 4096;
-/// Interval at which a waiting write checks whether the job is to stop.
+/// Interval at which a blocked write checks whether the job was asked to stop.
 const TURN: Timespec = Timespec { tv_sec: 0, tv_nsec: 50_000_000 };
 
 /// Whether anything was written.
 static BEGUN: AtomicBool = AtomicBool::new(false);
 
-/// Standard output for results: large writes go straight to it, small ones are gathered.
+/// Opens standard output for results. Small writes are buffered, and large ones bypass the buffer.
 pub(crate) fn open() -> Result<BufWriter<Stdout>, Failure> {
     check()?;
     let stdout = Stdout::open().map_err(Error::Stdout)?;
@@ -67,8 +67,8 @@ impl Stdout {
         if !kind.is_fifo() && !kind.is_socket() && !file.is_terminal() {
             return Ok(Self { file, most: usize::MAX, waits: false });
         }
-        // Reopen the pipe for non-blocking writes. Setting the flag on the old descriptor would affect other processes
-        // that share it.
+        // Reopen the pipe for non-blocking writes. Setting `O_NONBLOCK` on the inherited descriptor would affect other
+        // processes that share it.
         let again = || OpenOptions::new().write(true).custom_flags(libc::O_NONBLOCK).open("/proc/self/fd/1");
         match kind.is_fifo().then(again) {
             Some(Ok(file)) => Ok(Self { file, most: usize::MAX, waits: true }),
@@ -76,7 +76,7 @@ impl Stdout {
         }
     }
 
-    /// Waits until something can be written, or the job is to stop.
+    /// Waits until the file is writable. Fails if the job is asked to stop.
     fn wait(&self) -> io::Result<()> {
         while !signals::STOP.load(Ordering::Relaxed) {
             match poll(&mut [PollFd::new(&self.file, PollFlags::OUT)], Some(&TURN)) {

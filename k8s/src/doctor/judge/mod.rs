@@ -21,7 +21,7 @@ use crate::reason;
 
 /// Tolerated clock difference, on top of the one-second resolution of the `Date` header.
 const CLOCK: SignedDuration = SignedDuration::from_secs(2);
-/// Warn when at least this share of a quota is used.
+/// Warn when at least this fraction of a quota is used.
 const WARNING_SHARE: f64 = 0.9;
 /// Maximum number of pods that are listed by name; the rest are only counted.
 const MAX_NAMED: usize = 10;
@@ -29,7 +29,7 @@ const MAX_NAMED: usize = 10;
 const LEVEL: &str = "pod-security.kubernetes.io/enforce";
 /// Annotation of dynamically provisioned claims, with the provisioner's name ("Well-Known Labels, Annotations and Taints").
 const PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
-/// Annotation that marks the default StorageClass, for claims that name none.
+/// Annotation that marks the default StorageClass, which applies to claims that specify no class.
 const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
 
 /// Which rights the masters need, given their command line.
@@ -66,10 +66,10 @@ impl Needs {
     }
 }
 
-/// Access reviews: each right with the API server's answer, and whose rights they are.
+/// Results of the access reviews: whose rights were checked, and the API server's answer for each right.
 #[derive(Debug)]
 pub(super) struct Rights {
-    /// True if the current user's rights were checked, false if those of the masters' service account were.
+    /// True if the review checked the current user, false if it checked the masters' service account.
     pub(super) own: bool,
     pub(super) account: String,
     pub(super) all: Vec<(Right, Lookup<bool>)>,
@@ -101,7 +101,7 @@ pub(super) fn clock(date: Option<&str>, before: Timestamp, after: Timestamp) -> 
             "make sure that all nodes run NTP",
         );
     };
-    // The `Date` header has whole seconds: the server's time lies within the second that starts there.
+    // The `Date` header is truncated to whole seconds, so the server's time is in `[server, server + 1 s)`.
     let early = before.duration_since(server.saturating_add(SignedDuration::from_secs(1)).unwrap_or(Timestamp::MAX));
     let late = server.duration_since(after);
     let apart = early.max(late).max(SignedDuration::ZERO);
@@ -214,8 +214,9 @@ pub(super) fn volumes(
     found
 }
 
-/// The provisioner of a claim's volume, if known. The StorageClass matters only for a pending claim: once a claim is bound, its class may
-/// have been deleted, or may never have existed and only matched the claim with a volume created by hand.
+/// The provisioner of a claim's volume, if known. The StorageClass is consulted only for a pending claim. A bound
+/// claim's class need not exist: it may have been deleted, or it may be just a name that matched the claim to a
+/// manually created volume.
 fn provisioner(claim: &PersistentVolumeClaim, classes: &Lookup<Vec<StorageClass>>) -> Result<Option<String>, String> {
     if phase(claim) != "Pending" {
         return Ok(claim.metadata.annotations.as_ref().and_then(|all| all.get(PROVISIONER)).cloned());
@@ -226,7 +227,7 @@ fn provisioner(claim: &PersistentVolumeClaim, classes: &Lookup<Vec<StorageClass>
         class.metadata.annotations.as_ref().and_then(|all| all.get(DEFAULT_CLASS)).is_some_and(|value| value == "true")
     };
     match wanted {
-        // An empty class asks for a volume created by hand.
+        // An empty class name requests a manually created volume, which has no provisioner.
         Some("") => Ok(None),
         Some(name) => {
             let found = classes.iter().find(|class| class.metadata.name.as_deref() == Some(name));
@@ -247,7 +248,7 @@ fn unusable(check: &'static str, claim: &str, why: &str) -> Finding {
     Finding::bad(check, format!("claim {claim}: {why}"), next)
 }
 
-/// Checks the claim of the shared store, which all nodes write at the same time.
+/// Checks the PersistentVolumeClaim of the shared store, which all nodes must be able to write at the same time.
 fn shared_store(claim: &PersistentVolumeClaim, provisioner: Option<&str>) -> Finding {
     let name = claim.metadata.name.as_deref().unwrap_or_default();
     let modes = claim.spec.as_ref().and_then(|spec| spec.access_modes.clone()).unwrap_or_default();
@@ -256,7 +257,8 @@ fn shared_store(claim: &PersistentVolumeClaim, provisioner: Option<&str>) -> Fin
         let what = format!("claim {name} has access mode {}: only one node can write to it", modes.join(", "));
         return Finding::bad("store", what, format!("use access mode ReadWriteMany and a {classes}"));
     }
-    // Kubernetes binds a claim only to a volume with its access modes, but some node-local provisioners accept ReadWriteMany anyway.
+    // Being bound does not prove that the volume can be shared. Kubernetes checks the access modes, but some
+    // provisioners of node-local volumes accept ReadWriteMany anyway.
     match (phase(claim), provisioner.filter(|provisioner| is_one_nodes(provisioner))) {
         ("Bound", Some(provisioner)) => {
             let what = format!("claim {name} is bound, but only one node can use a volume of {provisioner}");
@@ -423,7 +425,7 @@ pub(super) fn pods(found: Lookup<Vec<Pod>>) -> Vec<Finding> {
 
 fn is_ready(pod: &Pod) -> bool {
     let conditions = pod.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default();
-    // A pod without the condition counts as ready.
+    // A pod without a `Ready` condition is treated as ready.
     conditions.iter().find(|one| one.type_ == "Ready").is_none_or(|one| one.status == "True")
 }
 

@@ -182,7 +182,8 @@ fn the_store_needs_a_volume_that_many_nodes_can_write() {
     check(&no_default[0], Bad, "has no default class");
 }
 
-/// Volumes may be created by hand. The class is then only a name that matches claims with volumes, or empty.
+/// With manually created volumes, the storage class need not exist. Its name is empty, or only matches claims to
+/// volumes.
 #[test]
 fn a_bound_claim_needs_no_class() {
     for class in [json!("by-hand"), json!("disk"), json!(""), Value::Null] {

@@ -8,8 +8,9 @@ use k8s_openapi::jiff::Timestamp;
 use super::Refused;
 use crate::crd::{MapReduceJobStatus, Phase, Tasks};
 
-/// Texts that the operator passes as the reason of a cancellation. They end up in the job's error, which shows whether
-/// the operator or a user cancelled the job. They must not change, because jobs of earlier releases contain them.
+/// Reason that the operator gives when it cancels a job. The reason ends up in the job's error, which lets the operator
+/// tell its own cancellations from a user's. These texts must not change, because jobs from earlier releases contain
+/// them.
 pub(super) const SUSPENDED: &str = "its MapReduceJob was suspended";
 /// See [`SUSPENDED`].
 pub(super) const DEADLINE: &str = "its MapReduceJob's activeDeadlineSeconds are over";
@@ -26,19 +27,19 @@ const PERCENT_PPM: u32 = 10_000;
 /// State of the job that belongs to an object.
 #[derive(Debug)]
 pub(super) enum LinkedJob<'a> {
-    /// The cluster rejected the submission for the moment; it is retried.
+    /// The cluster rejected the submission temporarily. The operator retries it.
     Waits(&'a Refused),
-    /// The cluster rejected the submission for good.
+    /// The cluster rejected the submission permanently.
     Refused(&'a Refused),
     /// The object is suspended and has no job.
     Suspended,
-    /// The state of the job.
+    /// The job exists and has this status.
     Job(&'a JobStatus),
     /// The job was submitted, but the cluster does not know it any more.
     Gone,
 }
 
-/// The new status of an object. `old` is the status so far.
+/// Computes an object's new status from its previous status, `old`, and the state of its job.
 pub(super) fn next_status(
     old: &MapReduceJobStatus,
     stand: &LinkedJob<'_>,
@@ -160,7 +161,8 @@ fn of(job: &JobStatus) -> (Phase, String, String) {
     }
 }
 
-/// Whether a planned job has workers: a task runs, or some tasks have ended and no notice says why the others wait.
+/// Whether a job whose tasks are planned has workers. True if a task is running, or if some tasks have ended and the
+/// job has no notice about waiting.
 fn has_workers(job: &JobStatus) -> bool {
     let any = |is: fn(&TaskCounts) -> bool| [&job.maps, &job.reduces].into_iter().flatten().any(is);
     let has_begun =
@@ -208,7 +210,7 @@ fn tasks(counts: &TaskCounts) -> Tasks {
     }
 }
 
-/// Sets a condition. The transition time changes only if the status does.
+/// Adds or updates a condition. Its transition time changes only if its `status` changes.
 fn put(
     conditions: &mut Vec<Condition>,
     (kind, status, reason, message): (&str, &str, &str, &str),
@@ -250,7 +252,7 @@ fn word(reason: &str) -> String {
     if is_one { reason.into() } else { "Refused".into() }
 }
 
-/// Cuts a text to `bytes` bytes at a character boundary, and ends it with "…".
+/// Truncates a text to at most `bytes` bytes, at a character boundary. A truncated text ends with "…".
 pub(super) fn cut(mut text: String, bytes: usize) -> String {
     if text.len() > bytes {
         let room = bytes.saturating_sub("…".len());

@@ -39,7 +39,8 @@ fn each_job_state_has_a_phase_and_four_conditions() {
     let noticed = JobStatus { notices: vec!["quota".into()], ..job(JobState::Queued) };
     let failed = |reason| ended(JobState::Failed, reason, "map 3 failed", "look at its logs");
     let by = |why: &str| ended(JobState::Cancelled, Reason::Cancelled, &format!("cancelled by ann: {why}"), "");
-    // Columns: phase; status of Accepted, Running, Complete and Failed; reason of the last three; message.
+    // Columns: the job; the expected phase; the status (T or F) of the conditions Accepted, Running, Complete and
+    // Failed; the reason of the last three conditions; the message.
     let table = [
         (job(JobState::Queued), Pending, "TFFF", "Queued", ""),
         (noticed, Pending, "TFFF", "WaitingForWorkers", "quota"),
@@ -75,7 +76,7 @@ fn a_planned_job_without_workers_is_pending() {
         (0, 0, vec![], Phase::Pending, "Queued"),
         (0, 0, quota(), Phase::Pending, "WaitingForWorkers"),
         (1, 0, quota(), Phase::Running, "Reducing"),
-        // Between two tasks there may be a moment in which none runs.
+        // The job is still Running in the gap between two tasks.
         (0, 1, vec![], Phase::Running, "Reducing"),
         (0, 1, quota(), Phase::Pending, "WaitingForWorkers"),
     ] {
@@ -121,7 +122,7 @@ fn transition_times_change_only_with_the_condition() {
     let done = next_status(&running, &LinkedJob::Job(&done), (Some(4), 7), at(40));
     assert_eq!((time(&done, "Accepted"), time(&done, "Running"), time(&done, "Complete")), (at(20), at(40), at(40)));
     assert_eq!(done.completion_time, Some(Time(at(33))));
-    // The same state again changes nothing; another leader changes only the term.
+    // Applying the same job state again changes nothing. A new leader changes only the term.
     let again = JobStatus { ended_ms: ms(33), ..job(JobState::Completed) };
     assert_eq!(next_status(&done, &LinkedJob::Job(&again), (Some(4), 7), at(50)), done);
     let later = next_status(&done, &LinkedJob::Job(&again), (Some(4), 8), at(50));
@@ -138,8 +139,8 @@ fn suspending_clears_the_job_id_and_counts_the_submission() {
     let held = next_status(&running, &LinkedJob::Job(&stop), (Some(4), 7), at(30));
     assert_eq!((held.job_id.as_deref(), held.submissions, &held.start_time), (None, 1, &None));
     assert_eq!(condition(&held, "Suspended"), ("True", "Suspended"));
-    // The id of this job was never written to the status. Its submission counts anyway, otherwise the next one would
-    // reuse its key.
+    // This job's id was never written to the status. The submission must still be counted, or the next submission would
+    // reuse its idempotency key.
     assert_eq!(status_of(&stop).submissions, 1);
     let next = JobStatus { id: "c-2".into(), submitted_ms: ms(50), ..job(JobState::Queued) };
     let resumed = next_status(&held, &LinkedJob::Job(&next), (Some(5), 7), at(60));

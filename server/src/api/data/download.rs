@@ -27,7 +27,7 @@ pub(crate) type Pieces = Pin<Box<dyn Stream<Item = Result<api::Chunk, Status>> +
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of chunks that are queued for a slow client.
 const WAITING: usize = 4;
-/// Size of one read, in bytes, if a download could not reserve memory for full-size reads.
+/// Size of one read, in bytes, when a download cannot reserve memory for full-size reads.
 const SMALL_READ: u64 = 128 << 10;
 /// Memory that a parsed manifest and its text take together, as a multiple of its stored size.
 const MANIFEST_GROWTH: u64 = 3;
@@ -56,7 +56,7 @@ impl Download {
     /// Sends at most `length` bytes of an object, from `offset`.
     ///
     /// # Errors
-    /// The store fails, the object changes meanwhile, the user loses access, or the client has hung up.
+    /// The store fails, the object changes during the transfer, the user loses access, or the client disconnects.
     async fn send(&mut self, name: &Name, (offset, length): (u64, u64)) -> Result<(), Status> {
         let store = &self.data.store.clone();
         let meta = patiently(|| store.head(name)).await.0.map_err(status)?;
@@ -93,7 +93,7 @@ impl Download {
                 break;
             }
         }
-        // Queued chunks still use memory, so keep the budget shares until the client has taken them.
+        // Queued chunks still use memory, so hold the budget reservations until the client has received all chunks.
         let _ = self.to.reserve_many(WAITING).await;
     }
 }
@@ -112,7 +112,7 @@ impl Data {
         Ok(Box::pin(ReceiverStream::new(receive)))
     }
 
-    /// Reserves memory for an answer of this size. Answers that fit into one chunk need no reservation.
+    /// Reserves memory for a response of this size. A response that fits in one chunk needs no reservation.
     pub(crate) fn memory(&self, who: &Principal, bytes: u64) -> Result<Option<Share>, Status> {
         let take = || self.budgets.memory.take(&who.name, bytes).ok_or_else(|| busy("holds too many large answers"));
         (bytes > PIECE as u64).then(take).transpose()
@@ -139,8 +139,8 @@ impl Data {
             Err(e) if e.kind == Kind::NotFound => return Err(gone("has been removed")),
             manifest => manifest.map_err(status)?,
         };
-        // A job that appends to a table has the table's current content as its result, even if other jobs appended
-        // since.
+        // Fail if another job has since written the output. Appending jobs are exempt: their result is the table's
+        // current content, including later appends.
         if manifest.job.as_ref() != Some(&job.id)
             && !job.spec.as_ref().is_some_and(gristmill_cluster::control::spec::appends)
         {

@@ -1,5 +1,5 @@
-//! `gristmill.v1.Data`: lets clients list, read, write and remove files of the cluster's store. Any master answers,
-//! without the replicated log.
+//! `gristmill.v1.Data`: lets clients list, read, write and remove files of the cluster's store. Any master can serve
+//! these calls, because they do not go through the replicated log.
 //!
 //! `upload` receives files, and `download` sends them. Files below `.gristmill` belong to the cluster: clients can neither see
 //! nor change them.
@@ -49,7 +49,7 @@ const COUNTED: Duration = Duration::from_secs(30);
 /// Prefix of the cluster's own files.
 const OURS: &str = ".gristmill";
 
-/// Stored bytes by prefix, and when they were counted.
+/// For each user's prefix: when its files were last measured, and their total size in bytes.
 type Counted = BTreeMap<Arc<str>, (Instant, u64)>;
 
 #[derive(Clone)]
@@ -58,9 +58,9 @@ pub struct Data {
     /// Folder for uploads in progress.
     uploads: PathBuf,
     pub(super) budgets: Arc<Budgets>,
-    /// Provides the users' quotas, and writes the audit log.
+    /// Used to look up users' quotas, and to write the audit log.
     node: MasterNode<World>,
-    /// Cached number of bytes that users with a quota store.
+    /// Cache of the storage used by each user who has a quota.
     stored: Arc<Mutex<Counted>>,
 }
 
@@ -91,8 +91,8 @@ fn info(name: &Name, meta: &Meta) -> api::FileInfo {
     api::FileInfo { name: name.to_string(), bytes: meta.len, crc32c: None, modified_ms: meta.modified_ms }
 }
 
-/// Retries an operation until it succeeds, fails permanently, or runs out of attempts. Also returns whether it was
-/// retried: then an earlier attempt may have succeeded although its response was lost.
+/// Retries an operation until it succeeds, fails permanently, or runs out of attempts. Also returns whether there was a
+/// retry, in which case an earlier attempt may have succeeded but lost its response.
 pub(crate) async fn patiently<T, F>(mut what: impl FnMut() -> F) -> (Result<T, Error>, bool)
 where
     F: Future<Output = Result<T, Error>>,
@@ -120,8 +120,8 @@ impl Data {
         Ok(Self { store, uploads: uploads.into(), budgets: Arc::default(), node, stored: Arc::default() })
     }
 
-    /// How many more bytes a user may store. `None` if the user has no quota. Outputs of running jobs are not included
-    /// yet.
+    /// How many more bytes a user may store. `None` if the user has no quota. The outputs of running jobs are not
+    /// counted.
     ///
     /// # Errors
     /// The quota is used up, or the store cannot be listed.
@@ -151,7 +151,7 @@ impl Data {
         }
     }
 
-    /// Adds a finished upload to the cached count.
+    /// Adds the size of a finished upload to the user's cached storage use.
     fn count(&self, who: &Principal, bytes: u64) {
         if let Some((_, stored)) = self.stored.lock().unwrap_or_else(PoisonError::into_inner).get_mut(&who.prefix) {
             *stored = stored.saturating_add(bytes);
@@ -270,7 +270,7 @@ impl api::data_server::Data for Data {
             request.pattern = who.prefix.to_string();
         }
         let pattern = Pattern::new(&request.pattern).map_err(|e| Status::invalid_argument(e.text))?;
-        // Users may name their own folder without its final slash.
+        // Also accept the name of the user's own folder without its trailing slash.
         let own = |prefix: &str| self.node.may_read(&who, prefix) || self.node.may_read(&who, &format!("{prefix}/"));
         if !own(pattern.prefix()) {
             return Err(self.refuse(&who, "Data/List", &request.pattern));
@@ -316,8 +316,7 @@ impl api::data_server::Data for Data {
         if !self.node.may_read(&who, name.as_str()) {
             return Err(self.refuse(&who, "Data/Get", name.as_str()));
         }
-        // Check first that the file exists, so that a missing file is the call's status and not an error inside the
-        // stream.
+        // Check that the file exists before streaming, so that a missing file fails the call itself and not the stream.
         patiently(|| self.store.head(&name)).await.0.map_err(status)?;
         let length = if request.length == 0 { u64::MAX } else { request.length };
         self.download(&who, vec![name], (request.offset, length)).map(Response::new)

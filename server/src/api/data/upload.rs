@@ -1,7 +1,8 @@
 //! Buffers an uploaded file on this master's disk, so that it can be verified and a failed write to the store can be
 //! retried.
 //!
-//! That disk also holds the replicated log, and a master exits if the log cannot write. So uploads leave a reserve free.
+//! That disk also holds the replicated log, and a master exits if it cannot write the log. Uploads therefore leave some
+//! space free.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -24,7 +25,7 @@ use super::{Data, PIECE, patiently};
 use crate::api::budget::Share;
 use crate::net::listener::bounds;
 
-/// Maximum attempts of one overwrite while other clients write the same file.
+/// Maximum number of attempts to overwrite a file that other clients are writing concurrently.
 const MAX_TRIES: u32 = 10;
 /// Bytes kept free for the log, its snapshots and a backup. Capped at an eighth of the volume.
 const RESERVE: u64 = 512 << 20;
@@ -44,7 +45,7 @@ impl Received {
         let _writing = lock(&WRITING);
         let (volume, len) = (rustix::fs::fstatvfs(file)?, piece.len() as u64);
         let (size, free) = (volume.f_blocks * volume.f_frsize, volume.f_bavail * volume.f_frsize);
-        // Some file systems report no size.
+        // Skip the check on file systems that report a size of 0.
         if size > 0 && free < len + reserve(size, self.disk.grow(len)) {
             return Err(io::Error::other(format!("its disk has no room for more than {} of it", Size(self.bytes))));
         }
@@ -54,15 +55,16 @@ impl Received {
     }
 }
 
-/// Bytes that an upload must leave free on a volume. `holds` is the size of its user's uploads in progress. Above a
-/// quarter of the reserve, the user must leave twice as much free, so that others can still upload.
+/// Bytes that an upload must leave free on a volume of `volume` bytes. `holds` is the total size of the user's uploads
+/// in progress. If that exceeds a quarter of the reserve, the user must leave twice the reserve free, so that other
+/// users can still upload.
 fn reserve(volume: u64, holds: u64) -> u64 {
     let reserve = RESERVE.min(volume / 8);
     if holds > reserve / 4 { 2 * reserve } else { reserve }
 }
 
 impl Data {
-    /// Receives the rest of an upload, at most `max_bytes` bytes, after its first message.
+    /// Receives the messages of an upload that follow the first one. Accepts at most `max_bytes` bytes.
     pub(crate) async fn receive(
         &self,
         who: &Principal,

@@ -3,7 +3,8 @@
 //! Messages are converted by the proto3 JSON mapping, with field names as in the .proto files and 64-bit numbers as
 //! numbers. Calls go through the same services as gRPC calls, inside this process. `openapi` describes the routes.
 //!
-//! To block forged requests from web pages, a body must be declared as JSON, and the header Origin must name this server.
+//! To block cross-site request forgery, a body must have the JSON content type, and an `Origin` header must name this
+//! server.
 
 mod openapi;
 mod routes;
@@ -56,7 +57,7 @@ fn method(route: &Route) -> Option<MethodDescriptor> {
     service.methods().find(|method| method.name() == name)
 }
 
-/// The message whose fields come from a route's path, query and body: the call's request, or the first message of an
+/// The message type that a route's path, query and body are parsed into: the call's request, or the first message of an
 /// upload.
 fn input(route: &Route, call: &MethodDescriptor) -> MessageDescriptor {
     let begin = || POOL.as_ref()?.get_message_by_name("gristmill.v1.PutBegin");
@@ -64,10 +65,11 @@ fn input(route: &Route, call: &MethodDescriptor) -> MessageDescriptor {
     upload.then(begin).flatten().unwrap_or_else(|| call.input())
 }
 
-/// Adds the JSON routes to the services that they call. `has` says whether the node has these services: only masters do.
+/// Adds the JSON routes next to the gRPC services that they call. Does nothing unless `has` is set, which means that
+/// the node is a master and has these services.
 ///
-/// Without login, every caller is an administrator, even a web page that reaches this machine by DNS rebinding. So
-/// without login, only requests to `localhost` or an IP address are answered.
+/// With login disabled, every caller is an administrator, including a web page that reaches this machine through DNS
+/// rebinding. In that mode, only requests addressed to `localhost` or an IP address are accepted.
 pub(crate) fn beside(services: Routes, has: bool, login: bool) -> Routes {
     if !has {
         return services;
@@ -116,12 +118,12 @@ async fn answered(
     }
     let request = inward(&head, message);
     if route.answer == Answer::Once {
-        // The services set a deadline if the request has none.
+        // No timeout here: the services apply a default deadline.
         let answer = client.unary(request, at, Raw).await?;
         return Ok(json_of(&value(call, answer.into_inner())?));
     }
-    // Wait for the first message: an error before it becomes the HTTP status, but a later error can only be part of the
-    // body.
+    // Wait for the first message before responding. An error up to that point can still set the HTTP status, whereas a
+    // later error can only be reported in the body.
     let mut answers = client.server_streaming(request, at, Raw).await?.into_inner();
     let first = answers.message().await?;
     let all = tokio_stream::iter(first.map(Ok)).chain(answers);
@@ -134,7 +136,7 @@ async fn answered(
     Ok(([(CONTENT_TYPE, kind)], body).into_response())
 }
 
-/// The gRPC request for a call, with the caller's token and connection details, which the guard checks.
+/// Builds the gRPC request for a call. Copies the caller's token and connection details, which the guard checks.
 fn inward<T>(head: &Parts, message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
     for bearer in head.headers.get_all(AUTHORIZATION) {
@@ -148,14 +150,14 @@ fn inward<T>(head: &Parts, message: T) -> tonic::Request<T> {
     request
 }
 
-/// The error with which a server without login rejects hosts other than `localhost` and IP addresses.
+/// The error for a request whose host is neither `localhost` nor an IP address, when login is disabled.
 pub(crate) fn not_named_here() -> Status {
     let what =
         "without login, this server only answers requests to localhost or an IP address; use one of these in the URL";
     Status::permission_denied(what)
 }
 
-/// Whether a request's host is `localhost` or an IP address, which no DNS entry can forge.
+/// Whether a request's host is `localhost` or an IP address. DNS rebinding cannot produce such a request.
 pub(crate) fn is_named_here(request: &Request) -> bool {
     let authority = request.uri().authority().map(|authority| authority.as_str().to_string());
     let host = || request.headers().get(HOST).and_then(|host| host.to_str().ok()).map(String::from);
@@ -165,7 +167,7 @@ pub(crate) fn is_named_here(request: &Request) -> bool {
     host.eq_ignore_ascii_case("localhost") || host.parse::<std::net::IpAddr>().is_ok()
 }
 
-/// Whether a request is a gRPC call, whose errors are sent with the HTTP status 200.
+/// Whether a request is a gRPC call. Errors of gRPC calls are sent with HTTP status 200.
 pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
     headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }
@@ -195,8 +197,8 @@ fn as_it_is(headers: &HeaderMap) -> Result<(), Status> {
     }
 }
 
-/// The messages of an uploaded file: its name, its content, and finally its length and checksum. An interrupted upload
-/// lacks the final message and is discarded.
+/// Converts an HTTP upload to gRPC messages: the file's name, its content, and finally its length and checksum. An
+/// interrupted upload lacks the final message, so the service discards it.
 fn upload(begin: Bytes, file: Body) -> impl Stream<Item = Bytes> + Send + 'static {
     let (send, messages) = mpsc::channel(2);
     tokio::spawn(async move {
@@ -229,7 +231,7 @@ fn upload(begin: Bytes, file: Body) -> impl Stream<Item = Bytes> + Send + 'stati
     ReceiverStream::new(messages)
 }
 
-/// Encodes the message of a request from the fields of its body, query and path.
+/// Builds the protobuf request from the fields in the HTTP request's body, query and path.
 fn message(
     input: &MessageDescriptor,
     path: &RawPathParams,
@@ -263,7 +265,8 @@ fn message(
         }
     }
     if input.get_field_by_name("key").is_some() && !fields.contains_key("key") {
-        // Without an idempotency key, the caller does not intend to repeat the request, so use a random key.
+        // Use the `Idempotency-Key` header. A caller that sends no key does not intend to retry, so a random key is
+        // enough.
         fields.insert("key".into(), idempotency.unwrap_or_else(|| format!("{:032x}", rand::random::<u128>())).into());
     }
     let wrong =
@@ -272,7 +275,8 @@ fn message(
     Ok(message.encode_to_vec().into())
 }
 
-/// The full name of an enum value. Also accepts its last part in lower case, such as "completed".
+/// Resolves an enum value to its full protobuf name. Also accepts the name's suffix in lower case, such as "completed"
+/// for `JOB_STATE_COMPLETED`.
 fn full_name(names: &prost_reflect::EnumDescriptor, text: &str) -> String {
     let ends = format!("_{}", text.to_uppercase());
     let found = names.values().find(|value| value.name() == text || value.name().ends_with(&ends));
@@ -304,17 +308,18 @@ async fn body(headers: &HeaderMap, body: Body) -> Result<Map<String, Value>, Sta
     serde_json::from_slice(&bytes).map_err(|e| Status::invalid_argument(format!("the body is not a JSON object: {e}")))
 }
 
-/// Converts an encoded answer to JSON.
+/// Converts an encoded response to JSON.
 fn value(call: &MethodDescriptor, bytes: Bytes) -> Result<Value, Status> {
     let broken = |e: &dyn std::fmt::Display| Status::internal(format!("the answer cannot be decoded: {e}"));
     let message = DynamicMessage::decode(call.output(), bytes).map_err(|e| broken(&e))?;
-    // Include default values: clients in many languages read a field more easily if it is always present.
+    // Include fields that have their default value. In many languages, a field is easier to read if it is always
+    // present.
     let options =
         SerializeOptions::new().stringify_64_bit_integers(false).use_proto_field_name(true).skip_default_fields(false);
     message.serialize_with_options(serde_json::value::Serializer, &options).map_err(|e| broken(&e))
 }
 
-/// The content of one chunk of a file.
+/// Extracts the file content from an encoded chunk message.
 fn content(call: &MethodDescriptor, part: Bytes) -> Result<Bytes, Status> {
     let broken = |e| Status::internal(format!("the answer cannot be decoded: {e}"));
     let message = DynamicMessage::decode(call.output(), part).map_err(broken)?;

@@ -2,7 +2,7 @@
 
 use axum::http::Method;
 
-/// The format of an answer.
+/// The format of a route's response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Answer {
     /// One JSON object.
@@ -11,14 +11,14 @@ pub(super) enum Answer {
     Many,
     /// The bytes of a file.
     Bytes,
-    /// One JSON object, in answer to a request whose body is a file.
+    /// One JSON object. The request's body is a file to upload.
     Upload,
 }
 
 #[derive(Debug)]
 pub(super) struct Route {
     verb: &'static str,
-    /// The path. Parts in braces are fields of the call's request; a part with a star may contain slashes.
+    /// The URL path. A `{name}` segment sets that field of the call's request. A `{*name}` segment may contain slashes.
     pub path: &'static str,
     /// The call, as "Service/Method" of `gristmill.v1`.
     pub call: &'static str,
@@ -35,7 +35,7 @@ impl Route {
         }
     }
 
-    /// The path as OpenAPI writes it, without stars.
+    /// The path in OpenAPI syntax: `{*name}` becomes `{name}`.
     pub(super) fn told_path(&self) -> String {
         self.path.replace("{*", "{")
     }

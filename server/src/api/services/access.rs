@@ -1,4 +1,4 @@
-//! Implements `gristmill.v1.Access`: this master answers, or forwards the call to the leader.
+//! Implements `gristmill.v1.Access`. Each call is handled locally or forwarded to the leader.
 
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::access_server::Access;

@@ -1,7 +1,8 @@
 //! Fills in the full status of the archived jobs in a job list.
 //!
-//! The replicated state keeps only a short row of an archived job. Its whole status is at the start of its history in the
-//! store, and never changes, so it is read once and cached. A row stays short if its status cannot be read.
+//! The replicated state keeps only a summary of an archived job. The full status is at the start of the job's history
+//! file in the store. It never changes, so it is read once and cached. If it cannot be read, the list shows the
+//! summary.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,7 +18,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Shared;
 
-/// Maximum time that one list waits for the store.
+/// Maximum time that one list request waits for the store.
 const WITHIN: Duration = Duration::from_secs(3);
 /// Maximum number of histories that one list request reads concurrently.
 const READS: usize = 32;
@@ -25,8 +26,8 @@ const READS: usize = 32;
 const FIRST_BYTES: u64 = 4 << 10;
 /// Maximum bytes of a status. A job's spec has at most 64 KiB.
 const MAX_STATUS_BYTES: usize = 256 << 10;
-/// Once a list reaches this size in bytes, its remaining rows stay short. By default, gRPC clients reject messages over
-/// 4 MiB.
+/// Once the response reaches this size in bytes, the remaining jobs are returned as summaries. By default, gRPC clients
+/// reject messages over 4 MiB.
 const MAX_LIST_BYTES: usize = 3 << 20;
 /// Size of the cache, in bytes. A full cache is emptied.
 const MAX_CACHE_BYTES: usize = 16 << 20;
@@ -41,7 +42,7 @@ pub(super) struct Archive(Arc<Mutex<Cache>>);
 
 #[derive(Default)]
 struct Cache {
-    /// Encoded statuses by job id; empty if the history is missing or damaged.
+    /// Encoded statuses by job id. An empty value means that the job's history is missing or damaged.
     statuses: HashMap<String, Bytes>,
     bytes: usize,
 }
@@ -51,8 +52,8 @@ impl Archive {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Replaces short rows with full statuses. Uses at most half of the time until `deadline`, so that the answer is
-    /// not late.
+    /// Replaces the summaries in `jobs` with full statuses. Uses at most half of the time until `deadline`, so that the
+    /// response is not late.
     pub(super) async fn complete(&self, store: &Shared, jobs: &mut [api::JobStatus], deadline: Instant) {
         let now = Instant::now();
         let until = now + WITHIN.min(deadline.saturating_duration_since(now) / 2);
@@ -66,7 +67,7 @@ impl Archive {
             }
         };
         let mut unread = Vec::new();
-        // Only short rows lack the counts of tasks.
+        // A row without task counts is a summary.
         for (at, row) in jobs.iter_mut().enumerate().filter(|(_, row)| row.maps.is_none()) {
             let cached = self.cache().statuses.get(&row.id).cloned();
             match cached {
@@ -111,7 +112,8 @@ fn history(job: &str) -> Option<Name> {
     Name::new(commit::history(u64::from_str_radix(cluster, 16).ok()?, number.parse().ok()?)).ok()
 }
 
-/// Reads the encoded status from a history, without the events, which may have many megabytes. Empty if there is none.
+/// Reads the encoded status from a history file. Skips the events, which can take many megabytes. Returns empty bytes
+/// if the file has no valid status.
 async fn stored_status(store: &Shared, name: &Name) -> Result<Bytes, Error> {
     let first = store.get(name, 0..FIRST_BYTES).await?;
     let len = first.strip_prefix(&[STATUS_TAG]).and_then(|rest| decode_length_delimiter(rest).ok());

@@ -1,4 +1,4 @@
-//! Streams about a job: its history, and the logs of its tasks.
+//! Streams a job's history and the logs of its tasks.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const LOG_GROWTH: u64 = 3;
 
 impl Master {
-    /// `Jobs.History`, answered by this master or by the leader.
+    /// Implements `Jobs.History`, locally or by forwarding the call to the leader.
     pub(super) async fn events(
         &self,
         received: &ReceivedCall,
@@ -43,7 +43,7 @@ impl Master {
         Ok(Response::new(Box::pin(answers.into_inner())))
     }
 
-    /// `Jobs.Logs`: the master that receives the call reads the logs from the store.
+    /// Implements `Jobs.Logs`. The master that receives the call reads the logs from the store.
     pub(super) async fn task_logs(
         &self,
         received: ReceivedCall,
@@ -98,13 +98,13 @@ impl Master {
         Ok(Response::new(Box::pin(tokio_stream::wrappers::ReceiverStream::new(receive))))
     }
 
-    /// Whether a job has ended. False while there is no leader to ask.
+    /// Whether a job has ended. Returns false while no leader is available.
     async fn has_ended(&self, received: &ReceivedCall, who: &Principal, job: &str) -> Result<bool, Status> {
         match self.authorized_job(received, who, job).await {
             Ok(job) => Ok(job.state() >= api::JobState::Completed),
             Err(status) if status.code() == Code::Unauthenticated => Err(status),
-            // Without a leader, assume that the job is still running. Fail if the caller's access cannot be confirmed
-            // either.
+            // The lookup failed, usually because there is no leader. Assume that the job is still running, unless the
+            // caller's access cannot be confirmed either.
             Err(status) => self.node.is_still_here(who).await.map(|()| false).map_err(|_| status),
         }
     }

@@ -1,5 +1,5 @@
-//! Adds the sizes of each master's log and snapshot to `Cluster.Status`. Only the master itself knows them, so the leader
-//! asks all other masters.
+//! Adds each master's log and snapshot sizes to `Cluster.Status`. A master knows only its own sizes, so the leader asks
+//! all the others.
 
 use std::time::Duration;
 
@@ -11,11 +11,12 @@ use tokio::task::JoinSet;
 use super::{Master, ReceivedCall};
 use crate::api::admin;
 
-/// Time limit for the answer of another master, so that a dead master does not delay the cluster's status.
+/// Timeout for asking another master, so that a dead master does not hold up the cluster's status.
 const ANSWER_WITHIN: Duration = Duration::from_millis(300);
 
 impl Master {
-    /// The cluster's status, as the leader knows it. If a master does not answer, these sizes stay unknown.
+    /// The cluster's status, as the leader sees it. The log and snapshot sizes of a master that does not respond are
+    /// left unset.
     pub(super) async fn cluster(&self, received: &ReceivedCall) -> Result<api::ClusterStatus, ApiError> {
         let mut status = self.node.status().await?;
         let mut answers = JoinSet::new();

@@ -1,7 +1,7 @@
 //! The gRPC services of masters and workers.
 //!
-//! They convert messages and errors, set deadlines, and forward calls to the leader if only the leader can answer them. The
-//! engine makes all decisions.
+//! They convert messages and errors, set deadlines, and forward calls that only the leader can answer. The `cluster`
+//! crate makes all decisions.
 
 mod access;
 mod archive;
@@ -51,7 +51,7 @@ use crate::store::{Shared, identity};
 use crate::world::World;
 use archive::Archive;
 
-/// Minimum pause between two checks of a watched job. The job's end cuts it short.
+/// Minimum interval between two checks of a watched job. A job that ends is reported without this delay.
 const WATCH_EVERY: Duration = Duration::from_millis(100);
 /// A watched job is checked again after this time, even if no change was signalled.
 const MAX_WATCH_INTERVAL: Duration = Duration::from_secs(2);
@@ -59,7 +59,7 @@ const MAX_WATCH_INTERVAL: Duration = Duration::from_secs(2);
 const WITHIN: Duration = Duration::from_secs(30);
 /// Header that marks a call as forwarded by another master.
 pub(crate) const PASSED_ON: &str = "gristmill-passed-on";
-/// The domain of the reasons in error details.
+/// The `domain` of the `ErrorInfo` in gRPC error details.
 const DOMAIN: &str = "gristmill";
 
 type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -108,8 +108,8 @@ struct ReceivedCall {
     message: Bytes,
     /// The caller's deadline, or [`WITHIN`] from the start of the call.
     until: Instant,
-    /// Whether another master forwarded the call. Such a call is not forwarded again, so that two masters that take each
-    /// other for the leader do not loop.
+    /// Whether another master forwarded the call. Such a call is not forwarded again, to prevent a loop between two
+    /// masters that each believe the other is the leader.
     passed_on: bool,
     /// The caller's access token.
     bearer: Option<MetadataValue<Ascii>>,
@@ -183,7 +183,7 @@ impl Master {
         WorkersServer::new(self.clone())
     }
 
-    /// Answers from this node, or forwards the call to the leader if this node does not lead.
+    /// Runs `here` on this node. If that fails because this node is not the leader, forwards the call to the leader.
     async fn here_or<T: Message + Default>(
         &self,
         received: &ReceivedCall,
@@ -203,7 +203,8 @@ impl Master {
         }
     }
 
-    /// Forwards a call to the leader and returns its answer. Both stay encoded, so that one gRPC client serves all calls.
+    /// Forwards a call to the leader and returns its response. Request and response are passed as encoded bytes, so
+    /// that one gRPC client works for every call.
     async fn pass_on(&self, received: &ReceivedCall, leader: &str) -> Result<Bytes, Status> {
         let channel = self.channels.to(leader, Lane::Calls).map_err(|e| Status::internal(e.to_string()))?;
         let call = async {
@@ -254,7 +255,7 @@ impl Jobs for Master {
     async fn list(&self, request: Request<api::ListJobsRequest>) -> Result<Response<api::ListJobsResponse>, Status> {
         let (received, who, request) = (&ReceivedCall::of(&request), who(&request)?, request.into_inner());
         let mut found = self.here_or(received, self.node.jobs(&who, &request)).await?;
-        // For a forwarded call, the master that the client called fills in the archived jobs, not the leader.
+        // The master that the client called fills in the archived jobs, so the leader skips this for a forwarded call.
         if !received.passed_on {
             self.archive.complete(&self.store, &mut found.get_mut().jobs, received.until).await;
         }
@@ -400,7 +401,7 @@ impl Cluster for Master {
     }
 }
 
-/// The gRPC service through which a worker serves its segments, and hands out pieces of its slow attempts to helpers on
+/// A worker's gRPC service. It serves shuffle segments, and hands out pieces of work from slow attempts to helpers on
 /// other workers.
 pub struct SegmentService(pub Worker<World>);
 
@@ -435,7 +436,7 @@ mod tests {
 
     #[test]
     fn a_forwarded_call_is_marked_and_keeps_its_deadline() {
-        // This deadline is far longer than the default, and than the run time of this test.
+        // Use a deadline far longer than both the default and this test's run time.
         let first = grpc_status::request((), Duration::from_secs(36_000));
         let received = ReceivedCall::of(&first);
         assert!(!received.passed_on);

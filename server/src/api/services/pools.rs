@@ -1,4 +1,4 @@
-//! Implements `gristmill.v1.Pools`: this master answers, or forwards the call to the leader.
+//! Implements `gristmill.v1.Pools`. Each call is handled locally or forwarded to the leader.
 
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::pools_server::Pools;

@@ -1,4 +1,4 @@
-//! Implements `gristmill.v1.Users`: this master answers, or forwards the call to the leader.
+//! Implements `gristmill.v1.Users`. Each call is handled locally or forwarded to the leader.
 
 use gristmill_cluster::control::rights::Principal;
 use gristmill_cluster::node::master::ApiError;
@@ -133,7 +133,7 @@ impl Users for Master {
 }
 
 impl Master {
-    /// Streams these audit events, then all later ones that exist so far.
+    /// Streams `events`, followed by all later audit events up to the current end of the audit log.
     fn all_from(
         &self,
         mut events: Vec<api::AuditEvent>,

@@ -5,7 +5,7 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-/// Maximum bytes of a request's head.
+/// Maximum bytes of a request's head (request line and headers).
 pub(super) const HEAD_BYTES: u32 = 16 << 10;
 /// Maximum headers of a request.
 pub(super) const HEADERS: usize = 100;
@@ -19,9 +19,11 @@ pub(super) const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 pub(super) const FRAME_BYTES: u32 = 16 << 10;
 /// Maximum concurrent calls and streams on one connection.
 pub(super) const STREAMS: u32 = 1024;
-/// Maximum streams that a client may open and reset before they are accepted. One more ends the connection.
+/// Maximum number of streams that a client may open and reset before the server accepts them. Exceeding it closes the
+/// connection.
 pub(super) const RESET_STREAMS: usize = 20;
-/// Maximum streams that the server resets because the client broke the protocol. One more ends the connection.
+/// Maximum number of streams that the server may reset because of protocol errors by the client. Exceeding it closes
+/// the connection.
 pub(super) const BROKEN_STREAMS: usize = 256;
 /// Size of the buffers of an HTTP/1 connection, in bytes.
 pub(super) const BUFFER_BYTES: usize = 64 << 10;
@@ -31,8 +33,8 @@ pub(super) const BUFFER_BYTES: usize = 64 << 10;
 pub(crate) struct Bounds {
     /// Maximum number of open connections.
     pub connections: usize,
-    /// Time limit for the head of a request. It starts when the connection opens for the first request, and at the first
-    /// byte for each later one.
+    /// Timeout for receiving the head of a request. For the first request, it starts when the connection opens. For
+    /// later requests, it starts at their first byte.
     pub head: Duration,
     /// Maximum idle time between two requests on an HTTP/1 connection.
     pub idle: Duration,
@@ -45,7 +47,7 @@ pub(crate) struct Bounds {
 }
 
 impl Bounds {
-    /// The limits in releases.
+    /// The default limits, as used in release builds.
     pub(crate) const RELEASED: Self = Self {
         connections: 16_384,
         head: Duration::from_secs(15),

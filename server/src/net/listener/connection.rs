@@ -1,6 +1,6 @@
 //! Serves one connection, from its handshake to its end.
 //!
-//! The first bytes decide between HTTP/1 and HTTP/2.
+//! The first bytes determine whether the connection uses HTTP/1 or HTTP/2.
 
 use std::convert::Infallible;
 use std::error::Error as _;
@@ -36,11 +36,11 @@ use crate::api::http;
 use crate::net::grpc_status;
 use crate::net::wire::{PeerIdentity, Stream, Wire};
 
-/// Interval of pings on an HTTP/2 connection, and the time limit for an answer. Pings close the connections of machines
-/// that are gone, and of clients that send a frame byte by byte.
+/// Interval between pings on an HTTP/2 connection, and also the timeout for the reply. Pings detect dead machines, and
+/// clients that stall a connection by sending a frame byte by byte.
 const PING: Duration = Duration::from_secs(5);
 
-/// How a connection ended, as the report classifies it.
+/// How a connection ended, for the counts in `Report`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum End {
     /// The connection was closed normally, or broke.
@@ -121,7 +121,7 @@ async fn two(context: ConnectionContext, begun: Bytes, stream: Stream) -> End {
         .keep_alive_interval(PING)
         .keep_alive_timeout(PING);
     let connection = builder.serve_connection(TokioIo::new(PeekedStream::new(begun, stream, None)), service);
-    // The error does not tell whether the client broke the protocol or the connection was lost.
+    // Ignore the error: it does not distinguish a protocol violation from a lost connection.
     let _ = until(connection, http2::Connection::graceful_shutdown, context.stopped).await;
     End::Fine
 }
@@ -158,7 +158,8 @@ async fn answered(
     if let Err(status) = head::check(&request) {
         let mut refusal = http::refusal(&status).map(Body::new);
         if closes {
-            // The data that follows may belong to this request, so it must not be parsed as the next request.
+            // Close the connection. The rejected request may have an unread body, which must not be parsed as the next
+            // request.
             refusal.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         return Ok(refusal.map(of));

@@ -2,7 +2,7 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Open files that are reserved for the log, scratch, inputs and everything else but connections.
+/// Number of file descriptors reserved for everything except connections, such as the log, scratch files and inputs.
 const RESERVED_FILES: u64 = 1024;
 
 /// Maximum number of open connections: `wanted`, or fewer if the process's limit on open files is too low. Raises the

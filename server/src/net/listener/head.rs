@@ -1,7 +1,7 @@
-//! Rejects requests by their heads, before the body is read.
+//! Rejects requests based on their heads, before the body is read.
 //!
-//! The HTTP parser already rejects malformed heads. This module rejects heads that are far too long, or ambiguous, so that
-//! two programs could understand them differently.
+//! The HTTP parser already rejects malformed heads. This module rejects heads that are far too long, or so ambiguous
+//! that two programs, such as a proxy and this server, could interpret them differently.
 
 use axum::http::header::{AUTHORIZATION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HOST, ORIGIN};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Version};

@@ -1,8 +1,8 @@
 //! A node's listener: accepts connections, serves all services on them, and closes those that exceed its limits.
 //!
-//! `bounds` defines the limits. `connection` serves one connection over `stream`, and `head` rejects requests by their heads.
-//! `files` keeps the number of connections below the process's limit on open files, and `report` logs how many connections
-//! were closed.
+//! `bounds` defines the limits. `connection` serves one connection over `stream`, and `head` checks request heads.
+//! `files` keeps the number of connections below the process's limit on open files, and `report` logs how many
+//! connections were closed.
 
 mod bounds;
 mod connection;
@@ -39,7 +39,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Why a node cannot listen at an address.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The address is malformed, or not allowed for plain connections.
+    /// The address is malformed, or unencrypted connections are not allowed on it.
     #[error(transparent)]
     Address(#[from] address::Error),
     /// The system cannot listen at the address.
@@ -61,7 +61,7 @@ impl Listener {
     ///
     /// # Errors
     ///
-    /// The address is taken, or it is on the network while plain connections must stay on this machine.
+    /// The address is in use, or it is not a loopback address and plain connections are limited to this machine.
     pub async fn bind(address: &str, wire: Wire) -> Result<Self, Error> {
         wire.check(address)?;
         let failed = |source| Error::Listen { address: address.to_string(), source };
@@ -115,7 +115,7 @@ impl Listener {
                 taken = self.tcp.accept() => match taken {
                     Ok(_) if open.len() >= max_connections => report.beyond(),
                     Ok((tcp, _)) => drop(open.spawn(connection::serve(context.clone(), tcp))),
-                    // The client hung up, or the process has reached its limit on open files, which may pass.
+                    // The client hung up, or the process is temporarily out of file descriptors.
                     Err(_) => sleep(PAUSE).await,
                 }
             }

@@ -1,4 +1,4 @@
-//! Reports closed connections: one line for the first, then at most one line every ten seconds.
+//! Logs connections that the listener closed. The first is logged at once, and then at most one line every ten seconds.
 //!
 //! Each line has the counts since the previous line.
 
@@ -14,7 +14,7 @@ use super::connection::End;
 /// Minimum time between two lines.
 const MIN_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Receives the lines.
+/// Callback that receives the log lines.
 #[derive(Clone)]
 pub(super) struct LineSink(pub(super) Arc<dyn Fn(String) + Send + Sync>);
 

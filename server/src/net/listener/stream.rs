@@ -1,6 +1,7 @@
-//! A connection as HTTP reads it: first the bytes that were already read to detect the HTTP version, then the rest.
+//! The stream that the HTTP server reads from. It replays the bytes that were read to detect the HTTP version, then
+//! continues with the connection.
 //!
-//! On HTTP/1, the stream also limits the time for the head of each request.
+//! On HTTP/1, the stream also enforces the timeout for each request's head.
 
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSlice};
@@ -39,18 +40,20 @@ pub(super) async fn begun(stream: &mut Stream) -> io::Result<Bytes> {
     }
 }
 
-/// State of an HTTP/1 connection, as a counter: even while it waits for a request, odd while it answers one.
+/// State of an HTTP/1 connection. The counter is even while the connection waits for a request, and odd while it
+/// handles one.
 #[derive(Debug, Default)]
 pub(super) struct Turn(AtomicU64);
 
 impl Turn {
-    /// Called when a request's head is complete. The request counts as being answered until the guard is dropped.
+    /// Marks the connection as handling a request, until the returned guard is dropped. Called when a request's head is
+    /// complete.
     pub(super) fn answers(self: &Arc<Self>) -> Answers {
         self.0.fetch_add(1, Relaxed);
         Answers(self.clone())
     }
 
-    /// The current turn, if the connection waits for a request.
+    /// The counter's value if the connection is waiting for a request, otherwise `None`.
     fn awaited(&self) -> Option<u64> {
         let turn = self.0.load(Relaxed);
         turn.is_multiple_of(2).then_some(turn)
@@ -67,12 +70,12 @@ impl Drop for Answers {
     }
 }
 
-/// Time limit for the head of a request.
+/// Enforces the timeout for the head of each request.
 #[derive(Debug)]
 pub(super) struct Watch {
     turn: Arc<Turn>,
     within: Duration,
-    /// The turn that the time limit applies to, and its timer.
+    /// The `Turn` value that the running timeout belongs to, and its timer.
     late: Option<(u64, Pin<Box<Sleep>>)>,
 }
 

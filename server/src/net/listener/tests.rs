@@ -1,7 +1,7 @@
 //! Tests the listener with clients that misbehave.
 //!
-//! Each test shortens only the limit that it tests. So if a connection is closed during the test, that limit was the cause,
-//! however slow the machine is.
+//! Each test shortens only the limit that it tests. If a connection is closed during the test, that limit must be the
+//! cause, however slow the machine is.
 
 use std::sync::Mutex;
 
@@ -21,7 +21,7 @@ const BRIEF: Duration = Duration::from_millis(300);
 const PATIENT: Bounds = Bounds { connections: 4, head: LONG, idle: LONG, body: LONG, silence: LONG, grace: LONG };
 const SHORT_HEADS: Bounds = Bounds { head: BRIEF, ..PATIENT };
 const SHORT_RESTS: Bounds = Bounds { idle: BRIEF, ..PATIENT };
-/// Longest wait for anything that must happen.
+/// Timeout for events that a test expects to happen.
 const SOON: Duration = Duration::from_secs(100);
 const REQUEST: &[u8] = b"GET /soon HTTP/1.1\r\nHost: m\r\n\r\n";
 
@@ -31,8 +31,8 @@ struct Served {
     _end: oneshot::Sender<()>,
 }
 
-/// Answers `/soon` at once, `/late` only after the shortened time limit for a head, and `/whose` with whether the caller's
-/// connection details are known.
+/// Starts a test server. `/soon` responds at once. `/late` responds after twice the shortened limit. `/whose` says
+/// whether the request carries the caller's connection details.
 async fn serve(bounds: &'static Bounds) -> Served {
     let whose = |request: axum::extract::Request| async move {
         if request.extensions().get::<crate::net::wire::PeerIdentity>().is_some() { "known" } else { "unknown" }
@@ -57,8 +57,8 @@ impl Served {
         TcpStream::connect(self.address).await.unwrap()
     }
 
-    /// Returns a connection that has answered one request. Retries, because on a slow machine a connection may time out
-    /// before its first answer.
+    /// Returns a connection on which one request has completed. Retries, because on a slow machine a connection may
+    /// time out before its first response.
     async fn open(&self) -> TcpStream {
         let opening = async {
             loop {
@@ -112,7 +112,7 @@ async fn connections_without_a_complete_head_are_closed() {
     let begun = Instant::now();
     closed(&mut served.connect().await).await;
     assert!(begun.elapsed() >= BRIEF, "closed after {:?}", begun.elapsed());
-    // The same holds for clients that send a head byte by byte, in either version of HTTP.
+    // A client that sends a head byte by byte is also disconnected, with either HTTP version.
     for head in [REQUEST, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"] {
         let begun = Instant::now();
         let (mut hears, mut says) = served.connect().await.into_split();
@@ -135,7 +135,7 @@ async fn connections_without_a_complete_head_are_closed() {
 async fn idle_connections_have_a_longer_limit_than_request_heads() {
     let served = serve(&SHORT_HEADS).await;
     let mut stream = served.open().await;
-    // Answers have no time limit.
+    // The timeout for heads does not apply to a slow response.
     ask(&mut stream, b"GET /late HTTP/1.1\r\nHost: m\r\n\r\n", "late").await;
     sleep(BRIEF * 2).await;
     ask(&mut stream, REQUEST, "soon").await;
@@ -159,7 +159,7 @@ async fn connections_beyond_the_limit_are_closed_at_once() {
         closed(&mut served.connect().await).await;
     }
     served.has_reported("over the limit of 4").await;
-    // The open connections continue, and closing one makes room for another.
+    // Open connections keep working, and closing one makes room for another.
     ask(&mut open[0], REQUEST, "soon").await;
     open.pop();
     let begun = Instant::now();
@@ -206,6 +206,6 @@ async fn running_requests_are_finished_when_the_listener_stops() {
     stop.send(()).unwrap();
     closed(&mut idle).await;
     assert!(is_answered(&mut stream, b"", "late").await, "running requests are finished");
-    // The listener stops before its grace period expires, because nothing else is running.
+    // No other request is running, so the listener stops without waiting for its grace period.
     timeout(SOON, serving).await.expect("the listener stops").unwrap();
 }

@@ -1,5 +1,5 @@
-//! Style sheet, scripts and icon of the pages. They are compiled into the program, and their address changes with their
-//! content.
+//! Style sheet, scripts and icon of the pages. They are compiled into the program. Their URLs contain a checksum, so
+//! browsers fetch them again when they change.
 
 use std::sync::LazyLock;
 
@@ -17,7 +17,7 @@ pub(crate) const STYLE: &str = include_str!("style.css");
 /// The script that draws a job's attempts.
 pub(crate) const TIMELINE: &str = include_str!("timeline.js");
 
-/// Checksum of all assets, which is part of their address.
+/// Checksum of all assets, which is part of their URLs.
 pub(crate) fn version() -> &'static str {
     static VERSION: LazyLock<String> = LazyLock::new(|| {
         let crc = ASSETS.iter().fold(0, |crc, (_, _, content)| crc32c::crc32c_append(crc, content.as_bytes()));

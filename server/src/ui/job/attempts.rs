@@ -1,4 +1,5 @@
-//! Pages with a table of a job's attempts: all of them in a chosen order, and the segments that maps left on workers.
+//! Two table pages of a job: all its attempts, in a selectable order, and the segments that its map tasks left on
+//! workers.
 
 use std::cmp::Reverse;
 
@@ -15,7 +16,7 @@ const MAX_ATTEMPTS: usize = 1_000;
 /// Maximum rows of the table of segments.
 const MAX_SEGMENTS: usize = 10_000;
 
-/// A column of numbers: its heading, an attempt's value, and the value's format.
+/// A numeric column: its heading, a function that gets an attempt's value, and a function that formats the value.
 type Column = (&'static str, fn(&Attempt) -> u64, fn(u64) -> String);
 
 const COLUMNS: [Column; 5] = [
@@ -26,8 +27,8 @@ const COLUMNS: [Column; 5] = [
     ("Spilled", |attempt| attempt.spilled_bytes, size),
 ];
 
-/// Lists attempts, sorted by the column with the heading `by`, largest first. Without such a column, running and failed
-/// attempts come first.
+/// Lists attempts, sorted by the column whose heading is `by`, largest first. If no column has that heading, running
+/// and failed attempts come first.
 pub(crate) fn tasks(job: &api::JobStatus, trace: &Trace, by: &str, visitor: &Visitor) -> Sections {
     let mut attempts: Vec<&Attempt> = trace.attempts().iter().collect();
     attempts.sort_by_key(|one| {

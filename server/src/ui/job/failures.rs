@@ -1,7 +1,7 @@
 //! The failures of a job. Each cause is shown once, followed by the attempts that failed because of it.
 //!
-//! Events carry a failure's message only as text, so causes are recognised by the formats of the engine's messages. A
-//! message in an unknown format is its own cause.
+//! Events carry a failure's message only as text, so causes are found by parsing the engine's message formats. A
+//! message in an unknown format is treated as a cause of its own.
 
 use std::collections::{HashMap, HashSet};
 
@@ -15,12 +15,12 @@ use crate::ui::time;
 
 /// Maximum causes shown, apart from the one that ended the job.
 const MAX_CAUSES: usize = 10;
-/// Maximum attempts shown of one cause.
+/// Maximum number of attempts shown for each cause.
 const MAX_ATTEMPTS: usize = 8;
 /// Number of leading characters of an attempt's message to look for in the job's error, which may truncate the message.
 const QUOTED_CHARS: usize = 500;
 
-/// The message of a failed attempt, in its parts.
+/// The message of a failed attempt, split into its parts.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Message<'m> {
     /// The position in the input, such as "a.txt near byte 10". May be empty.
@@ -44,7 +44,7 @@ impl<'m> Message<'m> {
     }
 
     /// The key by which errors are grouped into causes. For Python it is the exception's type and source line.
-    /// Otherwise it is the error without digits and without the record.
+    /// Otherwise it is the error text with all digits and any quoted record removed.
     pub(super) fn cause(&self) -> String {
         // Python's errors read "KeyError: 'a' (job.py, line 3, in map), at 'the record'".
         let line = self
@@ -89,7 +89,8 @@ fn quoted<'t>(error: &'t api::JobError, causes: &[Cause<'t>]) -> Option<(usize, 
     })
 }
 
-/// Returns two sections: why the job ended or waits, and the failures that did not end it.
+/// Returns two sections. The first explains why the job failed, was cancelled or is waiting. The second lists the
+/// failures that did not end the job.
 pub(super) fn sections(view: &View<'_>) -> (Markup, Markup) {
     let mut causes = causes(view.trace.attempts());
     let trouble = view.job.error.as_ref().map(|error| {
@@ -136,7 +137,7 @@ fn others(view: &View<'_>, causes: &[Cause<'_>]) -> Markup {
 /// Renders one cause: the error of the attempt `last`, the newest attempts, and the command that reruns `last`.
 fn failure(view: &View<'_>, cause: &[&Attempt], last: &Attempt) -> Markup {
     let error = Message::of(&last.detail).error;
-    // Errors with one cause may differ in the data that they quote. Show each distinct text once.
+    // Errors with the same cause may differ in the data that they quote. Show each distinct text once.
     let mut shown = HashSet::from([error]);
     let left_out = cause.len().saturating_sub(MAX_ATTEMPTS) as u64;
     html! {

@@ -1,4 +1,4 @@
-//! Figures on how evenly a job's work was spread over tasks, keys and workers.
+//! Statistics on how evenly a job's work was spread over tasks, keys and workers.
 
 use maud::{Markup, html};
 
@@ -16,7 +16,7 @@ fn measures(stage: &StageReport) -> impl Iterator<Item = Measure> {
         ("output", stage.output_bytes, size),
         ("spilled", stage.spilled_bytes, size),
     ];
-    // Leave out figures that are 0 in all tasks.
+    // Omit measures that are 0 for all tasks.
     all.into_iter().filter(|(_, spread, _)| spread.is_some_and(|spread| spread[4] > 0))
 }
 

@@ -1,4 +1,4 @@
-//! Text on a job's page: the command that submits it, and its events.
+//! Two sections of a job's page: the command that submits the job, and the job's events.
 
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::job_event::Kind;
@@ -42,9 +42,9 @@ fn of_spec(spec: &api::JobSpec) -> Vec<String> {
         true => [vec![app.name], app.arguments].concat(),
         false => [vec![app.pushed], app.flags].concat(),
     };
-    // Leave out the description of an mrjob script's steps, because `submit` adds it by itself.
+    // Omit the `--description` of an mrjob script's steps, because `submit` generates it.
     words.retain(|word| !word.starts_with("--description=") || app.steps.is_empty());
-    // Only values may follow `--`, so the job's flags go before it.
+    // Everything after `--` is positional, so the job's flags must go before it.
     let values = words.iter().position(|word| word == "--").map(|at| words.split_off(at)).unwrap_or_default();
     let mut flag = |name: &str, value: String| words.extend([name.to_string(), value]);
     flag("-o", spec.output.clone());
@@ -106,7 +106,7 @@ pub(super) fn events(view: &View<'_>) -> Markup {
             div.scrolls { table { tbody { @for event in view.trace.incidents().rev() {
                 tr {
                     td { (time(event.time_ms)) } td { (event.what) } td { (event.worker) }
-                    // The job's error is at the top of the page.
+                    // Omit the detail of a failed job, because its error is already shown at the top of the page.
                     td.text { @match event.kind() {
                         Kind::FailedJob => {}
                         Kind::Pass => (super::link(view, &event.detail)),

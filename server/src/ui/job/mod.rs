@@ -33,16 +33,16 @@ pub(crate) use result::Preview;
 /// The tabs of a job's page: URL suffix and label.
 const TABS: [(&str, &str); 4] = [("", "Overview"), ("/tasks", "Tasks"), ("/log", "Logs"), ("/segments", "Segments")];
 
-/// The data for a job's page, and the user who looks at it.
+/// The data for a job's page, and the user who is viewing it.
 pub(crate) struct View<'v> {
     pub(crate) job: &'v api::JobStatus,
     pub(crate) trace: &'v Trace,
     pub(crate) now_ms: u64,
-    /// The user who looks at the page. If `None`, the page has no links or buttons that need a cluster.
+    /// The user who is viewing the page. If `None`, the page has no links or buttons that need a cluster.
     pub(crate) visitor: Option<&'v Visitor>,
     /// The beginning of the result. `None` if it was not read, or is not text.
     pub(crate) preview: Option<&'v Preview>,
-    /// The times of a Dataset's functions. `None` if they were not read.
+    /// Time spent in each of a Dataset's functions. `None` if the profile was not read.
     pub(crate) profile: Option<&'v Profile>,
     /// The command line that started a local job. `None` for a job that was submitted to a cluster.
     pub(crate) command: Option<&'v str>,
@@ -90,7 +90,7 @@ pub(crate) fn title(job: &api::JobStatus) -> String {
 /// The top of all pages of a job: its name, state and buttons, and the tabs. `tab` is the URL suffix of the selected
 /// tab.
 pub(super) fn heading(job: &api::JobStatus, visitor: Option<&Visitor>, tab: &str) -> Markup {
-    // A job with steps has no tasks or segments of its own, so it lacks these two tabs.
+    // A job with steps has no tasks or segments of its own, so omit the Tasks and Segments tabs.
     let tabs = TABS.into_iter().filter(|(end, _)| job.steps.is_empty() || ["", "/log"].contains(end));
     html! {
         div.title {
@@ -106,7 +106,8 @@ pub(super) fn heading(job: &api::JobStatus, visitor: Option<&Visitor>, tab: &str
     }
 }
 
-/// The job's facts. They are a separate section because they change every second: buttons in other sections keep the focus.
+/// The job's basic facts, such as its elapsed time. They change every second, so they are a separate section: replacing
+/// a section would take the focus away from its buttons.
 fn facts(view: &View<'_>) -> Markup {
     let (job, none) = (view.job, api::JobSpec::default());
     let spec = job.spec.as_ref().unwrap_or(&none);
@@ -172,9 +173,10 @@ fn timeline() -> Markup {
     }
 }
 
-/// Attempts as JSON for `timeline.js`: seven numbers for each attempt, of which the first is its index in the trace. The
-/// names of all workers are included if their number has changed since the page last got them. Times are in milliseconds
-/// since the job's submission, and a running attempt ends at -1. A page that knows no workers yet is redrawn completely.
+/// Encodes the attempts in `which` as JSON for `timeline.js`. Each attempt is seven numbers, the first of which is its
+/// index in the trace. Times are in milliseconds since the job's submission, and a running attempt has the end time -1.
+/// `known` is the number of worker names that the page already has. If the trace has a different number, all names are
+/// included. If `known` is 0, the page redraws the whole timeline.
 pub(crate) fn tasks(
     job: &api::JobStatus,
     trace: &Trace,
@@ -197,7 +199,7 @@ pub(crate) fn tasks(
         .to_string()
 }
 
-/// The page as a single file, for mail and archives. The file sends no requests.
+/// Renders the page as one self-contained file, for mailing or archiving. The file makes no network requests.
 pub fn alone(job: &api::JobStatus, trace: &Trace) -> String {
     let now_ms = if job.ended_ms > 0 { job.ended_ms } else { trace.latest_ms() };
     let view = View { job, trace, now_ms, visitor: None, preview: None, profile: None, command: None };
@@ -231,7 +233,7 @@ if (canvas) timeline(canvas).add(JSON.parse(document.getElementById('data').text
     document.into_string()
 }
 
-/// The address of a task's log.
+/// The URL of a task's log.
 fn log_of(job: &api::JobStatus, task: &str) -> String {
     format!("/ui/jobs/{}/log?task={}", job.id, encoded(task))
 }

@@ -9,12 +9,12 @@ use serde::Deserialize;
 
 use crate::ui::duration;
 
-/// Maximum number of functions shown, and of (function, line) pairs recorded. Both are bounded because a job's code can
-/// forge these notes.
+/// Maximum number of functions shown. `MAX_PLACES` limits the (function, line) pairs that are recorded. Both limits are
+/// needed because a job's code can forge these notes.
 const ROWS: usize = 10;
 const MAX_PLACES: usize = 1_000;
 
-/// Seconds by function, and by line.
+/// Seconds spent, by (function, source line).
 #[derive(Default)]
 pub(crate) struct Profile(BTreeMap<(String, String), f64>);
 

@@ -11,13 +11,13 @@ use crate::ui::{data, size};
 pub(crate) enum Preview {
     /// The first lines.
     Lines(String),
-    /// Why the user cannot get the result: it was removed or replaced, or a right is missing.
+    /// Why the user cannot get the result: it was removed or replaced, or the user lacks the right to read it.
     Refused(String),
 }
 
 pub(super) fn result(view: &View<'_>) -> Markup {
     let job = view.job;
-    // The output of a pass is deleted, or is shown with its parent.
+    // Show no result for a pass: its output is either deleted, or shown on its parent job's page.
     if job.state() != api::JobState::Completed || !job.parent.is_empty() {
         return html! {};
     }

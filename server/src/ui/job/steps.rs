@@ -11,13 +11,13 @@ use maud::{Markup, html};
 use crate::trace::report::step_result;
 use crate::ui::{duration, size};
 
-/// Width and height of a box, and the distance between the left sides of two boxes, in pixels.
+/// Width of a box in pixels. `HEIGHT` is its height, and `PITCH` the distance between the left edges of adjacent boxes.
 const WIDTH: usize = 120;
 const HEIGHT: usize = 40;
 const PITCH: usize = 210;
-/// Distance between the tops of two arcs, in pixels.
+/// Vertical distance between successive arc heights, in pixels.
 const RISE: usize = 22;
-/// Characters of a name that fit into its box.
+/// Number of characters of a name that fit in a box.
 const NAME_CHARS: usize = 12;
 
 /// An input of the job, or a step.
@@ -50,7 +50,7 @@ fn graph(steps: &[api::StepStatus]) -> (Vec<Node<'_>>, Vec<Edge>) {
     (nodes, edges)
 }
 
-/// The state of a step, as a class of the style sheet.
+/// The state of a step, as a CSS class name.
 fn state(job: &api::JobStatus, step: &api::StepStatus) -> &'static str {
     let is_current = job.steps.iter().find(|step| !step.done).is_some_and(|current| current.name == step.name);
     match job.state() {
@@ -87,7 +87,7 @@ pub(super) fn steps(job: &api::JobStatus) -> Markup {
 
 fn drawn(job: &api::JobStatus) -> Markup {
     let (nodes, edges) = graph(&job.steps);
-    // Longer arcs are higher.
+    // Give each distinct arc length its own height, so that longer arcs pass over shorter ones.
     let spans = BTreeSet::from_iter(edges.iter().map(|edge| edge.to - edge.from).filter(|span| *span > 1));
     let top = (spans.len() + 1) * RISE;
     let (width, height) = (nodes.len() * PITCH - (PITCH - WIDTH) + 2, top + HEIGHT + 2);
@@ -109,7 +109,8 @@ fn drawn(job: &api::JobStatus) -> Markup {
     }
 }
 
-/// An edge between boxes whose upper side is at `top`: straight, or an arc of the height `rise`.
+/// Draws an edge between two boxes whose top is at `top`. It is straight if `rise` is 0, and otherwise an arc of height
+/// `rise`.
 fn arrow(Edge { from, to, bytes }: &Edge, top: usize, rise: usize) -> Markup {
     let (left, right) = (from * PITCH + WIDTH, to * PITCH);
     let (path, y) = match rise {

@@ -129,7 +129,7 @@ fn sources(path: &Path, name: &str, all: &mut Vec<(String, PathBuf)>) -> Result<
 /// The digests of the `files` that the cluster does not have.
 pub(super) fn missing(channel: Client, files: &[api::AppFile]) -> Result<Vec<bytes::Bytes>, Failure> {
     let digests = files.iter().map(|file| file.digest.clone()).collect();
-    // This may take long: the cluster renews old files that it finds, so that they are not deleted meanwhile.
+    // Use a long deadline: the cluster rewrites any old files that it finds, to protect them from garbage collection.
     let asked = grpc_status::request(api::MissingFilesRequest { digests }, SENT_WITHIN);
     Ok(block_on(answered_within(SENT_WITHIN, AppsClient::new(channel).missing(asked)))?.digests)
 }
@@ -170,8 +170,8 @@ fn is_among(names: &[&str], file: &str) -> bool {
     names.iter().any(|name| *name == file || name.starts_with(&below))
 }
 
-/// Uploads the files that a submission's flags name, except for files in `there`, which the cluster already has. The
-/// flags stored with a pushed app name only files in `there` (see [`flags_alone`]), so they cannot make this machine
+/// Uploads the files that a submission's flags name, except for those in `there`, which the cluster already has. A
+/// pushed app's stored flags name only files in `there` (see [`flags_alone`]), so a pushed app cannot make this machine
 /// upload other files.
 pub(super) fn bring(
     at: &ClusterArgs,
@@ -183,7 +183,7 @@ pub(super) fn bring(
     for name in entry.files(of)?.iter().filter(|name| !is_among(&names, name)) {
         sources(Path::new(name), name, &mut found)?;
     }
-    // The flags may name both a folder and a file in it.
+    // Remove duplicates: the flags may name both a folder and a file in it.
     found.sort();
     found.dedup_by(|next, first| next.0 == first.0);
     let brought = if found.is_empty() { Vec::new() } else { send(at.clone().channel()?, &found)? };
@@ -217,8 +217,8 @@ fn kind_of(files: &[PathBuf], said: Vec<String>) -> Result<(String, Vec<String>)
     }
 }
 
-/// Checks the flags of a pushed app and returns them. They must be flags of the app's kind, not of a job, and name only
-/// files of `files`. Errors name the flag.
+/// Validates and returns the flags of an app that is being pushed. They must be flags of the app's kind and not job
+/// flags, and may name only files in `files`. Errors name the offending flag.
 pub(super) fn flags_alone(
     here: &[Entry],
     kind: &str,
@@ -244,8 +244,9 @@ pub(super) fn flags_alone(
     }
 }
 
-/// The description of a Python app's steps. An app that cannot be loaded here is pushed without a description, because
-/// it may have no steps and need packages that only workers have.
+/// Loads a Python app and returns the description of its steps. Returns an empty description if the app cannot be
+/// loaded on this machine. That is not an error, because the app may have no steps, and may need packages that only
+/// workers have.
 #[cfg(feature = "scripts")]
 fn steps_of(program: &str, here: &[Entry], (kind, flags): (&str, &[String]), files: &[PathBuf]) -> String {
     let entry = here.iter().find(|entry| entry.name() == kind && kind == gristmill_code::python::NAME);

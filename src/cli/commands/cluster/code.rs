@@ -1,6 +1,6 @@
-//! User code on a cluster. A worker's flags say whether it runs users' programs, and what these programs may do; the
-//! sandbox itself is in `gristmill_code`. `portable` makes a submission independent of files that only the user's
-//! machine has.
+//! User code on a cluster. A worker's flags determine whether it runs users' programs, and what those programs may do.
+//! The sandbox itself is in `gristmill_code`. `portable` makes a submission independent of files that exist only on the
+//! user's machine.
 
 use clap::{ArgMatches, Command};
 #[cfg(feature = "scripts")]
@@ -71,13 +71,13 @@ pub(super) fn flags(command: Command) -> Command {
 }
 
 /// The apps that a worker runs: the built-in ones, and the kinds of user code that its administrator allows. By
-/// default, each slot may use an equal share of the memory beyond `--memory` for user code. A worker in a pod also
-/// advertises its Python versions as capabilities.
+/// default, the memory that remains after `--memory` is divided equally among the slots, for user code. A worker in a
+/// pod also advertises its Python versions as capabilities.
 pub(super) fn of_worker(here: &[Entry], of: &ArgMatches, part: &mut WorkerPart) -> Result<Vec<Entry>, Failure> {
     let flags = <CodeFlags as clap::FromArgMatches>::from_arg_matches(of)?;
     let share = || (limit::whole().saturating_sub(part.memory) / u64::from(part.slots.max(1))).max(MIN_MEMORY);
     let memory = flags.code_memory.map_or_else(share, |size| size.0);
-    // A quarter of the scratch stays free for the engine's segments and spills.
+    // User code may use three quarters of the scratch space. The rest is reserved for the engine's segments and spills.
     #[cfg(feature = "scripts")]
     let shared_scratch = part.scratch.map(|all| all / 4 * 3);
     #[cfg(feature = "scripts")]
@@ -122,7 +122,7 @@ pub(super) fn of_worker(here: &[Entry], of: &ArgMatches, part: &mut WorkerPart) 
         _ => Some(entry.clone()),
     });
     let chosen = chosen.collect();
-    // Unused in builds without user code.
+    // Avoid an unused-variable warning in builds without support for user code.
     let _ = memory;
     Ok(chosen)
 }
@@ -156,7 +156,7 @@ fn pythons() -> std::collections::BTreeSet<String> {
     names.filter(|name| name.strip_prefix("python3.").is_some_and(|minor| minor.parse::<u8>().is_ok())).collect()
 }
 
-/// Adds the local dependencies of a submission to its `arguments`: the settings of `-conf`, or Python's virtual
+/// Adds the local dependencies of a submission to its `arguments`: the settings of `-conf` files, or Python's virtual
 /// environment and modules. Returns the files that it uploaded, and passes notes for the user to `tell`.
 #[cfg(feature = "scripts")]
 pub(super) fn portable(

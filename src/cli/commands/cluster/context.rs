@@ -69,7 +69,7 @@ pub(super) fn context(of: &ArgMatches) -> Result<(), Failure> {
             }
             let at = of.get_one::<String>("address").cloned().unwrap_or_default();
             let target = Target { at, secured };
-            // Report wrong settings before they are stored.
+            // Validate the settings before storing them.
             let wire = target.secured.wire()?;
             target.addresses()?.iter().try_for_each(|at| wire.check(at)).map_err(|e| Failure::Usage(e.to_string()))?;
             if contexts.contexts.is_empty() || of.get_flag("use") {

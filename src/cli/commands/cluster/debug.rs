@@ -2,7 +2,7 @@
 //!
 //! The inputs are split into the same tasks as on the cluster, because the split depends only on the inputs, the flags
 //! and the number of tasks. Only the ranges that the task reads are fetched. A reduce task needs the output of all map
-//! tasks. The cluster deletes it when the job ends, so all map tasks run here first.
+//! tasks, which the cluster deletes when the job ends, so all map tasks are first rerun locally.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -42,12 +42,13 @@ use crate::client::Download;
 use gristmill_engine::mem::limit;
 use gristmill_engine::sizes::{self, Size};
 
-/// Timeout for the start of an answer with file content.
+/// Timeout for a download to start.
 const FETCHED_WITHIN: std::time::Duration = std::time::Duration::from_secs(60);
 /// Bytes initially fetched beyond a task's range, to cover the rest of its last record. If the record is longer, more
 /// are fetched.
 const BEYOND: u64 = 1 << 20;
-/// Maximum bytes of input of a job that is divided by lines, as on a cluster. All of it is read into memory.
+/// Maximum input size of a job whose tasks are split by line count (`NLineInputFormat`), as on a cluster. The whole
+/// input is read into memory.
 const MAX_DIVIDED_BY_LINES: u64 = 256 << 20;
 
 pub(super) fn command(program: &str) -> Command {
@@ -71,7 +72,7 @@ pub(super) fn command(program: &str) -> Command {
         .after_help(format!("Example:\n  {program} debug-task 5b1c0a94e37d2f68-12 map 3"))
 }
 
-/// Local copies of inputs. Only the ranges that the tasks read are filled.
+/// Local copies of inputs, as sparse files that contain only the ranges that the tasks read.
 struct Fetched(BTreeMap<u32, PathBuf>);
 
 impl Objects for Fetched {
@@ -96,7 +97,7 @@ impl Observer for PrintingObserver<'_> {
     }
 }
 
-/// A job of a cluster that is repeated on this machine.
+/// A cluster's job, set up to be rerun on this machine.
 struct LocalRerun<'a> {
     program: &'a str,
     channel: Client,
@@ -127,7 +128,8 @@ pub(super) fn run(program: &str, here: &[Entry], of: &ArgMatches) -> Result<(), 
         LocalRerun::new(program, here, channel, &folder, &status)
     })?;
     if temporary.is_some() {
-        // The script that repeats a failed task is saved here, and must outlive the temporary folder.
+        // If the task fails, a script that reruns it is saved in the scratch folder. That script must outlive the
+        // temporary folder.
         again.options.scratch = std::env::temp_dir();
     }
     let total = if stage == "map" { again.plan.tasks.len() as u32 } else { again.plan.parts };
@@ -179,12 +181,13 @@ impl<'a> LocalRerun<'a> {
         if spec.map_task_bytes == 0 {
             plan = Division { job: &*job, objects: &listing, options: &options }.with_tasks(plan, maps.into())?;
         }
-        // If the counts differ, the cluster may have packed small files into shared tasks. It does so only if the
-        // master and the workers have the same build.
+        // If the number of tasks differs, the cluster may have packed small files into shared tasks, so do the same.
+        // The cluster packs files only if the master and the workers run the same build.
         if plan.tasks.len() as u32 != maps {
             plan.share_tasks(target);
         }
-        // A job that failed early was never divided into tasks, so there is nothing to compare.
+        // Check that the plan matches the cluster's. Skip this if `maps` is 0: the job failed before it was divided
+        // into tasks.
         let same = (plan.tasks.len() as u32, plan.parts, plan.bytes) == (maps, parts, status.input_bytes);
         if maps > 0 && !same {
             let (before, now) = (Size(status.input_bytes), Size(plan.bytes));
@@ -209,7 +212,7 @@ impl<'a> LocalRerun<'a> {
         say(&format!("{}: {what}", self.program));
     }
 
-    /// Runs the engine's call for a task, such as "map 3", with threads and an observer.
+    /// Runs `call` with a thread pool and a printing observer. `task` is the task's name, such as "map 3".
     fn with<T>(&self, task: &str, call: impl FnOnce(&Context<'_>) -> Result<T, Error>) -> Result<T, Failure> {
         let exec = Threads::new(1).map_err(|e| Failure::System("start threads", e))?;
         let observer = PrintingObserver { program: self.program, last_line: Mutex::default() };
@@ -234,12 +237,12 @@ impl<'a> LocalRerun<'a> {
         for range in ranges {
             let object = &self.listing[range.object as usize];
             let (start, end) = match self.plan.format {
-                // The task inspects the first bytes to decide whether it reads the whole object, so fetch all of it.
+                // The object is not known to be splittable, so the task may read all of it.
                 _ if object.stream != Some(false) => (0, object.len),
-                // Where records begin can depend on all text before the range.
+                // In these formats, record boundaries can depend on all the text before the range.
                 Format::Delimited(_) | Format::Csv(_) | Format::Marked(_) => (0, object.len),
                 Format::Fixed(size) => (range.start, range.end.next_multiple_of(size as u64)),
-                // The byte before the range tells whether a record begins at its start.
+                // Include the byte before the range, which shows whether a record begins exactly at its start.
                 _ => (range.start.saturating_sub(1), range.end),
             };
             needed
@@ -261,7 +264,7 @@ impl<'a> LocalRerun<'a> {
         Ok(Fetched(files))
     }
 
-    /// Copies the bytes from `start` to `end` of an object, and the rest of the last record, to the same place in a file.
+    /// Copies bytes `start..end` of an object, plus the rest of the last record, to the same offset in `file`.
     fn copy(&self, object: &Object, (start, end): (u64, u64), file: &File, path: &Path) -> Result<(), Failure> {
         let separator = self.plan.format.separator();
         let (mut at, mut to) = (start, end.saturating_add(BEYOND).min(object.len));
@@ -306,14 +309,14 @@ impl<'a> LocalRerun<'a> {
         MapTask { which: self.task_info(number), inputs, ranges, parts: self.plan.parts, splitters, file }
     }
 
-    /// Runs one map task. If its code came with the job, its output is printed.
+    /// Runs one map task. If the job contains user code, prints the task's output.
     fn map(&self, number: u32) -> Result<(), Failure> {
         let (name, ranges) = (format!("map {number}"), &self.plan.tasks[number as usize]);
         for range in ranges {
             let Range { object, start, end } = range;
             self.log(&format!("{name} reads {} from byte {start} to {end}", self.listing[*object as usize].name));
         }
-        // A survey samples all inputs.
+        // A job with a survey samples all inputs, so it needs all of them.
         let inputs = if self.plan.survey { self.fetch(&self.all_ranges())? } else { self.fetch(ranges)? };
         let mut task = self.map_task(number, "part", &[]);
         if !self.brings_code {
@@ -325,14 +328,15 @@ impl<'a> LocalRerun<'a> {
             self.log(&format!("{name} succeeds here: {}", sizes::counted(made.emitted, "pair")));
             return Ok(());
         }
-        // Run it as a task of a map-only job, whose output is readable lines.
+        // Run it as a task of a map-only job, so that its output is readable text instead of segments.
         (task.parts, task.which.reduces) = (0, 0);
         let scratch = self.scratch();
         let made = self.with(&name, |context| self.job.part_task(task, &inputs, &scratch, &self.options, context))?;
         self.print(&name, &made)
     }
 
-    /// The keys that separate the parts of a sort job; empty for other jobs. A sort job needs its complete inputs here.
+    /// The keys that separate the parts of a sort job. Empty for other jobs. For a sort job, `inputs` must contain all
+    /// inputs.
     fn boundaries(&self, inputs: &Fetched) -> Result<Vec<Vec<u8>>, Failure> {
         if !self.plan.survey {
             return Ok(Vec::new());
@@ -369,7 +373,7 @@ impl<'a> LocalRerun<'a> {
         self.print(&name, &made)
     }
 
-    /// Prints the task's part, or its parts if the output is split by key, and names the other files that it left.
+    /// Prints the task's part, or its parts if the output is split by key. Lists any other files that the task wrote.
     fn print(&self, task: &str, made: &PartOutput) -> Result<(), Failure> {
         self.print_part("part", &made.name)?;
         let mut records = made.summary.records;
@@ -441,19 +445,20 @@ fn first_bytes(channel: &Client, name: &str, length: u64) -> Result<Vec<u8>, Fai
     finish(Download(pieces).bytes(length))
 }
 
-/// The inputs of a job, as a master lists them.
+/// Lists a job's inputs in the same way as a master does.
 fn listing(channel: &Client, spec: &api::JobSpec) -> Result<Vec<Object>, Failure> {
     let mut all = Vec::new();
     for text in &spec.inputs {
         let pattern = |text: &str| Pattern::new(text).map_err(|e| Failure::Cluster(format!("input {text}: {e}")));
         let mut named = pattern(text)?;
-        // A glob also selects the objects below the folders that it matches. Listing the glob omits them, so list its
-        // prefix.
+        // As an input, a glob also selects the objects below the folders that it matches. Listing the glob itself would
+        // omit them, so list its prefix and filter below.
         let listed = if named.is_glob() { named.prefix() } else { text };
         let found = data::list(channel, listed)?;
         let mut found: Vec<Object> = found.into_iter().map(|f| Object::new(f.name, f.bytes)).collect();
         if !named.is_glob() && !text.ends_with('/') {
-            // Either the object of this name, or all objects below the folder.
+            // A plain name selects the object with that name if there is one, and otherwise all objects below that
+            // folder.
             if let Some(alone) = found.iter().position(|object| object.name == *text) {
                 all.push(found.swap_remove(alone));
                 continue;

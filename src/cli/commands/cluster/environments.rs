@@ -1,6 +1,8 @@
-//! Uploads the virtual environment of a Python job, and remembers its files, so that it is packed and sent once.
+//! Uploads the virtual environment of a Python job. Records the uploaded files, so that each environment is packed and
+//! sent only once.
 //!
-//! The file environments.json beside the credentials lists the uploaded environments, newest first. It may be deleted.
+//! The file environments.json, next to the credentials file, lists the uploaded environments, newest first. It is only
+//! a cache, and is safe to delete.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -72,8 +74,8 @@ pub(super) fn check_processor(
     )))
 }
 
-/// A worker's CPU architecture. Workers advertise it as a capability unless their list is full. Release 0.1.0 did not
-/// advertise it, and ran only on x86-64.
+/// A worker's CPU architecture. Workers advertise it as a capability, unless they already have the maximum number of
+/// capabilities. A worker that has room but does not advertise it is from release 0.1.0, which ran only on x86-64.
 fn processor_of(worker: &api::Worker) -> Option<&'static str> {
     let named = PROCESSORS.into_iter().find(|name| worker.capabilities.iter().any(|word| word == name));
     named.or((worker.capabilities.len() < CAPABILITIES).then_some("x86_64"))

@@ -1,5 +1,5 @@
 //! `job events`, `job report` and `job logs`: a job's history, its report, and the log lines of its tasks. They work
-//! during the job and after its end.
+//! for both running and finished jobs.
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use gristmill_proto::v1 as api;
@@ -19,7 +19,7 @@ fn output() -> Arg {
     output.value_parser(["table", "json"]).help("Output format")
 }
 
-/// The flag `--output` of reports: a format, or the HTML file to write.
+/// The `--output` flag of `job report`. Its value is a format, or the name of an HTML file to write.
 fn page() -> Arg {
     let known = |text: &str| match text {
         "table" | "json" => Ok(text.to_string()),
@@ -129,7 +129,7 @@ fn logs(of: &ArgMatches, channel: Client, id: &str) -> Result<(), Failure> {
     block_on(async {
         let request = api::LogsRequest { job: id.into(), task, follow };
         let mut client = JobsClient::new(channel);
-        // No deadline: the logs are followed for as long as the job runs.
+        // Only the start of the stream has a deadline, because the logs may be followed for as long as the job runs.
         let mut answers = answered(client.logs(request)).await?;
         let failed = |status: tonic::Status| Failure::Cluster(status.message().into());
         while let Some(said) = answers.message().await.map_err(failed)? {

@@ -1,8 +1,8 @@
 //! `k8s`: commands for an installation on Kubernetes. They print its manifests and the definition of MapReduceJob, create
 //! the Secrets of a new cluster, and diagnose an existing one.
 //!
-//! `gristmill-k8s` talks to Kubernetes. This file has the command line, and supplies signed certificates and generated
-//! passwords. No secret is ever printed.
+//! `gristmill-k8s` talks to Kubernetes. This file defines the command line, signs the certificates and generates the
+//! password. No secret is ever printed.
 
 use std::time::SystemTime;
 
@@ -105,7 +105,7 @@ fn text(of: &ArgMatches, id: &str) -> Option<String> {
     of.get_one::<String>(id).cloned()
 }
 
-/// An error with its causes, without repeating text.
+/// Formats an error with its causes, and skips causes whose text is already included.
 fn failed(e: impl std::error::Error) -> Failure {
     let causes = std::iter::successors(e.source(), |cause| (*cause).source());
     Failure::Kubernetes(
@@ -194,8 +194,8 @@ struct Signed {
 }
 
 impl Signed {
-    /// Signs certificates with the existing authority, given as certificate and key, or with a new one. The masters'
-    /// certificate also gets the `extra` names.
+    /// Signs certificates with the existing authority in `there` (certificate and key), or with a new authority if that
+    /// is `None`. The masters' certificate also gets the `extra` names.
     fn new(
         there: Option<&(String, String)>,
         (name, namespace): (&str, &str),
@@ -269,7 +269,7 @@ mod tests {
         assert_eq!(names(&first.master), (Roles::MASTER, master));
         let worker = ["*.gm-workers.batch.svc"].into_iter().chain(here).chain(["gristmill://worker"]);
         assert_eq!(names(&first.worker), (Roles::WORKER, worker.map(String::from).collect()));
-        // Secrets that are created later are signed by the same authority.
+        // Secrets that are created later must be signed by the same authority.
         let there = (first.authority.certificate.clone(), first.authority.key.to_string());
         let again = Signed::new(Some(&there), ("gm", "batch"), &[], now).unwrap();
         assert_eq!(again.authority.certificate, first.authority.certificate);

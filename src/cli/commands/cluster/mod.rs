@@ -63,7 +63,7 @@ pub(crate) fn of_context(mut arguments: Vec<OsString>) -> Vec<OsString> {
     arguments
 }
 
-/// Whether a command starts a node, which has a log of its own.
+/// Whether the command starts a node. Nodes set up their own logging.
 pub(crate) fn starts_node(matches: &clap::ArgMatches) -> bool {
     matches!(matches.subcommand(), Some(("serve" | "master" | "worker", of)) if of.subcommand().is_none())
 }
@@ -94,7 +94,7 @@ pub(crate) fn command(
     })
 }
 
-/// Opens the interactive shell for the commands of `tree`; `does` runs them.
+/// Opens the interactive shell for the commands in `tree`. `does` runs each command.
 pub(crate) fn admin(program: &str, tree: &Command, of: &clap::ArgMatches, does: RunCommand<'_>) -> Result<(), Failure> {
     shell::admin(program, tree, of, does)
 }

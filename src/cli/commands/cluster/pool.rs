@@ -1,7 +1,7 @@
-//! `worker pool`, `worker add` and `worker rm`: change the number of workers in pools, which masters manage.
+//! `worker pool`, `worker add` and `worker rm`: change the number of workers in the pools that masters manage.
 //!
-//! They are subcommands of `worker`, which by itself runs a worker. Its own flags cannot be combined with the
-//! subcommands.
+//! They are subcommands of `worker`, which runs a worker if it has no subcommand. The flags of `worker` itself cannot
+//! be combined with the subcommands.
 
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Args as _, Command, value_parser};
 use gristmill_proto::v1 as api;

@@ -1,4 +1,4 @@
-//! `job report`: prints the report on a job as text. `trace::report` computes its numbers, and `history` has the command.
+//! Formats the output of `job report` as text. `trace::report` computes the numbers, and `history` defines the command.
 
 use std::fmt::Write as _;
 
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
     use gristmill_server::trace::Trace;
 
-    /// The two events of an attempt at `map 1`.
+    /// The start and end events of an attempt at `map 1`.
     fn ran(kind: Kind, given_ms: u64, time_ms: u64, share: u64) -> [api::JobEvent; 2] {
         let end = api::JobEvent {
             kind: kind.into(),

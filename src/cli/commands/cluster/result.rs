@@ -16,9 +16,9 @@ use crate::cli::client::{Client, block_on, finish};
 use crate::cli::output::{Failure, stdout};
 use crate::client::Download;
 
-/// Bytes that are decompressed at a time.
+/// Size of the buffer for decompressed data, in bytes.
 const BUFFER: usize = 256 << 10;
-/// Pieces that are queued for the decompressor.
+/// Maximum number of downloaded pieces that are queued for the decompressor.
 const PIECES: usize = 4;
 
 pub(super) fn result(client: &Client, job: &str, of: &ArgMatches) -> Result<(), Failure> {
@@ -28,7 +28,7 @@ pub(super) fn result(client: &Client, job: &str, of: &ArgMatches) -> Result<(), 
     let format = status.steps.last().and_then(|last| conversion_of(&last.name)).filter(|_| !is_raw);
     let is_packed = !is_raw && format != Some(OutputFormat::Parquet);
     let codec = node::compression(status.spec.unwrap_or_default().compress()).filter(|_| is_packed);
-    // Each task of a format conversion writes one part, so fetch and print the parts one by one.
+    // The output of a format conversion has one part per map task. Fetch and print those parts one by one.
     let parts = match (part, format) {
         (None, Some(_)) => (0..status.maps.unwrap_or_default().total).map(Some).collect(),
         _ => vec![part],
@@ -53,7 +53,7 @@ fn print<W: Write + Send + 'static>(
     let (send, receive) = std::sync::mpsc::sync_channel::<Bytes>(PIECES);
     let name = name.to_string();
     let unpacking = std::thread::spawn(move || unpack(codec, name, Pieces { receive, piece: Bytes::new() }, out));
-    // If the decompressor fails, sending to it fails too. Report the decompressor's own error.
+    // If the decompressor fails, sending to it fails too. The match below reports the decompressor's own error instead.
     let brought = block_on(each_piece(download, &mut |piece| {
         let taken = send.send(Bytes::copy_from_slice(piece));
         taken.map_err(|_| Failure::Output("the decompressor stopped before the end of the result".into()))
@@ -84,7 +84,7 @@ fn unpack<W: Write>(
     }
 }
 
-/// Reads the pieces of a stream as one file.
+/// Adapts a channel of downloaded pieces to `Read`.
 struct Pieces {
     receive: std::sync::mpsc::Receiver<Bytes>,
     piece: Bytes,

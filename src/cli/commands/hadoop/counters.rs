@@ -1,5 +1,5 @@
-//! The counters of a job as Hadoop prints them: first those of the framework that have a counterpart here, then those
-//! of the scripts.
+//! Formats a job's counters as Hadoop prints them: first the framework counters that have an equivalent in Gristmill,
+//! then the scripts' counters.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,8 @@ use crate::cli::output::one_line;
 
 /// The message with a job's counters. `read` is the size of its input files in bytes.
 ///
-/// `_INDENTED_COUNTER_RE` and `_INDENTED_COUNTER_GROUP_RE` in mrjob's `logs/step.py` parse it by its indentation.
+/// mrjob parses this text by its indentation (`_INDENTED_COUNTER_RE` and `_INDENTED_COUNTER_GROUP_RE` in
+/// `logs/step.py`).
 pub(super) fn text(report: &Report, read: u64) -> String {
     let records = match report.emitted {
         // No pairs went to reducers.

@@ -1,7 +1,7 @@
-//! Files and folders that exist, as Hadoop's tools would see them.
+//! Existing files and folders, presented as Hadoop's tools would see them.
 //!
-//! In Hadoop, the `_SUCCESS` of an output is empty. Ours holds a manifest, but appears empty here, so that `-cat out/*`
-//! and `-getmerge` print only records.
+//! In Hadoop, an output's `_SUCCESS` file is empty. Gristmill's holds a manifest, but is presented as empty, so that
+//! `-cat out/*` and `-getmerge` print only records.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read};
@@ -19,7 +19,7 @@ pub(super) struct Item {
     pub(super) meta: Metadata,
 }
 
-/// Numbers of folders, files and bytes: of one file, or of a folder with everything in it.
+/// Totals of folders, files and bytes, for one file or for a folder with everything in it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Summary {
     pub(super) folders: u64,
@@ -30,7 +30,7 @@ pub(super) struct Summary {
 impl Item {
     /// The file or folder at this place.
     pub(super) fn at(place: Place) -> Result<Self, String> {
-        // Links are followed. A broken link counts as a file that cannot be read.
+        // Follow symlinks. A broken link is treated as a file that cannot be read.
         match fs::metadata(&place.path).or_else(|_| place.path.symlink_metadata()) {
             Ok(meta) => Ok(Self { place, meta }),
             Err(e) => Err(fault(&place, &e)),
@@ -61,7 +61,7 @@ impl Item {
     /// recursion.
     pub(super) fn children(&self) -> Result<Vec<Self>, String> {
         let failed = |e: io::Error| fault(&self.place, &e);
-        // Two folders may have links to each other, so check every folder on the path by which this one was reached.
+        // Two folders may link to each other, so check every folder on the path that led to this one.
         let contains_this = |target: PathBuf| {
             let mut above = self.place.path.ancestors().filter_map(|folder| folder.canonicalize().ok());
             above.any(|folder| folder.starts_with(&target))
@@ -73,7 +73,8 @@ impl Item {
             if is_link && entry.path().canonicalize().is_ok_and(contains_this) {
                 continue;
             }
-            // Skip a file that was deleted meanwhile. Report any other error, or copies would silently lack the file.
+            // Skip a file that was deleted during the listing. Report any other error, or a copy would silently omit
+            // the file.
             let is_gone = entry.metadata().is_err_and(|e| e.kind() == io::ErrorKind::NotFound);
             if !is_gone {
                 all.push(Self::at(self.place.child(&entry.file_name()))?);
@@ -112,7 +113,7 @@ fn is_manifest(path: &Path) -> bool {
         && path.parent().is_some_and(|folder| Manifest::read(folder).is_ok())
 }
 
-/// An error about a place, in Hadoop's words.
+/// Formats an I/O error about a path as Hadoop does.
 pub(super) fn fault(place: &Place, e: &io::Error) -> String {
     let text = e.to_string();
     // Hadoop's messages do not end in "(os error 2)".
@@ -124,7 +125,7 @@ pub(super) fn missing(shown: &str) -> String {
     format!("`{shown}': No such file or directory")
 }
 
-/// A size in bytes or, `for_people`, in a unit that is a power of 1024, such as `1.5 K`.
+/// Formats a size in bytes. With `for_people`, uses a unit that is a power of 1024, as in `1.5 K`.
 pub(super) fn size(bytes: u64, for_people: bool) -> String {
     if !for_people || bytes < 1024 {
         return bytes.to_string();

@@ -1,12 +1,13 @@
-//! Patterns in paths of HDFS: `*`, `?`, `[a-z]` and `{a,b}` in the names of files and folders. Unlike the inputs of a
-//! job, names that begin with `_` or `.` match too.
+//! Glob patterns in HDFS paths: `*`, `?`, `[a-z]` and `{a,b}` in the names of files and folders. Unlike in a job's
+//! inputs, names that begin with `_` or `.` match too.
 
 use std::fs;
 use std::path::Path;
 
 use globset::{GlobBuilder, GlobMatcher};
 
-/// The sorted paths below `root` that match `names`: a name or pattern for each level. `None` if there is no pattern.
+/// The sorted paths below `root` that match `names`, which has a name or pattern for each path component. `None` if no
+/// component is a pattern.
 pub(super) fn matches(root: &Path, names: &[String]) -> Result<Option<Vec<Vec<String>>>, String> {
     let is_pattern = |name: &String| name.contains(['*', '?', '[', '{', '\\']);
     if !names.iter().any(is_pattern) {
@@ -25,12 +26,12 @@ fn compile(name: &str) -> Result<GlobMatcher, String> {
     glob.map(|glob| glob.compile_matcher()).map_err(|e| format!("Illegal file pattern: {e}"))
 }
 
-/// The paths in `folder` whose last name matches.
+/// The entries of `folder` that match one path component, as full paths.
 fn next(root: &Path, folder: &[String], name: &str, matcher: Option<&GlobMatcher>) -> Vec<Vec<String>> {
     let path = folder.iter().fold(root.to_path_buf(), |path, name| path.join(name));
     let mut names = match matcher {
         None => Vec::from_iter(path.join(name).symlink_metadata().is_ok().then(|| name.to_string())),
-        // Patterns do not find names that are not UTF-8: the flags of jobs could not contain them.
+        // Skip names that are not UTF-8, because they could not be passed in a job's flags.
         Some(matcher) => fs::read_dir(path)
             .into_iter()
             .flatten()

@@ -1,5 +1,5 @@
-//! `hadoop jar` and `hadoop streaming`: `run streaming` with paths of HDFS, and with the log and the exit codes of
-//! Hadoop Streaming.
+//! `hadoop jar` and `hadoop streaming`: wrap `run streaming` to accept HDFS paths, and to produce the log and exit
+//! codes of Hadoop Streaming.
 
 use std::ffi::OsString;
 
@@ -21,7 +21,7 @@ use crate::cli::output::{Failure, say};
 const FAILED: u8 = 1;
 const NOT_BEGUN: u8 = 5;
 
-/// How a flag names files.
+/// The kind of paths in a flag's value.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Names {
     /// HDFS paths, separated by commas.
@@ -97,14 +97,15 @@ fn checked(job: PreparedJob) -> Result<PreparedJob, Failure> {
 
 /// Parses flags as those of `run streaming`.
 fn parsed(program: &str, tree: &mut Command, hdfs: &Hdfs, flags: Vec<OsString>) -> Result<ArgMatches, Failure> {
-    // Disable `-o`, because its path would not be mapped to HDFS. Inputs without a flag are rejected below.
+    // Disable `-o`, because its path would not be translated from HDFS. Positional inputs are rejected below for the
+    // same reason.
     let without_short = |app: Command| app.mut_arg("job.output", |arg| arg.short(None));
     *tree = std::mem::take(tree).mut_subcommand("run", |run| run.mut_subcommand(STREAMING, without_short));
-    // As in Hadoop, tasks may read HDFS, and write to /tmp, where the setup script of mrjob creates a lock.
+    // As in Hadoop, tasks may read HDFS. They may also write to /tmp, where mrjob's setup script creates a lock file.
     let root = hdfs.root();
     let (read, variable) = (format!("--sandbox-read={root}"), format!("--cmdenv={VARIABLE}={root}"));
     let words = [program, "run", STREAMING, "--sandbox-write=/tmp", &read, &variable].map(OsString::from);
-    // Tasks call `hadoop fs` too, often through a link to this program.
+    // Let tasks read this executable: they call `hadoop fs` too, which is often a symlink to it.
     let itself = std::env::current_exe().ok().filter(|path| path.is_file());
     let itself = itself.into_iter().flat_map(|path| ["--sandbox-read".into(), path.into_os_string()]);
     let words = words.into_iter().chain(itself).chain(flags);

@@ -1,9 +1,9 @@
-//! The log of `hadoop jar` on standard error, in Hadoop's format, from which mrjob and others read job ids, progress
-//! and failed tasks.
+//! The log of `hadoop jar` on standard error. It has Hadoop's format, because mrjob and other tools parse job ids,
+//! progress and failed tasks from it.
 //!
-//! mrjob appends a line without time, level and class to the record before it (`_HADOOP_LOG4J_LINE_RE` in its
-//! `logs/log4j.py`), and then no longer recognises that record. So each line here is a record of its own, except in
-//! messages that must have several lines.
+//! mrjob treats a line without time, level and class as a continuation of the previous record (`_HADOOP_LOG4J_LINE_RE`
+//! in its `logs/log4j.py`), and then fails to recognise that record. Every line is therefore written as a separate
+//! record, except in messages that must have several lines.
 
 use std::io::{self, Write as _};
 use std::sync::{Mutex, PoisonError};
@@ -15,7 +15,7 @@ use gristmill_engine::job::{Observer, Phase};
 use super::time;
 use crate::cli::output::one_line;
 
-/// Classes of Hadoop that write these records.
+/// Names of the Hadoop classes that would write these records.
 pub(super) const JOB: &str = "mapreduce.Job";
 pub(super) const STREAM_JOB: &str = "streaming.StreamJob";
 const CLIENT: &str = "impl.YarnClientImpl";
@@ -82,7 +82,7 @@ impl JobLog {
         format!("job_{}", self.number)
     }
 
-    /// Logs a task whose script failed. mrjob shows the lines after the first one as the cause of the job's failure.
+    /// Logs a task whose script failed. mrjob shows all lines after the first as the cause of the job's failure.
     pub(super) fn failed(&self, code: &CodeFailed) {
         let kind = if code.task.starts_with("reduce") { 'r' } else { 'm' };
         let task: u32 = code.task.rsplit(' ').next().and_then(|n| n.parse().ok()).unwrap_or(0);

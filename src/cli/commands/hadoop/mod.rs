@@ -1,4 +1,4 @@
-//! `hadoop`: replaces Hadoop's program of this name, so that scripts and tools made for Hadoop run without it.
+//! `hadoop`: a replacement for Hadoop's own `hadoop` program, so that scripts and tools made for Hadoop run without it.
 //!
 //! `fs` has the commands for files, and `jar` runs jobs. `paths` maps HDFS paths to a folder on this machine.
 
@@ -29,7 +29,7 @@ machine. A folder stands for HDFS: $GRISTMILL_HDFS, or gristmill/hdfs in $XDG_DA
 created when it is needed. Relative paths begin at /user/$USER in it.";
 
 pub(crate) fn command(program: &str) -> Command {
-    // As in Hadoop, all words after a command are its arguments. So clap handles `--help` only as the first of them.
+    // As in Hadoop, all words after a command are passed to it. clap therefore handles `--help` only if it comes first.
     let command = |name: &'static str, about: &'static str, example: &str| {
         let help = Arg::new("help").long("help").action(ArgAction::Help).help("Print help");
         let example = format!("Example:\n  {program} hadoop {name} {example}");
@@ -66,7 +66,7 @@ pub(crate) fn command(program: &str) -> Command {
         )
 }
 
-/// Runs a command. `tree` is the command line of the whole program, which parses the flags of jobs.
+/// Runs a `hadoop` subcommand. `tree` is the whole program's command tree, which is used to parse the flags of jobs.
 pub(crate) fn hadoop(program: &str, tree: &mut Command, apps: &[Entry], of: &ArgMatches) -> Result<(), Failure> {
     let Some((name, of)) = of.subcommand() else { return Ok(()) };
     let rest = || of.get_many::<String>("rest").unwrap_or_default().cloned().collect::<Vec<_>>();
@@ -74,8 +74,8 @@ pub(crate) fn hadoop(program: &str, tree: &mut Command, apps: &[Entry], of: &Arg
         "fs" => fs::run(&Hdfs::open()?, &rest()),
         "jar" => match of.get_one::<String>("jar") {
             Some(name) if !jar::is_streaming(name, &rest()) => {
-                // mrjob reports a line that begins like this as the cause of the failure (`_NOT_A_VALID_JAR_RE` in its
-                // `logs/step.py`).
+                // mrjob reports a line that begins with "Not a valid JAR" as the cause of the failure
+                // (`_NOT_A_VALID_JAR_RE` in its `logs/step.py`).
                 say(&format!(
                     "Not a valid JAR: {name}: only jobs of Hadoop Streaming run here, with -mapper; '{program} apps' \
                      lists other jobs"

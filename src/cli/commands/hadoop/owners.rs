@@ -16,7 +16,7 @@ pub(super) fn group(id: u32) -> String {
     name(&GROUPS, id)
 }
 
-/// In both files, lines begin with a name, a password and a number.
+/// Looks up `id` in the contents of `/etc/passwd` or `/etc/group`. In both files, lines begin with `NAME:PASSWORD:ID`.
 fn name(lines: &[u8], id: u32) -> String {
     let found = lines.split(|byte| *byte == b'\n').find_map(|line| {
         let mut fields = line.split(|byte| *byte == b':');

@@ -1,6 +1,7 @@
-//! Maps HDFS paths to this machine. One local folder is the root of HDFS, and no path leads out of it.
+//! Maps HDFS paths to local paths. One local folder is the root of HDFS, and no path can escape it.
 //!
-//! A path is absolute, relative to the user's folder, or a URL. URLs with `file:` name this machine's own files.
+//! A path is absolute, relative to the user's home folder in HDFS, or a URL. `file:` URLs refer to the local file
+//! system.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs};
@@ -11,16 +12,17 @@ use crate::cli::output::Failure;
 /// Environment variable with the local folder that is the root of HDFS.
 pub(super) const VARIABLE: &str = "GRISTMILL_HDFS";
 
-/// Characters that the root folder's path must not contain: the path becomes part of job flags, where they are special.
+/// Characters that the root folder's path must not contain. The path becomes part of job flags, in which these
+/// characters have a special meaning.
 const SPECIAL: &str = ",#*?[{\\";
 
-/// Folder that every HDFS has, besides the user's.
+/// Folder that is created in every HDFS, in addition to the user's home folder.
 const TMP: &str = "tmp";
 
 /// An emulated HDFS in a local folder.
 pub(super) struct Hdfs {
     root: String,
-    /// The names of the folders from the root to the user's.
+    /// Path components of the user's home folder, from the root.
     home: Vec<String>,
 }
 
@@ -31,7 +33,7 @@ pub(super) struct Place {
     pub(super) shown: String,
     /// The path on this machine.
     pub(super) path: PathBuf,
-    /// The folder that the path cannot leave: that of HDFS, or `/`.
+    /// The folder that the path cannot escape: the root of HDFS, or `/` for a local path.
     root: PathBuf,
 }
 
@@ -46,11 +48,11 @@ struct Parsed<'t> {
 }
 
 impl Hdfs {
-    /// Finds the folder, and creates it with the user's folder and `/tmp`.
+    /// Locates the root folder. Creates it, the user's home folder and `/tmp` if they are missing.
     pub(super) fn open() -> Result<Self, Failure> {
         let hdfs = Self::new(&folder()?, &user())?;
         for names in [&hdfs.home, &vec![TMP.to_string()]] {
-            // If the folder exists but is read-only, commands that only read still work.
+            // Ignore the error if the root exists but is read-only, so that commands that only read still work.
             if let Err(source) = fs::create_dir_all(below(Path::new(&hdfs.root), names))
                 && !Path::new(&hdfs.root).is_dir()
             {
@@ -91,7 +93,7 @@ impl Hdfs {
         }
     }
 
-    /// The place of an argument that names a local file, unless it is a URL.
+    /// Resolves an argument as a local path, unless it is a URL.
     pub(super) fn local(&self, text: &str) -> Result<Place, String> {
         match url(text).0 {
             "" => Ok(Place { shown: text.into(), path: text.into(), root: "/".into() }),
@@ -99,8 +101,8 @@ impl Hdfs {
         }
     }
 
-    /// The places that a path or pattern names, in order. A path without special characters names one place, which need
-    /// not exist; a pattern that matches nothing names none.
+    /// Expands a path or pattern to places, in order. A plain path gives one place, which need not exist. A pattern
+    /// that matches nothing gives an empty list.
     pub(super) fn expand(&self, text: &str) -> Result<Vec<Place>, String> {
         let parsed = self.parse(text)?;
         let Some(found) = glob::matches(&parsed.root, &parsed.names)? else {
@@ -123,7 +125,7 @@ impl Hdfs {
         let (scheme, prefix, path) = url(text);
         let root = match scheme.to_ascii_lowercase().as_str() {
             "" | "hdfs" | "viewfs" | "webhdfs" => self.root.clone().into(),
-            // In `file://tmp/a`, `tmp` would be a host, and the path only `/a`.
+            // Reject `file://tmp/a`, in which `tmp` would be parsed as a host and the path would be only `/a`.
             "file" if !prefix.ends_with([':', '/']) => return Err(format!("Wrong FS: {text}, expected: file:///")),
             "file" => "/".into(),
             _ => return Err(format!("No FileSystem for scheme \"{scheme}\"; use paths of HDFS, or file:///PATH")),
@@ -159,7 +161,7 @@ impl Place {
         Self { shown, path: self.path.join(name), root: self.root.clone() }
     }
 
-    /// Whether a file, a folder or a link is there, even a broken link.
+    /// Whether a file, folder or symlink exists at this place. A broken symlink exists too.
     pub(super) fn exists(&self) -> bool {
         self.path.symlink_metadata().is_ok()
     }
@@ -199,7 +201,7 @@ fn url(text: &str) -> (&str, &str, &str) {
     (&text[..colon], prefix, path)
 }
 
-/// The names on the way from the root to `path`, which is relative to `base`. `..` does not lead above the root.
+/// Resolves `path` relative to `base`, and returns its components from the root. `..` stops at the root.
 fn resolved(base: &[String], path: &str) -> Vec<String> {
     let mut names = base.to_vec();
     for name in path.split('/') {
@@ -227,7 +229,7 @@ fn folder() -> Result<PathBuf, Failure> {
     variable(VARIABLE).map(PathBuf::from).or_else(data).ok_or_else(none)
 }
 
-/// Name of the user. Relative paths begin in this user's folder.
+/// The user's name. Relative paths start in this user's home folder.
 fn user() -> String {
     let named = ["HADOOP_USER_NAME", "USER", "LOGNAME"].into_iter().find_map(variable);
     let named = named.and_then(|name| name.into_string().ok());
@@ -241,7 +243,7 @@ mod tests {
     use super::*;
 
     impl Hdfs {
-        /// The folder `/data`, with the user `ann`.
+        /// An HDFS rooted at `/data`, for the user `ann`.
         pub(in super::super) fn for_tests() -> Self {
             Self::new(Path::new("/data"), "ann").unwrap()
         }

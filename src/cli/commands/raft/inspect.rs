@@ -62,7 +62,7 @@ pub(super) fn inspect(program: &str, of: &ArgMatches) -> Result<(), Failure> {
     }
 }
 
-/// Checks in a separate thread, because the database may panic if it is damaged. Such a panic becomes an error.
+/// Runs the check on a separate thread, because a damaged database may panic. Such a panic becomes an error.
 fn check(folder: &Path, scratch: &Path) -> Result<Report, Error> {
     let checked = std::thread::scope(|scope| scope.spawn(|| verify::inspect(folder, scratch)).join());
     checked.unwrap_or_else(|_| {

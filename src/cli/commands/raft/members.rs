@@ -1,5 +1,5 @@
-//! `raft members`, `raft remove` and `raft transfer`: requests to a running node. It may be any member; the leader
-//! carries out the changes.
+//! `raft members`, `raft remove` and `raft transfer`: requests to a running node. Any member can be contacted, and the
+//! leader carries out the changes.
 
 use clap::{Arg, ArgMatches, Command};
 use gristmill_proto::internal::v1::NodeStatus;

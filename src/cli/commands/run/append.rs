@@ -20,7 +20,7 @@ pub(crate) struct Appending {
     pub(crate) job: String,
 }
 
-/// A job's table, as it was before the inputs were listed.
+/// The state of the table that a job appends to, read before the job's inputs were listed.
 pub(super) struct Before<'f> {
     flags: &'f JobFlags,
     output: &'f Path,

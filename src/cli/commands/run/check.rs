@@ -21,7 +21,7 @@ use crate::cli::{app_of, signals, tree};
 const MISTAKE: u8 = 6;
 const LIMIT: &str = "job.limit";
 const ALLOW: &str = "job.allow";
-/// Flags of `run` that `check --help` hides. `check` accepts them, except for those that ask for a report.
+/// Flags of `run` that `check --help` hides. `check` still accepts them, except for `--explain`, `--json` and `--ui`.
 const HIDDEN: &str = "output overwrite append replace-partitions only-new compress sync threads chunk-size keep-steps checkpoint split-by-key attempts debug explain json ui";
 
 const ABOUT: &str = "Find mistakes that make a job's result depend on how it is run";
@@ -53,7 +53,7 @@ fn app(entry: &Entry) -> Result<Command, Failure> {
     }
     let command = command.mut_args(|flag| match flag.get_long() {
         Some("limit") => limit.clone().help_heading("Checking"),
-        // Results are compared as lines.
+        // Always use JSON Lines, because results are compared line by line.
         Some("output-format") => flag.value_parser(EnumValueParser::<OutputFormat>::new().map(|_| OutputFormat::Jsonl)),
         Some(long) if HIDDEN.split(' ').any(|hidden| hidden == long) => flag.hide(true),
         _ => flag,
@@ -77,7 +77,7 @@ pub(crate) fn check(program: &str, of: &ArgMatches) -> Result<(), Failure> {
     let verdict = if_slow(&job.flags, "checking the job", || verdict(program, &check, &job, (limit, &allowed)));
     match verdict.map_err(or_interrupted)? {
         Verdict::Mistake(report) => {
-            // The exit code reports the mistake, even if the reader has closed the pipe.
+            // Ignore a write error: the exit code must report the mistake even if the reader has closed the pipe.
             let _ = stdout::print(report);
             Err(Failure::Reported(MISTAKE))
         }

@@ -1,5 +1,6 @@
-//! The destination of a job's result: standard output, a folder or a bucket. The engine writes to the first two. For a
-//! bucket or a table, it writes to a temporary folder, which is uploaded or added once it is complete.
+//! The destination of a job's result: standard output, a folder, a table or a bucket. The engine writes directly to the
+//! first two. For a table or a bucket, it writes to a temporary folder, which is appended or uploaded once it is
+//! complete.
 
 use gristmill_engine::job::Target;
 use gristmill_engine::output::commit;
@@ -23,12 +24,13 @@ pub(crate) enum Destination<'f> {
 }
 
 impl<'f> Destination<'f> {
-    /// Opens the destination. An existing output in a bucket is rejected here; in a local folder, the engine rejects it
-    /// when the job begins.
+    /// Opens the destination. An existing output in a bucket is rejected here. An existing local folder is rejected
+    /// later, by the engine, when the job starts.
     pub(crate) fn open(flags: &'f JobFlags) -> Result<Self, Failure> {
         #[cfg(feature = "objects")]
         if let Some(url) = flags.folder().filter(|path| location::is_bucket(path)) {
-            // From here on, a signal must not end the process before it has deleted the job's objects.
+            // Install the signal handlers first, so that a signal cannot end the process before it deletes the job's
+            // temporary objects.
             signals::listen().map_err(|e| Failure::System("install signal handlers", e))?;
             let output = buckets::output(url, flags.overwrite || flags.table.appends(), &flags.options().scratch)?;
             return Ok(Self::Bucket(Box::new(output)));
@@ -39,7 +41,7 @@ impl<'f> Destination<'f> {
         }
     }
 
-    /// Fails if a job could not write its output there.
+    /// Fails if the job could not write its output to the destination in `flags`.
     pub(crate) fn check(flags: &'f JobFlags) -> Result<(), Failure> {
         match (Self::open(flags)?, flags.folder()) {
             (Self::Local(_), Some(path)) => Ok(commit::check(path, flags.overwrite)?),

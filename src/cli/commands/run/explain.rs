@@ -30,8 +30,8 @@ struct Json<'e> {
 /// The steps of a job, and the files of each of its inputs.
 pub(crate) type PlannedSteps = (Graph, Vec<Vec<Input>>);
 
-/// Prints a plan for people, or as one line of JSON with the fields of [`Plan`] and more. `hidden` is the number of
-/// files and folders that are skipped because of their names.
+/// Prints a plan as text, or as one line of JSON that includes the fields of [`Plan`]. `hidden` is the number of files
+/// and folders that are skipped because of their names.
 pub(crate) fn explain(
     app: &str,
     (plan, steps): (Plan, Option<PlannedSteps>),
@@ -56,7 +56,7 @@ pub(crate) fn explain(
         lines.insert(2, ("skipped", format!("{entries} with '_' or '.'")));
     }
     if let Some(steps) = &steps {
-        // Drop the lines that describe only a single pass.
+        // Drop the lines that only make sense for a job with a single pass.
         lines.retain(|(label, _)| !["input", "records", "work", "shuffle"].contains(label));
         let has_reducers = flags.reducers.is_some_and(|n| n > 1 || folder.is_some());
         lines.splice(1..1, step_lines(steps, &plan, has_reducers));
@@ -81,8 +81,8 @@ fn step_lines((graph, files): &PlannedSteps, plan: &Plan, has_reducers: bool) ->
     inputs.chain(graph.steps.iter().map(step)).collect()
 }
 
-/// The likely strategy for a join of two inputs, assuming that their pairs are as large as their files. `None` for
-/// pipes, and for empty or compressed files.
+/// The likely strategy for a join of two inputs, assuming that each side's key-value pairs are as large as its files.
+/// `None` for pipes, and for empty or compressed files.
 fn likely_join(step: &Step, graph: &Graph, files: &[Vec<Input>]) -> Option<String> {
     let bytes = |side: usize| {
         let name = &step.sources.get(side)?.name;
@@ -114,7 +114,7 @@ fn lines(app: &str, plan: &Plan, folder: Option<&Path>, has_steps: bool) -> Vec<
         ("work", format!("{} for {}", counted(plan.units, "unit"), counted(plan.threads as u64, "thread"))),
         ("memory", Size(plan.memory).to_string()),
         ("shuffle", shuffle.to_string()),
-        // With steps, the number of parts may depend on their results.
+        // Omit the number of parts for a job with steps, because it may depend on the steps' results.
         ("output", if has_steps { output } else { format!("{} to {output}", counted(u64::from(plan.parts), "part")) }),
         ("instructions", plan.isa.clone()),
     ]

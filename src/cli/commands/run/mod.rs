@@ -47,7 +47,7 @@ pub(crate) struct UnlistedJob {
     request: Request,
     job: Box<dyn Job>,
     brings_code: bool,
-    /// Whether its output is temporary, and only for the next job.
+    /// Whether its output is temporary, and is only read by the next job of a `--then` sequence.
     pub(crate) is_passed_on: bool,
 }
 
@@ -85,7 +85,7 @@ impl UnlistedJob {
         self.flags.has_inputs() || !self.request.inputs.is_empty()
     }
 
-    /// Redirects inputs that the job's code generates itself to the generated files.
+    /// Some jobs generate an input with their own code. Replaces each such input with the path of the generated file.
     fn use_own_inputs(&mut self) -> Result<(), Failure> {
         let exec = Threads::new(1).map_err(|e| Failure::System("start threads", e))?;
         let (options, observer) = (self.flags.options(), ProgressObserver::new(&program(), self.flags.talks()));
@@ -122,8 +122,8 @@ impl UnlistedJob {
         let unnamed = flags.input.iter().map(|spec| spec.to_string_lossy().into_owned());
         options.named = unnamed.chain(request.inputs.values().flatten().cloned()).collect();
         options.compress = options.compress.or(job.compression());
-        // By default, Linux starts writeback when a tenth of the memory is dirty, so an output this large goes to disk
-        // anyway.
+        // Start writing a large output to disk early. Linux by default starts writeback when a tenth of memory is
+        // dirty, so an output of this size would not stay in the page cache anyway.
         let bytes: u64 = listing.inputs.iter().map(|input| input.len).sum();
         options.write_behind = !is_passed_on && bytes >= LARGE && bytes > limit::whole() / 10;
         Ok(PreparedJob { app, begun, flags, request, job, is_passed_on, listing, named, appending, options, threads })
@@ -246,7 +246,7 @@ pub(crate) fn run_prepared(program: &str, prepared: PreparedJob, repeated: Optio
     run_and_report(program, prepared, &watch, notes).map(drop)
 }
 
-/// Runs the job, shows its progress, and prints its report. `notes` are those that are not printed yet.
+/// Runs the job, shows its progress, and prints its report. `notes` are the notes that have not been printed yet.
 fn run_and_report(
     program: &str,
     mut prepared: PreparedJob,
@@ -289,7 +289,7 @@ fn if_slow<T>(flags: &JobFlags, what: &str, work: impl FnOnce() -> T) -> T {
     if silent { work() } else { progress::if_slow(what, work) }
 }
 
-/// Replaces an error after a signal by [`Failure::Interrupted`], because the signal caused it.
+/// If a signal was received, replaces the error with [`Failure::Interrupted`], because the signal is its real cause.
 fn or_interrupted(e: Failure) -> Failure {
     match signals::received() {
         Some(_) => Failure::Interrupted { begun: stdout::has_begun() },

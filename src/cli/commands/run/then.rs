@@ -1,5 +1,5 @@
-//! `--then`: jobs that run one after the other, each over the output of the one before. The value of the flag has an
-//! app with its arguments, quoted as in a shell. This file parses it, and runs such jobs on this machine.
+//! `--then`: jobs that run one after the other, each reading the output of the previous one. The flag's value is an app
+//! with its arguments, quoted as in a shell. This file parses that value, and runs such jobs on this machine.
 
 use std::ffi::OsString;
 
@@ -16,7 +16,7 @@ use crate::cli::{dashes, signals, tree};
 
 const ID: &str = "job.then";
 
-/// The flag of `run`.
+/// The `--then` flag of `run`.
 pub(crate) fn flag() -> Arg {
     Arg::new(ID).long("then").value_name("JOB").action(ArgAction::Append).help_heading("Output").help(
         "Run another job over the result, such as 'sort --field 2 -o out'; may be given several times. A job without -o \
@@ -24,7 +24,7 @@ pub(crate) fn flag() -> Arg {
     )
 }
 
-/// Parses the value of a `--then` with the command `run` or `submit`.
+/// Parses the value of a `--then` as arguments of `command`, which is `run` or `submit`.
 pub(crate) fn parse(command: &Command, text: &str) -> Result<ArgMatches, Failure> {
     let words = shlex::split(text).filter(|words| !words.is_empty());
     let words = words.ok_or_else(|| {
@@ -100,7 +100,7 @@ fn follower(apps: &[Entry], of: &ArgMatches, first: &UnlistedJob) -> Result<Unli
 }
 
 /// Makes the output of each job the input of the next, and checks all outputs before any work is done. Returns the
-/// folder with the results that are only passed on.
+/// temporary folder for intermediate results.
 fn connect(jobs: &mut [UnlistedJob]) -> Result<TempFolder, Failure> {
     for (n, job) in jobs.iter().enumerate() {
         Destination::check(&job.flags)?;
@@ -112,7 +112,8 @@ fn connect(jobs: &mut [UnlistedJob]) -> Result<TempFolder, Failure> {
             )));
         }
     }
-    // From here on, a signal must not end the process before it has removed the folder.
+    // Install the signal handlers first, so that a signal cannot end the process before it removes the temporary
+    // folder.
     signals::listen().map_err(|e| Failure::System("install signal handlers", e))?;
     let path = jobs[0].flags.options().scratch;
     let between = TempFolder::new(&path, "then");
@@ -131,7 +132,8 @@ fn connect(jobs: &mut [UnlistedJob]) -> Result<TempFolder, Failure> {
         if job.is_passed_on {
             job.flags.output = Some(between.path().join(n.to_string()));
         }
-        // A JSON report must not be mixed into the result on standard output.
+        // Suppress the JSON report of an intermediate job if it has no output folder, or if it would be mixed into the
+        // final result on standard output.
         if job.flags.json && (job.is_passed_on || prints_result) {
             (job.flags.json, job.flags.quiet) = (false, true);
         }

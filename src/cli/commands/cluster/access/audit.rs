@@ -1,5 +1,5 @@
-//! `audit`: prints the cluster's audit log of changes and refusals, as text or as JSON. The masters write and keep the
-//! log.
+//! `audit`: prints the cluster's audit log of changes and denied requests, as text or as JSON. The masters write and
+//! keep the log.
 
 use std::io::Write as _;
 
@@ -50,7 +50,7 @@ pub(super) fn audit(of: &ArgMatches) -> Result<(), Failure> {
     let mut client = users(of)?;
     let mut out = stdout::open()?;
     block_on(async {
-        // No deadline: the log may have any length.
+        // Only the start of the stream has a deadline, because the log can be arbitrarily long.
         let mut events = answered(client.audit(wanted)).await?;
         let failed = |status: tonic::Status| Failure::Cluster(grpc_status::outcome(&status).to_string());
         while let Some(event) = events.message().await.map_err(failed)? {

@@ -1,5 +1,5 @@
-//! `key`: manages the keys that sign access tokens. `policy`: decides whether people may register themselves. The keys
-//! themselves are in the cluster's state.
+//! `key`: manages the keys that sign access tokens. `policy`: sets whether users may register themselves. The keys are
+//! stored in the cluster's state.
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use gristmill_proto::v1 as api;

@@ -65,7 +65,7 @@ pub(super) fn login(program: &str, of: &ArgMatches) -> Result<(), Failure> {
     let (address, channel) = ClusterArgs::from_arg_matches(of)?.open()?;
     let (store, passwords) = (Store::new()?, Passwords::of(of));
     if !passwords.is_stdin() && std::io::stdin().is_terminal() {
-        // Report a wrong address before anybody types a password.
+        // Make a cheap call first, so that a wrong address is reported before the user types a password.
         done(AccessClient::new(channel.clone()).jwks(request(api::JwksRequest {})))?;
     }
     let user = match of.get_one::<String>("user") {
@@ -95,8 +95,8 @@ pub(super) fn login(program: &str, of: &ArgMatches) -> Result<(), Failure> {
     }
 }
 
-/// Asks for a new password if the cluster requires a change before any other request. Without a new password, the
-/// session is kept, and the user is told to run `passwd`.
+/// Asks for a new password, when the cluster requires a change before any other request. If standard input has no new
+/// password, the session is kept, and a message advises running `passwd`.
 fn change_first(program: &str, passwords: &Passwords, channel: &Client, old: &Secret) -> Result<(), Failure> {
     let first = format!("{program}: change your password before you continue");
     let new = match passwords.is_stdin() {
@@ -146,7 +146,7 @@ pub(super) fn register(program: &str, of: &ArgMatches) -> Result<(), Failure> {
 enum Ended {
     /// The number of sessions that ended.
     Now(u32),
-    /// The session had ended before.
+    /// The session had already ended.
     Before,
     /// The request failed with this error, so the session may still be valid.
     Unsaid(String),
@@ -166,7 +166,7 @@ fn end(channel: Client, all: bool) -> Result<Ended, Failure> {
 pub(super) fn logout(program: &str, of: &ArgMatches) -> Result<(), Failure> {
     let (address, channel) = ClusterArgs::from_arg_matches(of)?.open()?;
     let given = bearer::from_environment()?;
-    // A token from an environment variable is not in the store, so it cannot be removed there.
+    // A token from an environment variable is not in the credentials file, so leave that file alone.
     let store = if given.is_some() { None } else { Store::new().ok() };
     let stored = store
         .as_ref()

@@ -1,7 +1,7 @@
 //! Commands for logging in and out, users, tokens for machines, roles, signing keys and the audit log.
 //!
-//! Each subject has its own file. Secrets are read from the terminal or from standard input (`terminal`), never from
-//! arguments, which other users of the machine can see. They are printed to standard output only where they are the
+//! Each topic has its own file. Secrets are read from the terminal or from standard input (`terminal`), never from
+//! arguments, which other users of the machine can see. A secret is printed to standard output only if it is the
 //! command's result.
 
 mod audit;
@@ -79,7 +79,7 @@ fn users(of: &ArgMatches) -> Result<UsersClient<Client>, Failure> {
     Ok(UsersClient::new(channel(of)?))
 }
 
-/// The column names of a listing, and how many of them the narrow table shows.
+/// The column names of a listing, and how many of them are shown without `-o wide`.
 type Columns<'c> = (&'c [&'c str], usize);
 
 /// Prints a listing in the format of `--output`. The first cell of a row is the name.

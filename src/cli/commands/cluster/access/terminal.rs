@@ -20,8 +20,8 @@ const MAX_LINE: usize = 64 << 10;
 /// A text that is overwritten with zeros when it is dropped.
 pub(super) type Secret = Zeroizing<String>;
 
-/// Reads the next line of standard input, without its line end; `None` at the end of the input. Reads byte by byte, so
-/// that the lines after it stay for later readers.
+/// Reads the next line of standard input, without its line ending. `None` at the end of the input. Reads byte by byte,
+/// so that no later lines are consumed.
 pub(in crate::cli::commands::cluster) fn line() -> Result<Option<Secret>, Failure> {
     line_until(None)
 }
@@ -51,7 +51,7 @@ fn line_until(interrupt: Option<u8>) -> Result<Option<Secret>, Failure> {
 }
 
 fn ask(prompt: &str) {
-    // Write errors are ignored: a user who does not see the prompt will not answer.
+    // Ignore write errors. If the prompt is not shown, the user simply does not answer it.
     let _ = io::stderr().write_all(prompt.as_bytes()).and_then(|()| io::stderr().flush());
 }
 
@@ -117,7 +117,7 @@ pub(super) struct Passwords {
 }
 
 impl Passwords {
-    /// From standard input with the flag `--password-stdin`, else from the terminal.
+    /// Reads from standard input if `--password-stdin` is given, and otherwise from the terminal.
     pub(super) fn of(of: &ArgMatches) -> Self {
         Self { stdin: of.get_flag("password-stdin") }
     }

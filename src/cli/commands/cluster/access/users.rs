@@ -1,5 +1,5 @@
-//! `user`: manages users, with their roles, quotas and sessions. `token` shares the commands about sessions, because
-//! each token has a session.
+//! `user`: manages users, with their roles, quotas and sessions. The `token` command reuses the code that lists and
+//! ends sessions, because each token has a session.
 
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
 use gristmill_proto::v1 as api;
@@ -11,7 +11,7 @@ use crate::cli::output::{Failure, output, say, stdout};
 use gristmill_engine::sizes::Size;
 use gristmill_server::dates::date;
 
-/// The flags of a quota.
+/// Names of the flags that set a quota.
 const QUOTA: [&str; 4] = ["jobs", "cores", "stored", "submissions-per-minute"];
 /// Users fetched in one request.
 const PAGE: u32 = 1000;
@@ -178,7 +178,7 @@ fn of_quota(of: &ArgMatches) -> bool {
     QUOTA.into_iter().any(|flag| of.contains_id(flag))
 }
 
-/// The quota that the flags set. Values without a flag are taken from `before`.
+/// Builds a quota from the flags. Limits that no flag sets keep their value from `before`.
 fn quota(of: &ArgMatches, before: api::Quota) -> api::Quota {
     let number = |name: &str, before: u32| of.get_one::<u32>(name).copied().unwrap_or(before);
     api::Quota {

@@ -1,4 +1,4 @@
-//! Writes a set of files: each one completely or not at all. If a file cannot be put in place, the new files before it
+//! Writes a set of files, each one atomically. If a file cannot be put in place, the files that were already created
 //! are deleted.
 
 use std::io::{self, Write as _};
@@ -20,7 +20,7 @@ pub(super) struct File<'a> {
     pub name: String,
     /// Its content.
     pub text: &'a str,
-    /// Whether its owner alone may read it.
+    /// Whether only its owner may read it.
     pub secret: bool,
 }
 
@@ -35,7 +35,7 @@ pub(super) fn put(folder: &Path, files: &[File<'_>], force: bool) -> Result<(), 
         return Err(exists(&taken));
     }
     std::fs::create_dir_all(folder).map_err(failed(folder))?;
-    // Write all files under temporary names before the first is renamed.
+    // Write all files under temporary names before renaming any of them.
     let written = files.iter().map(|file| write(folder, file).map_err(failed(&folder.join(&file.name))));
     let written = written.collect::<Result<Vec<TempPath>, _>>()?;
     let mut fresh = Fresh::default();
@@ -71,7 +71,7 @@ struct Fresh(Vec<PathBuf>);
 impl Drop for Fresh {
     fn drop(&mut self) {
         for path in &self.0 {
-            // The failure that caused the deletion is already reported.
+            // Ignore errors: the failure that caused this cleanup is reported instead.
             let _ = std::fs::remove_file(path);
         }
     }
@@ -80,7 +80,8 @@ impl Drop for Fresh {
 /// Writes a file under a temporary name.
 fn write(folder: &Path, file: &File<'_>) -> io::Result<TempPath> {
     let mut new = NamedTempFile::new_in(folder)?;
-    // Only the owner can read the temporary file; its mode is set after the content is written.
+    // The temporary file starts out readable only by its owner, so a secret is never exposed. The final mode is set
+    // below.
     new.write_all(file.text.as_bytes())?;
     let mode = if file.secret { SECRET } else { PUBLIC };
     new.as_file().set_permissions(std::fs::Permissions::from_mode(mode))?;
@@ -119,7 +120,8 @@ mod tests {
         assert_eq!((names(&folder), fs::read_to_string(folder.join("b")).unwrap()), (vec!["b".into()], "one".into()));
         put(&folder, &files("two"), true).unwrap();
         assert_eq!((names(&folder).len(), fs::read_to_string(folder.join("b")).unwrap()), (2, "two".into()));
-        // A dangling link is noticed only when its file is put in place; the files put before it are then removed.
+        // A dangling symlink is only noticed when its file is put in place. The files created before it must then be
+        // removed.
         fs::remove_file(folder.join("a")).unwrap();
         fs::remove_file(folder.join("b")).unwrap();
         std::os::unix::fs::symlink("nowhere", folder.join("b")).unwrap();

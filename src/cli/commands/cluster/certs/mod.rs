@@ -72,7 +72,7 @@ fn show_command(program: &str) -> Command {
         .after_help(format!("Example:\n  {program} certs show certs/master.pem"))
 }
 
-/// A command that signs certificates, with the flags for it.
+/// Builds a subcommand that signs certificates, with the flags that all such subcommands share.
 fn signing(name: &'static str, folder: &'static str) -> Command {
     let days = Arg::new("days").long("days").value_name("N").value_parser(value_parser!(u32).range(1..=3_650));
     let names = Arg::new("name").long("name").value_name("HOST").required(true).action(ArgAction::Append);
@@ -102,7 +102,7 @@ fn host(text: &str) -> Result<String, String> {
     Err("write a host name or an IP address without a port, such as master-0.example.com or 10.0.0.5".into())
 }
 
-/// Accepts a base name for a certificate's files, except for the authority's own.
+/// Validates a base name for a certificate's files. The authority's own names are rejected.
 fn file_name(text: &str) -> Result<String, String> {
     let plain = |b: u8| b.is_ascii_alphanumeric() || b"-._".contains(&b);
     let taken = [AUTHORITY.to_string(), key_of(AUTHORITY)].iter().any(|taken| text.eq_ignore_ascii_case(taken));

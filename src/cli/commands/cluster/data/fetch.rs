@@ -18,9 +18,9 @@ use crate::cli::client::{block_on, finish};
 use crate::cli::output::{Failure, say, stdout};
 use gristmill_engine::sizes::{Size, counted};
 
-/// Attempts in a row without new bytes before a download fails.
+/// Number of consecutive attempts without progress after which a download fails.
 const TRIES: u32 = 6;
-/// The pause after the first failed attempt, doubled each time, and the longest pause.
+/// Backoff between attempts, as (first delay, maximum delay). The delay doubles after each failure.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
 /// Time limit for opening a connection.
 const CONNECT: Duration = Duration::from_secs(10);
@@ -152,7 +152,7 @@ fn permanent(url: &Url, why: impl std::fmt::Display) -> End {
 
 /// Downloads a URL into a file, with retries.
 async fn download(web: &Client, url: &Url, file: &mut File, bar: &ProgressBar) -> Result<(), Failure> {
-    // The version of the file that the downloaded part belongs to.
+    // Version of the remote file that the bytes downloaded so far came from. Needed to resume.
     let mut version = None;
     let (mut tried, mut pause) = (1, PAUSE.0);
     loop {
@@ -204,7 +204,7 @@ async fn attempt(
         StatusCode::PARTIAL_CONTENT if begins_at(&answer, here) => here,
         StatusCode::OK => 0,
         StatusCode::PARTIAL_CONTENT | StatusCode::RANGE_NOT_SATISFIABLE => {
-            // The server cannot resume here: start from the beginning.
+            // The server cannot resume at this offset, so start again from the beginning.
             *version = None;
             file.set_len(0).map_err(disk)?;
             return Err(End::Later(format!("the server did not resume the download ({})", answer.status())));
@@ -232,7 +232,7 @@ async fn attempt(
     }
 }
 
-/// Whether an answer continues at byte `here`.
+/// Whether a partial response starts at byte `here`.
 fn begins_at(answer: &Response, here: u64) -> bool {
     let range = answer.headers().get(CONTENT_RANGE).and_then(|range| range.to_str().ok());
     range.is_some_and(|range| range.starts_with(&format!("bytes {here}-")))

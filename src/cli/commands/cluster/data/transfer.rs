@@ -1,5 +1,5 @@
-//! Copies files from this machine to the store, and back. Each file arrives completely or not at all, and its checksum
-//! is verified.
+//! Copies files from this machine to the store, and back. Each file is transferred atomically, and its checksum is
+//! verified.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -33,7 +33,7 @@ pub(super) fn bar(total: Option<u64>) -> ProgressBar {
 
 /// A file to upload.
 pub(in crate::cli::commands::cluster) struct Source {
-    /// `None`: standard input.
+    /// The local path, or `None` for standard input.
     pub(in crate::cli::commands::cluster) path: Option<PathBuf>,
     pub(in crate::cli::commands::cluster) name: String,
     bytes: u64,
@@ -133,7 +133,7 @@ pub(super) fn put(program: &str, client: &Client, of: &ArgMatches) -> Result<(),
     Ok(())
 }
 
-/// A file's name relative to the folder before the pattern's first wildcard.
+/// A file's name, relative to the last folder before the pattern's first wildcard.
 fn relative<'n>(pattern: &str, name: &'n str) -> &'n str {
     let folder = match pattern.find(['*', '?', '[', '{']) {
         Some(at) => pattern[..at].rfind('/').map_or("", |slash| &pattern[..slash]),
@@ -142,7 +142,7 @@ fn relative<'n>(pattern: &str, name: &'n str) -> &'n str {
     name.strip_prefix(folder).map_or(name, |rest| rest.trim_start_matches('/'))
 }
 
-/// Files of the store, each with the local path that it is written to.
+/// Pairs each file of the store with the local path to download it to.
 fn to_here(
     pattern: &str,
     dest: &str,
@@ -152,7 +152,7 @@ fn to_here(
     let dest = Path::new(dest);
     let mut all = Vec::new();
     for file in found {
-        // Do not trust the cluster: reject names that lead out of the destination.
+        // Do not trust the cluster: reject names that would escape the destination folder.
         let name = Name::new(file.name.as_str()).map_err(|e| Failure::Cluster(e.to_string()))?;
         let own = Path::new(name.as_str());
         let to = match relative(pattern, name.as_str()) {
@@ -197,7 +197,7 @@ pub(super) fn get(program: &str, client: &Client, of: &ArgMatches) -> Result<(),
     Ok(())
 }
 
-/// Downloads one file, completely or not at all.
+/// Downloads one file atomically.
 fn bring_to(
     client: &Client,
     file: &api::FileInfo,

@@ -1,5 +1,5 @@
-//! The flags of a master about its users: whether they have to log in, the first user's password, and the cost of
-//! hashing passwords.
+//! A master's flags for user accounts: whether users must log in, the first user's password, and the cost of hashing
+//! passwords.
 
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::path::{Path, PathBuf};
@@ -84,7 +84,7 @@ fn password(path: &Path) -> Result<Secret, Failure> {
     let failed = |source| Failure::File { action: "read", path: path.into(), source };
     let file = std::fs::File::open(path).map_err(failed)?;
     let mut line = String::with_capacity(2 * BYTES.end());
-    // Reads up to twice the longest password, so that a password that is too long is reported.
+    // Read up to twice the maximum length, so that an overlong password is rejected instead of truncated.
     BufReader::new(file.take(2 * *BYTES.end() as u64)).read_line(&mut line).map_err(failed)?;
     line.truncate(line.trim_end_matches(['\n', '\r']).len());
     if BYTES.contains(&line.len()) {

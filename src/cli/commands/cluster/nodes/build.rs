@@ -47,7 +47,7 @@ fn linked<'p>(program: impl ReadRef<'p>) -> object::read::Result<Option<String>>
 
 #[cfg(test)]
 mod tests {
-    /// An ELF file with one note of this name: file header, program header and note.
+    /// Builds a minimal ELF file: a file header, a program header, and one note with this name.
     fn program(name: &[u8; 4]) -> Vec<u8> {
         let half = |n: u16| n.to_le_bytes().to_vec();
         let word = |n: u32| n.to_le_bytes().to_vec();

@@ -11,7 +11,7 @@ use gristmill_cluster::node::secrets::JobSecret;
 
 use crate::cli::output::Failure;
 
-/// Maximum bytes of a value. Linux allows 128 KiB for a variable.
+/// Maximum size of a secret's value in bytes. Linux limits an environment variable to 128 KiB.
 const MAX_BYTES: u64 = 64 << 10;
 
 /// A value of `--secret`.
@@ -64,7 +64,7 @@ pub(in crate::cli::commands::cluster) fn provided(of: &ArgMatches) -> impl Itera
     of.get_many::<Provided>("secret").into_iter().flatten()
 }
 
-/// The secrets of a node. A worker must be able to read all their files.
+/// Builds the node's secrets from its flags. If the node has a worker, checks that every secret's file can be read.
 pub(super) fn secrets(of: &ArgMatches, has_worker: bool) -> Result<Vec<JobSecret>, Failure> {
     let secret = |Provided { name, file, roles }: Provided| {
         let wrong = |why: String| Failure::Usage(format!("--secret {name}: {why}"));

@@ -1,5 +1,5 @@
-//! The flags of a master about Kubernetes: whether it accepts tokens of service accounts, and which API server reviews
-//! them.
+//! A master's flags for Kubernetes authentication: whether it accepts service account tokens, and which API server
+//! verifies them.
 
 use std::path::PathBuf;
 
@@ -41,7 +41,7 @@ pub(super) fn flags(command: Command) -> Command {
         )
 }
 
-/// Reads the flags; `None` if such tokens are not accepted.
+/// Reads the flags. `None` if service account tokens are not accepted.
 pub(super) fn config(of: &ArgMatches) -> Result<Option<Config>, Failure> {
     if !of.get_flag("kubernetes-tokens") {
         return Ok(None);
@@ -58,7 +58,7 @@ pub(super) fn config(of: &ArgMatches) -> Result<Option<Config>, Failure> {
         folder: of.get_one::<PathBuf>("kubernetes-folder").cloned().unwrap_or_else(|| FOLDER.into()),
         audience: text("kubernetes-audience").unwrap_or_else(|| AUDIENCE.into()),
     };
-    // Report unreadable files at startup, not when the first such token arrives.
+    // Report unreadable files at startup, not when the first token arrives.
     config.check().map_err(|(path, source)| Failure::File { action: "read", path, source })?;
     Ok(Some(config))
 }

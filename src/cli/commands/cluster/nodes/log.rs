@@ -1,8 +1,8 @@
 //! The log of a node on standard error: one line for each event, as text for people or as JSON for programs.
 //!
-//! This file decides which of the engine's notes are logged, and how. Events that are only counted are in the metrics
-//! (`gristmill_server::metrics`). Lines contain ids and names, but no output of user code, which is in the logs of
-//! jobs.
+//! This file decides which of a node's events (`Note`) are logged, and how. Other events are only counted in the
+//! metrics (`gristmill_server::metrics`). Lines contain ids and names, but no output of user code, which goes to the
+//! logs of jobs.
 
 use std::collections::HashMap;
 use std::io::{self, Write as _};
@@ -25,9 +25,9 @@ use gristmill_engine::sizes::counted;
 use gristmill_server::dates::date;
 use gristmill_server::metrics::word;
 
-/// Number of lines of one kind that are logged without a pause.
+/// Number of lines of one kind that can be logged in a burst, before the rate limit applies.
 const BURST: u32 = 100;
-/// Interval between further lines of this kind.
+/// Minimum interval between lines of one kind, once the burst is used up.
 const PACE: Duration = Duration::from_millis(100);
 
 /// How lines are written.
@@ -47,9 +47,9 @@ pub(super) fn flag() -> Arg {
 
 /// A line of the log.
 struct Line {
-    /// `WARN` if an administrator may have to act, `ERROR` if the node ends.
+    /// `WARN` if an administrator may have to act, `ERROR` if the node is exiting.
     level: Level,
-    /// The event, in fixed words so that programs can match it. Only [`Note::Trouble`] has free text.
+    /// A fixed name for the event, which programs can match on. Only [`Note::Trouble`] has free text here.
     message: String,
     fields: Vec<(&'static str, Value)>,
     /// The whole event as a sentence, for people.
@@ -76,7 +76,7 @@ impl Log {
         Self { program: program.into(), format, bounds: Arc::default() }
     }
 
-    /// Logs a note of the engine, unless it is of a kind that is not logged.
+    /// Logs an event of the master or worker. Some kinds of events are not logged.
     pub(super) fn note(&self, note: &Note) {
         if let Some(line) = line_of(&self.program, note) {
             let admitted =
@@ -85,7 +85,7 @@ impl Log {
         }
     }
 
-    /// Logs an event of a library. The operator has asked for it, so no rate limit applies.
+    /// Logs an event from a library. No rate limit applies, because the user has explicitly enabled these events.
     pub(super) fn library(&self, level: Level, event: &str) {
         self.write(&Line::new(level, "library", vec![("event", event.into())], format!("{level} {event}")), 0);
     }
@@ -96,7 +96,7 @@ impl Log {
         self.write(&Line::new(Level::INFO, "ready", fields, format!("{role} at {here} is ready")), 0);
     }
 
-    /// Logs in one line why the node ends.
+    /// Logs why the node is exiting, in one line.
     pub(super) fn ends(&self, why: &str) {
         self.write(&Line::new(Level::ERROR, why, Vec::new(), why.to_string()), 0);
     }
@@ -115,7 +115,7 @@ impl Log {
             Format::Text => say(&format!("{}: {}", self.program, line.text)),
             Format::Json => {
                 let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-                // A write error must not end the node.
+                // Ignore write errors, which must not stop the node.
                 let _ = io::stderr().write_all(json(line, left_out, since).as_bytes());
             }
         }
@@ -231,8 +231,8 @@ fn first_user(program: &str, name: &str, password: Option<&Secret>) -> String {
     }
 }
 
-/// Limits the lines of each kind: a burst, and then one line per [`PACE`] (the generic cell rate algorithm: ITU-T
-/// I.371, annex A).
+/// Rate limits for each kind of line: a burst, and then one line per [`PACE`]. This is the generic cell rate algorithm
+/// (ITU-T I.371, annex A).
 #[derive(Debug, Default)]
 struct Bounds(HashMap<Discriminant<Note>, Bound>);
 
@@ -263,7 +263,7 @@ mod tests {
 
     use super::*;
 
-    /// One note of each kind that has its own wording.
+    /// One example of each kind of note that has a fixed message.
     fn notes() -> Vec<Note> {
         let (job, worker) = (|| "2c9f6c1d9c0a7e55-12".to_string(), || "w1".to_string());
         vec![

@@ -1,5 +1,5 @@
-//! `serve`, `master` and `worker`: run the nodes of a cluster until a signal ends them. This file turns flags into
-//! settings; `gristmill_server::boot` starts the nodes.
+//! `serve`, `master` and `worker`: run the nodes of a cluster until a signal stops them. This file turns flags into
+//! settings, and `gristmill_server::boot` starts the nodes.
 
 mod accounts;
 mod build;
@@ -40,8 +40,8 @@ use log::{Format, Log};
 
 /// Maximum number of capabilities of a worker.
 const CAPABILITIES: usize = 16;
-/// Environment variable for `--scratch`. The chart uses it instead of the flag, because a pool may run the image of a
-/// release that lacks the flag.
+/// Environment variable for `--scratch`. The Helm chart sets it instead of the flag, because a pool may run an older
+/// image that would reject the flag.
 const SCRATCH: &str = "GRISTMILL_SCRATCH";
 
 fn node(name: &'static str, listen: &'static str) -> Command {
@@ -186,7 +186,7 @@ fn working(command: Command) -> Command {
         )
 }
 
-/// The flag with which a master starts from a backup.
+/// The `--restore` flag, which starts a master from a backup.
 fn restore() -> Arg {
     let restore = Arg::new("restore").long("restore").value_name("NAME").num_args(0..=1).default_missing_value(LATEST);
     restore.help(
@@ -195,9 +195,10 @@ fn restore() -> Arg {
     )
 }
 
-/// The flag with which a master deletes old histories and logs.
+/// The `--retention` flag, which makes a master delete old histories and logs.
 fn retention() -> Arg {
-    // For a day, a repeated submission key returns the first job, so keep the job's history at least that long.
+    // Idempotency keys stay valid for a day, and a repeated key returns the original job. Its history must be kept at
+    // least that long.
     let parse = |text: &str| match durations::seconds(text).map(Duration::from_secs)? {
         time if time.as_millis() < KEY_MS.into() => Err("use at least 1d".to_string()),
         time => Ok(time),
@@ -276,7 +277,8 @@ pub(super) fn capability(text: &str) -> Result<String, String> {
     }
 }
 
-/// A default name that is the same after a restart, so that the worker's new incarnation replaces the old one at once.
+/// The default worker name. It stays the same across restarts, so that the restarted worker replaces its old
+/// incarnation at once.
 fn unnamed(data: &Path) -> String {
     let folder = std::path::absolute(data).unwrap_or_else(|_| data.into());
     let digest: [u8; 32] = Sha256::digest(folder.as_os_str().as_encoded_bytes()).into();
@@ -341,7 +343,8 @@ pub(super) fn run(program: &str, role: &str, here: &[Entry], of: &ArgMatches) ->
             capabilities,
         }
     });
-    // Masters need all apps to plan jobs, but run none.
+    // Only a worker restricts the apps. A master keeps all of them, because it needs them to plan jobs and never runs
+    // them.
     let of_worker = match &mut worker {
         Some(part) => super::code::of_worker(here, of, part)?,
         None => Vec::new(),

@@ -1,4 +1,4 @@
-//! Flags for the network between nodes: how long they wait for each other, and the IP address of a pod.
+//! Flags for the timeouts between nodes, and the environment variable with a pod's IP address.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -8,7 +8,8 @@ use gristmill_server::boot::Network;
 
 use crate::cli::durations;
 
-/// Environment variable with the IP address of a pod. The chart sets it for masters, and they set it for workers.
+/// Environment variable with the pod's IP address. The Helm chart sets it for masters, and masters set it for the
+/// worker pods that they create.
 const POD_IP: &str = "POD_IP";
 
 fn time(name: &'static str, allowed_ms: RangeInclusive<u64>, help: &'static str) -> Arg {
@@ -44,7 +45,7 @@ pub(super) fn flags(master: Command) -> Command {
         ))
 }
 
-/// Reads these flags and `POD_IP`. A worker has none of the flags.
+/// Reads these flags and `POD_IP`. Workers do not have the flags.
 pub(super) fn network(of: &ArgMatches) -> Network {
     let time = |name| of.try_get_one::<Duration>(name).ok().flatten().copied();
     let mut network = Network::default();

@@ -1,5 +1,5 @@
-//! The flags of a master on Kubernetes: which pools of workers it manages, and whether it runs jobs that are Kubernetes
-//! objects (MapReduceJob).
+//! A master's flags for Kubernetes: which worker pools it manages, and whether it runs the jobs of MapReduceJob
+//! objects.
 
 use std::path::PathBuf;
 
@@ -11,7 +11,7 @@ use gristmill_server::pools::{Config, Owner};
 const HEADING: &str = "Kubernetes";
 /// Default prefix of the names of pods.
 const PREFIX: &str = "gristmill";
-/// Default user in whose name the jobs of MapReduceJob objects are submitted.
+/// Default user that the jobs of MapReduceJob objects are submitted as.
 const USER: &str = "kubernetes";
 /// Longest DNS label, in bytes (RFC 1123).
 const LABEL_BYTES: usize = 63;

@@ -21,7 +21,7 @@ const BYTES: std::ops::RangeInclusive<usize> = 16..=4096;
 /// Pause between two checks whether the secret's file exists.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The proof that this node sends and demands from other nodes; `None` if it has no secret.
+/// The proof of the secret, which this node sends to other nodes and requires from them. `None` if it has no secret.
 pub(super) fn proof(role: &str, data: &Path, of: &ArgMatches) -> Result<Option<Proof>, Failure> {
     let flag = |name| of.try_get_one::<bool>(name).ok().flatten().copied().unwrap_or_default();
     let given = of.get_one::<PathBuf>("node-secret");
@@ -32,7 +32,8 @@ pub(super) fn proof(role: &str, data: &Path, of: &ArgMatches) -> Result<Option<P
     let joins = |name| of.try_contains_id(name).unwrap_or_default();
     match role {
         _ if flag("no-login") => Ok(None),
-        // A cluster without login needs no secret. A cluster with login rejects this worker.
+        // A worker may start without a secret. That works in a cluster without login, and any other cluster rejects the
+        // worker.
         "worker" => Ok(None),
         _ if joins("peers") => Err(Failure::Usage(
             "masters with --peers need certificates (--tls-ca, --tls-cert, --tls-key) or the same --node-secret FILE; \

@@ -25,12 +25,14 @@ use crate::cli::output::progress::ProgressObserver;
 use crate::cli::tree;
 use crate::client::{self, ErrorKind};
 
-/// Once a job has run this long, the program gets the URL of its page, and its logs are followed.
+/// Once a job has run this long, the Python program is sent the URL of the job's page, and the job's logs are streamed
+/// to it.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// Pause between attempts to reach the cluster, and the length of an outage after which the user is notified.
+/// Delay between attempts to reach the cluster. After `OUTAGE` without success, the user is notified.
 pub(super) const PAUSE: Duration = Duration::from_millis(500);
 const OUTAGE: Duration = Duration::from_secs(3);
-/// Maximum numbers of a job's notes and printed lines that are forwarded to the caller.
+/// Maximum number of a job's notes that are forwarded to the Python program. `MAX_PRINTED` does the same for printed
+/// lines.
 const MAX_NOTES: usize = 10;
 const MAX_PRINTED: usize = 10_000;
 
@@ -59,8 +61,8 @@ impl Connection {
         Ok(report)
     }
 
-    /// Cancels a job. If it is too late to cancel, waits for the job's end, so that it publishes nothing after the
-    /// session's folder is removed.
+    /// Cancels a job. If it is too late to cancel, waits for the job to end, so that it cannot publish into the
+    /// session's folder after that folder is removed.
     fn cancel(&self, job: &str) {
         let ended = async {
             if self.client.cancel(job).await.is_err_and(|e| e.kind() == ErrorKind::State) {
@@ -176,13 +178,13 @@ fn report(status: &api::JobStatus, failure: Option<api::LogLine>) -> Value {
 struct Logs<'l> {
     job: &'l str,
     watch: &'l ProgressObserver,
-    /// For each attempt, how many lines of its log were already passed on.
+    /// For each attempt, the number of its log lines that were already forwarded.
     known: BTreeMap<String, usize>,
     /// Notes and warnings that were already forwarded. Many tasks emit identical ones.
     told: BTreeSet<String>,
     notes: usize,
     printed: usize,
-    /// The number of failures per task. `failure` holds the highest count, and the last failure of that task.
+    /// The number of failures of each task. `failure` holds the highest count, with the failure that reached it.
     failures: BTreeMap<String, usize>,
     failure: Option<(usize, api::LogLine)>,
 }

@@ -1,8 +1,9 @@
-//! The part of `__session` that serves a Python program on a cluster, over one connection. Its other side is
-//! `python/gristmill/_client/cluster.py`.
+//! The part of `__session` that serves a Python program's requests to a cluster, over one connection. The Python side
+//! is `python/gristmill/_client/cluster.py`.
 //!
-//! The program stores its lists and results in a folder of the store, which is removed when the session ends.
-//! `transfer` moves these files, `job` follows the program's jobs, and `reader` reads the output of streams.
+//! The Python program keeps its in-memory inputs (lists) and its results in a folder of the store, which is removed
+//! when the session ends. `transfer` moves these files, `job` follows the program's jobs, and `reader` reads the output
+//! of streams.
 
 mod job;
 mod reader;
@@ -42,14 +43,14 @@ const REFRESH: Duration = Duration::from_secs(6 * 60 * 60);
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Request {
-    /// Connects to the cluster that these flags name. The answer is the session's folder.
+    /// Connects to the cluster that these flags select. Replies with the session's folder.
     Connect(Vec<String>),
-    /// Reconnects with the current contexts and logins. The answer is whether they still refer to the same cluster and
-    /// user. If not, the old connection is kept.
+    /// Reconnects, using the current contexts and logins. Replies whether they still refer to the same cluster and
+    /// user. If they do not, the old connection is kept.
     Reconnect,
-    /// The workers and the pools, as far as the user may see them.
+    /// Lists the workers and pools that the user may see.
     Workers,
-    /// The size of each file in a folder, by its name.
+    /// Returns the size of each file in a folder, by name.
     Sizes(String),
     /// Uploads files to a folder.
     Put(String, Vec<PathBuf>),
@@ -62,7 +63,7 @@ pub(crate) enum Request {
     Submit(OsString, Vec<String>),
     /// Like `Submit`, for a stream with this `read_ahead`. Its records are delivered to the folder in the last field.
     Stream(OsString, Vec<String>, u32, PathBuf),
-    /// The cluster's feature level; null if the user may not read it.
+    /// Returns the cluster's feature level, or null if the user may not read it.
     Level,
     /// Follows a job. The job keeps running if the request is cancelled.
     Follow(String),
@@ -82,7 +83,7 @@ pub(crate) struct Connection {
     refreshing: JoinHandle<()>,
 }
 
-/// Carries out a request. It is repeated once with a new token if the old one has expired, as it does while a laptop sleeps.
+/// Handles a request. If the token has expired, for example because a laptop was asleep, retries once with a new token.
 pub(crate) fn serve(
     connection: &mut Option<Connection>,
     (program, apps): (&str, &[Entry]),
@@ -108,7 +109,7 @@ impl Connection {
         let flags = flags.ok_or_else(|| Failure::Usage("name either a context or an address".into()))?;
         let (address, client, me) = log_in(&flags)?;
         let (folder, runtime) = (format!("{}{SESSIONS}{}", me.prefix, jobs::key()), runtime()?);
-        // Between two requests, this thread renews the token and answers the cluster's pings.
+        // Keep the runtime running between requests, so that it renews the token and answers the cluster's pings.
         let idle = std::thread::Builder::new().spawn(|| runtime.block_on(std::future::pending::<()>()));
         idle.map_err(|e| Failure::System("start threads", e))?;
         let refreshing = runtime.spawn(refresh(client.clone(), folder.clone()));
@@ -170,7 +171,7 @@ impl Connection {
         }
     }
 
-    /// Removes the session's folder. If that fails, the remaining files expire later.
+    /// Removes the session's folder. If that fails, the cluster deletes the remaining files when they expire.
     pub(crate) fn close(self) {
         if let (false, Ok(runtime)) = (self.is_kept, runtime()) {
             runtime.block_on(remove(self.client, self.folder));
@@ -209,7 +210,7 @@ fn failed(action: &'static str, path: &Path) -> impl Fn(std::io::Error) -> Failu
     move |source| Failure::File { action, path: path.into(), source }
 }
 
-/// Removes a folder. Errors are ignored: it is removed with the session's folder, or expires.
+/// Removes a folder. Errors are ignored, because the folder is later removed with the session's folder, or expires.
 async fn remove(client: Client, name: String) {
     let _ = answered(DataClient::new(client).remove(request(api::RemoveDataRequest { name, recursive: true }))).await;
 }

@@ -19,9 +19,10 @@ use crate::cli::client::Client;
 use crate::cli::output::Failure;
 use crate::client::{self, request};
 
-/// Number of pieces that are fetched concurrently. Each has 1 MiB.
+/// Number of pieces that are fetched concurrently. Each piece is 1 MiB.
 const FETCHED: usize = 8;
-/// Backpressure limits: no further part is fetched while this many chunks, or bytes, wait for the program.
+/// Backpressure limit: no further part is fetched while this many chunks, or `WAITING_BYTES` bytes, are waiting for the
+/// Python program.
 const WAITING: usize = 32;
 const WAITING_BYTES: u64 = 32 << 20;
 /// Interval between checks whether the program has taken a chunk.
@@ -29,15 +30,15 @@ const LOOK: Duration = Duration::from_millis(5);
 /// Interval between keep-alive requests of a paused reader.
 const SIGN_OF_LIFE: Duration = Duration::from_secs(60);
 
-/// The position in a stream. It survives reconnects.
+/// Reads a stream and tracks the position in it, so that reading can continue after a reconnect.
 pub(super) struct Reader {
     job: String,
     folder: PathBuf,
     part: u32,
     offset: u64,
-    /// Number of chunks so far. All belong to task 0.
+    /// Number of chunks written so far. Their file names all use task number 0.
     chunks: u64,
-    /// The chunks that the program may not have taken yet, with their bytes.
+    /// The chunks that the Python program may not have consumed yet, with their sizes in bytes.
     waiting: VecDeque<(PathBuf, u64)>,
 }
 
@@ -46,7 +47,8 @@ impl Reader {
         Self { job: job.into(), folder: folder.into(), part: 0, offset: 0, chunks: 0, waiting: VecDeque::new() }
     }
 
-    /// Delivers the remaining records. Returns early with `Ok` if the job has failed; the job's status has the error.
+    /// Delivers the remaining records. Returns `Ok` early if the job has failed, because the job's status reports that
+    /// error.
     pub(super) async fn deliver(&mut self, client: &Client) -> Result<(), Failure> {
         while let Some(first) = read(client, &self.job, self.part, self.offset).await?.filter(|first| !first.ended) {
             let Some(piece) = first.chunk else { continue };
@@ -54,12 +56,12 @@ impl Reader {
             let (job, part) = (self.job.clone(), self.part);
             let offsets = (self.offset..first.part_bytes).step_by(piece.content.len().max(1));
             let mut rest = stream::iter(offsets).map(|offset| read(client, &job, part, offset)).buffered(FETCHED);
-            // All pieces of a part have the size of the first, except for the last.
+            // The offsets above rely on all pieces of a part, except the last, having the same size as the first.
             while let Some(piece) = rest.next().await.transpose()?.flatten().and_then(|answer| answer.chunk) {
                 self.append(&piece.content)?;
             }
             if self.offset == first.part_bytes {
-                // An empty chunk would end the stream.
+                // Skip an empty part, because an empty chunk marks the end of the stream.
                 if self.offset > 0 {
                     self.publish()?;
                 }
@@ -86,7 +88,7 @@ impl Reader {
         }
     }
 
-    /// Adds a piece to the next chunk, which the program does not see yet.
+    /// Appends a piece to the unfinished chunk, which is not yet visible to the Python program.
     fn append(&mut self, piece: &[u8]) -> Result<(), Failure> {
         let path = self.unfinished();
         let file = File::options().create(true).append(true).open(&path);
@@ -103,8 +105,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Writes the empty chunk that ends the stream. Call this once the job has completed, which implies that all parts
-    /// were read.
+    /// Writes the empty chunk that ends the stream. Call this once the job has completed, because a stream's job
+    /// completes only after all its parts were read.
     pub(super) fn finish(mut self) -> Result<(), Failure> {
         self.append(&[])?;
         self.publish()

@@ -1,4 +1,4 @@
-//! Moves the lists and results of a Python program to and from the store. The client does not retry a transfer whose
+//! Transfers a Python program's lists and results to and from the store. The client does not retry a transfer if its
 //! master dies, so this module does. Retrying is safe, because each transfer replaces a whole file.
 
 use std::fs::File;
@@ -10,7 +10,7 @@ use gristmill_proto::v1 as api;
 
 use crate::client::{Client, Error, ErrorKind};
 
-/// Maximum attempts at one transfer, and the pause between them. Together they outlast an election.
+/// Maximum number of attempts at one transfer. With `PAUSE` between them, the attempts outlast a leader election.
 const ATTEMPTS: u32 = 10;
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -36,7 +36,7 @@ pub(super) async fn get(client: &Client, name: String, path: PathBuf) -> Result<
     .await
 }
 
-/// The files below a prefix; none if it does not exist.
+/// The files below a prefix. Empty if the prefix does not exist.
 pub(super) async fn list(client: &Client, prefix: &str) -> Result<Vec<api::FileInfo>, Error> {
     match retried(|| client.list(prefix)).await {
         Err(e) if e.kind() == ErrorKind::NotFound => Ok(Vec::new()),
@@ -47,7 +47,7 @@ pub(super) async fn list(client: &Client, prefix: &str) -> Result<Vec<api::FileI
 async fn retried<T, F: Future<Output = Result<T, Error>>>(attempt: impl Fn() -> F) -> Result<T, Error> {
     for n in 1..ATTEMPTS {
         match attempt().await {
-            // A cluster that cannot be reached at the start is reported at once.
+            // Retry an unreachable cluster only after a first attempt has reached it. Otherwise report it at once.
             Err(e) if e.kind() == ErrorKind::Unreachable && n > 1 => {}
             Err(e) if matches!(e.kind(), ErrorKind::Unknown | ErrorKind::Unavailable | ErrorKind::Damaged) => {}
             done => return done,

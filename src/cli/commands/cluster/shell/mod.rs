@@ -1,5 +1,5 @@
-//! `admin`: a shell for the commands about a cluster. A line is a command without the program's name, and runs the same
-//! code. Lines use the cluster flags that `admin` was given, unless they have their own.
+//! `admin`: an interactive shell for cluster commands. Each line is a command without the program's name, and runs the
+//! same code as on the command line. A line uses the cluster flags that were passed to `admin`, unless it has its own.
 //!
 //! On a terminal, the shell prints errors and continues. Otherwise it reads commands from standard input, one per line,
 //! and ends at the first command that fails, as scripts expect.
@@ -23,10 +23,10 @@ use crate::cli::output::{Failure, stdout, table};
 use crate::client::credentials::Store;
 use completion::Completion;
 
-/// Commands that do not concern a cluster, or that run a node.
+/// Commands that the shell does not offer, because they do not concern a cluster, or because they run a node.
 const LEFT_OUT: [&str; 11] =
     ["admin", "apps", "cat", "check", "completions", "hadoop", "k8s", "master", "raft", "run", "serve"];
-/// Also left out, because it runs a node, unless one of its subcommands follows.
+/// The shell offers this command only with a subcommand. By itself, it would run a node.
 const WORKER: &str = "worker";
 /// Maximum lines of the history.
 const KEPT: usize = 1000;
@@ -53,20 +53,20 @@ pub(super) fn command(program: &str) -> Command {
 struct Shell<'s> {
     program: &'s str,
     tree: &'s Command,
-    /// The flags that say where the cluster is.
+    /// The flags that select the cluster.
     at: Vec<OsString>,
     does: RunCommand<'s>,
 }
 
 pub(super) fn admin(program: &str, tree: &Command, of: &ArgMatches, does: RunCommand<'_>) -> Result<(), Failure> {
     let at = ClusterArgs::from_arg_matches(of)?;
-    // Report wrong flags at the start.
+    // Report invalid flags before the shell starts.
     let (address, _) = at.clone().found()?;
     let shell = Shell { program, tree, at: at.arguments(), does };
     if io::stdin().is_terminal() { shell.talk(&address) } else { shell.script() }
 }
 
-/// Next step of the shell after a line.
+/// What the shell does after a line.
 #[derive(PartialEq)]
 enum Next {
     Line,
@@ -81,7 +81,7 @@ fn words(line: &str) -> Result<Vec<String>, Failure> {
 
 /// Index at which to insert the cluster flags: right after the command that accepts them; `None` if no command does.
 fn place(tree: &Command, words: &[String]) -> Option<usize> {
-    // The app may be a pushed one, which only the cluster knows.
+    // Insert after the app's name. The app may be a pushed one, so it cannot be looked up in `tree`.
     if words.first().is_some_and(|word| word == "submit") {
         return (words.len() > 1 && !words[1].starts_with('-')).then_some(2);
     }
@@ -155,11 +155,11 @@ impl Shell<'_> {
     }
 
     fn print(&self, failure: &Failure) {
-        // The exit code does not matter: the shell goes on.
+        // Ignore the exit code, because the shell continues.
         let _ = failure.print(self.program);
     }
 
-    /// Runs the lines of standard input. Reads one line at a time, because a command may read lines of its own.
+    /// Runs the lines of standard input. Does not read ahead, because a command may itself read the following lines.
     fn script(&self) -> Result<(), Failure> {
         while let Some(line) = terminal::line()? {
             match self.line(&line) {
@@ -195,7 +195,7 @@ impl Shell<'_> {
                 Err(e) => return Err(failed(e)),
             };
             if let Some(history) = &history {
-                // The shell also works without a history.
+                // Ignore errors: the shell works without a history.
                 let _ = editor.append_history(history);
             }
             match self.line(&line) {

@@ -20,8 +20,8 @@ use crate::client::ErrorKind;
 
 /// Follows a job to its end, and fails if the job fails. Prints every update.
 pub(crate) fn watch(program: &str, channel: &Client, job: &str) -> Result<(), Failure> {
-    // Reports an unreachable cluster at once, and expands a short id to the full one. `follow` retries after other
-    // errors.
+    // Fetch the status first, to report an unreachable cluster at once and to expand a short id. Other errors are left
+    // to `follow`, which retries.
     let job = match block_on(async { Ok(channel.status(job).await) })? {
         Err(e) if e.kind() == ErrorKind::Unreachable => return Err(e.into()),
         found => found.map_or_else(|_| job.into(), |status| status.id),
@@ -30,7 +30,7 @@ pub(crate) fn watch(program: &str, channel: &Client, job: &str) -> Result<(), Fa
     follow(program, channel, &job, &mut reporting, &mut interrupts()?)
 }
 
-/// Like [`watch`], for a cluster that has answered before. Also follows the jobs after it in a sequence.
+/// Like [`watch`], for a cluster that is known to be reachable. Also follows the later jobs of a `--then` sequence.
 pub(super) fn follow(
     program: &str,
     channel: &Client,
@@ -50,7 +50,7 @@ pub(super) fn follow(
     follow(program, channel, &done.next, reporting, interrupts)
 }
 
-/// Prints the result of a completed job. Fields of the JSON mean the same as those of `run --json`.
+/// Prints the result of a completed job. The JSON fields have the same meaning as in `run --json`.
 fn report(done: &api::JobStatus, reporting: &mut Reporting) -> Result<(), Failure> {
     for step in &done.steps {
         if !step.note.is_empty() {
@@ -111,7 +111,7 @@ fn completed(
     })
 }
 
-/// Prints progress lines for a change of the job's status, as far as `reporting` asks for them.
+/// Prints progress lines for a change in the job's status, depending on `reporting`.
 fn show(program: &str, now: &api::JobStatus, last: Option<&api::JobStatus>, reporting: &Reporting) {
     let counts = |counts: Option<&api::TaskCounts>| counts.map_or((0, 0), |c| (c.done, c.total));
     let ((maps, all_maps), (parts, all_parts)) = (counts(now.maps.as_ref()), counts(now.reduces.as_ref()));

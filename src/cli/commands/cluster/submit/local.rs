@@ -1,4 +1,4 @@
-//! Explains a refused job whose input is a path of this machine: jobs read only the cluster's store.
+//! Explains why a job was refused if its input is a local path: jobs on a cluster can read only the cluster's store.
 
 use std::path::Path;
 
@@ -18,7 +18,8 @@ fn local_part(input: &str) -> Option<&Path> {
     (path.is_absolute() || path.exists()).then_some(path)
 }
 
-/// If `why` rejects an input that is a local path, returns a better message, with advice on how to upload it.
+/// If the error `why` is about an input that is a local path, returns a better message, which explains how to upload
+/// that input.
 pub(super) async fn explain(program: &str, channel: Client, inputs: &[String], why: &str) -> Option<String> {
     // Match the messages with which masters reject an input.
     let is_refused = |input: &str| {

@@ -152,11 +152,11 @@ pub(crate) fn command(program: &str, apps: &[Entry]) -> Result<Command, Failure>
     })
 }
 
-/// The app's own flags, as they were given.
+/// Reconstructs the app's own flags and values from the parsed command line.
 fn arguments(entry: &Entry, of: &ArgMatches) -> Vec<String> {
     let mut flags = Vec::new();
     let mut values = Vec::new();
-    // Skip the app's flags that configure the job, such as those that name inputs.
+    // Skip flags that the app defines but that configure the job, such as those that name inputs.
     for arg in entry.command().get_arguments().filter(|arg| !arg.get_id().as_str().starts_with("job.")) {
         let name = arg.get_id().as_str();
         if of.value_source(name) != Some(ValueSource::CommandLine) {
@@ -193,7 +193,7 @@ pub(crate) struct Pushed {
     steps: String,
 }
 
-/// Replaces `submit NAME` of a pushed app by `submit KIND FLAGS`, before clap parses the arguments.
+/// If NAME is a pushed app, rewrites `submit NAME` to `submit KIND FLAGS` before clap parses the arguments.
 pub(crate) fn of_pushed(
     here: &[Entry],
     mut arguments: Vec<OsString>,
@@ -210,7 +210,8 @@ pub(crate) fn of_pushed(
     };
     let app = pushed.app.unwrap_or_default();
     let called = format!("{}@{}", pushed.name, pushed.version);
-    // The app's author must not decide where the job goes, or which files of this machine are uploaded.
+    // Validate the stored flags again. The app's author must not be able to redirect the job, or to upload files from
+    // this machine.
     let files: Vec<&str> = app.files.iter().map(|file| file.path.as_str()).collect();
     let flags = super::app::flags_alone(here, &app.name, app.arguments, &files);
     let flags = flags.map_err(|e| Failure::Usage(format!("{called} cannot be run: {}; push it again", e.line())))?;
@@ -237,7 +238,7 @@ pub(super) struct Submitted {
     pub(super) notes: Vec<String>,
 }
 
-/// Submits a job to the cluster of a session, and prints nothing. With a `read_ahead`, the job is a stream.
+/// Submits a job to a session's cluster, without printing anything. If `read_ahead` is not 0, the job is a stream.
 #[cfg(feature = "scripts")]
 pub(super) fn for_session(
     program: &str,
@@ -269,7 +270,8 @@ fn spec(
     let list = of.get_one::<PathBuf>("job.inputs-from");
     let request = Request::new(of, !flags.input.is_empty() || list.is_some()).map_err(Failure::Usage)?;
     let mut app = api::App { name: entry.name().into(), arguments: arguments(entry, of), ..Default::default() };
-    // Loading a script of mrjob adds a flag that lists the files it needs. These must be uploaded too.
+    // Loading an mrjob script adds a flag that lists the files it needs. Those files must be uploaded too, so the
+    // arguments are parsed again into `with_steps`.
     let mut with_steps = None;
     if let Some(pushed) = pushed {
         app.flags = app.arguments.iter().filter(|word| !pushed.flags.contains(word)).cloned().collect();
@@ -277,7 +279,7 @@ fn spec(
         app.flags.pop_if(|last| last == "--");
         (app.pushed, app.files, app.steps) = (pushed.called, pushed.files, pushed.steps);
     } else {
-        // Skipped for pushed apps, whose flags must not make this machine run or upload anything.
+        // Only load apps that were not pushed: a pushed app's flags must not make this machine run or upload anything.
         if let Some(steps) = super::steps::load(entry, of, reporting.talks)? {
             app.steps = steps.graph.to_string();
             app.arguments.splice(..0, steps.flags);
@@ -339,7 +341,7 @@ fn spec(
     Ok(spec)
 }
 
-/// The spec of a job in `--then`, which has the arguments of a `submit`.
+/// Builds the spec of a `--then` job, whose arguments are those of `submit`.
 fn follower(
     apps: &[Entry],
     of: &ArgMatches,
@@ -401,7 +403,7 @@ fn submitted(
     })
 }
 
-/// Sends a submission under its key. Errors get advice that names flags and commands.
+/// Submits a job with its idempotency key. Adds advice about flags and commands to errors.
 async fn send(
     program: &str,
     channel: &Client,

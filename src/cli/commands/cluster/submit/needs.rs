@@ -1,4 +1,4 @@
-//! The flags that apply to one step of a job, each as STEP=VALUE.
+//! Parses the flags that apply to one step of a job. Their values have the form STEP=VALUE.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Reads the notes that the tasks of a job left in their logs, such as that an input is not UTF-8. `run` prints the
-//! same notes.
+//! Reads the notes that a job's tasks left in their logs, such as a warning that an input is not UTF-8. `run` prints
+//! the same notes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub(super) fn read(program: &str, channel: Client, job: &str) -> Result<Vec<Stri
         let request = api::LogsRequest { job: job.into(), ..Default::default() };
         let mut lines = JobsClient::new(channel).logs(request).await.ok()?.into_inner();
         while let Some(logged) = lines.message().await.ok()? {
-            // Workers of earlier releases do not set the kind, so only exclude printed lines.
+            // Workers of earlier releases do not set the line's kind, so accept every kind except `Printed`.
             let note = logged.line.strip_prefix(NOTE).filter(|_| logged.kind() != api::log_line::Kind::Printed);
             notes.extend(note.map(String::from));
             if notes.len() > PRINTED {

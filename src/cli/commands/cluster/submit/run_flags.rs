@@ -7,7 +7,7 @@ use clap::{Arg, ArgMatches, Args as _, Command};
 use crate::cli::flags::{JobFlags, ShowProgress};
 use crate::cli::output::Failure;
 
-/// Ids of the flags that `submit` takes, each with its help if that differs.
+/// Ids of the flags that `submit` accepts, each with a replacement help text if `submit` needs a different one.
 const TAKEN: [(&str, Option<&str>); 5] = [
     ("job.inputs-from", None),
     ("job.quiet", None),
@@ -47,7 +47,7 @@ pub(super) fn all() -> Vec<Arg> {
         None => REFUSED.iter().any(|(id, _)| arg.get_id() == id).then(|| arg.clone().hide(true)),
     };
     let of_run = JobFlags::augment_args(Command::new("run"));
-    // In the help they follow the flags of `submit` itself.
+    // List these flags after `submit`'s own in the help.
     let last = |arg: Arg| arg.help_heading(None::<&str>).display_order(100);
     of_run.get_arguments().filter_map(for_submit).map(last).collect()
 }
@@ -60,7 +60,7 @@ pub(super) fn checkpoint(of: &ArgMatches) -> Option<String> {
 
 /// Fails if a flag is given that applies only to local runs.
 pub(super) fn check(of: &ArgMatches) -> Result<(), Failure> {
-    // Check that the id exists first, because a build without web pages has no `--ui`.
+    // Check that the id exists before asking for its source, because a build without web pages has no `--ui`.
     let is_given =
         |id: &str| of.ids().any(|given| given == id) && of.value_source(id) == Some(ValueSource::CommandLine);
     match REFUSED.into_iter().find(|(id, _)| is_given(id) && (*id != "job.checkpoint" || checkpoint(of).is_none())) {
@@ -69,18 +69,18 @@ pub(super) fn check(of: &ArgMatches) -> Result<(), Failure> {
     }
 }
 
-/// What the user wants to see of a job.
+/// What to print about a job.
 pub(super) struct Reporting {
-    /// Whether messages for people go to standard error.
+    /// Whether to print human-readable messages to standard error.
     pub(super) talks: bool,
     pub(super) json: bool,
     pub(super) progress: ShowProgress,
-    /// The notes for the next report in JSON.
+    /// Notes collected for the next JSON report.
     pub(super) notes: Vec<String>,
 }
 
 impl Reporting {
-    /// For `job watch`: every update.
+    /// The settings of `job watch`, which prints every update.
     pub(super) const WATCH: Self = Self { talks: true, json: false, progress: ShowProgress::Always, notes: Vec::new() };
 
     pub(super) fn of(of: &ArgMatches) -> Self {

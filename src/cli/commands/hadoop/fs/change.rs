@@ -71,7 +71,7 @@ pub(super) fn rmdir(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failu
     })
 }
 
-/// Creates empty files, and sets the time of existing ones. `-touchz` refuses those that are not empty.
+/// Creates empty files, and updates the modification time of existing ones. `-touchz` refuses files that are not empty.
 pub(super) fn touch(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
     let (only_empty, only_existing) = (shell.name == "touchz", shell.has("c"));
     each(shell, paths, |place| {

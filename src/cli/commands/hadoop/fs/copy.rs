@@ -19,7 +19,7 @@ const UNFINISHED: &str = "._COPYING_";
 /// The path that stands for standard input.
 const STDIN: &str = "-";
 
-/// How a source gets to its target.
+/// How a source is transferred to its target.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Way {
     Copy,
@@ -37,7 +37,7 @@ pub(super) fn put(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure
         shell.report(done);
         return Ok(());
     }
-    // The user's shell has already expanded patterns of local files.
+    // Do not expand globs: the user's shell has already done that for local files.
     let items = sources.iter().filter_map(|path| shell.report(shell.hdfs.local(path).and_then(Item::at))).collect();
     transfer(
         shell,
@@ -113,7 +113,7 @@ fn transfer(shell: &mut Shell<'_>, (items, named): (Vec<Item>, usize), target: &
     let into = target.path.is_dir();
     let name = |path: &Path| path.file_name().map(OsStr::to_os_string);
     for item in items {
-        // The name of a source such as `.` is only in its full path.
+        // A source such as `.` has no file name of its own, so take the name from its canonical path.
         let path = &item.place.path;
         let target = match name(path).or_else(|| name(&path.canonicalize().ok()?)) {
             Some(name) if into => target.child(&name),
@@ -126,7 +126,7 @@ fn transfer(shell: &mut Shell<'_>, (items, named): (Vec<Item>, usize), target: &
     }
 }
 
-/// Refuses to transfer a file to itself, or a folder into itself, which would never end.
+/// Refuses to transfer a file onto itself, or a folder into itself. The latter would recurse forever.
 fn outside(item: &Item, target: &Place) -> Result<(), String> {
     let real = |path: &Path| path.canonicalize().ok();
     let Some(source) = real(&item.place.path) else { return Ok(()) };
@@ -142,7 +142,7 @@ fn outside(item: &Item, target: &Place) -> Result<(), String> {
     Err(format!("`{}' to `{}': {fault}", item.place.shown, target.shown))
 }
 
-/// Transfers an item, and the content of a folder. Reports errors and goes on.
+/// Transfers an item, recursively if it is a folder. Reports errors and continues.
 fn one(shell: &mut Shell<'_>, item: &Item, target: &Place, way: Way) {
     let done = match way {
         Way::Rename => rename(item, target),
@@ -165,7 +165,7 @@ fn one(shell: &mut Shell<'_>, item: &Item, target: &Place, way: Way) {
         }
     }
     if way == Way::CopyAndDelete {
-        // A folder that is not empty stays: some of its files could not be copied.
+        // `remove_dir` keeps a folder that is not empty, which happens if some of its files could not be copied.
         let remove = if item.is_folder() && !is_link { fs::remove_dir } else { fs::remove_file };
         let removed = || remove(&item.place.path).map_err(|e| fault(&item.place, &e));
         shell.report(item.place.replaceable().and_then(|()| removed()));
@@ -196,7 +196,7 @@ fn file(shell: &Shell<'_>, item: &Item, target: &Place) -> Result<(), String> {
     if target.path.is_dir() || target.exists() && !shell.has("f") {
         return Err(format!("`{}': File exists", target.shown));
     }
-    // Only copies out of HDFS get an empty `_SUCCESS`, from `Item::open`. Other copies keep the manifest.
+    // Only a copy out of HDFS gets the empty `_SUCCESS` that `Item::open` presents. Other copies keep the manifest.
     let mut source: Box<dyn Read> = match shell.name {
         "get" | "copyToLocal" => item.open()?,
         _ => Box::new(File::open(&item.place.path).map_err(|e| fault(&item.place, &e))?),
@@ -230,7 +230,8 @@ fn write(source: &mut dyn Read, target: &Place) -> Result<(), String> {
     })
 }
 
-/// `-getmerge`: joins files, and the files in folders, to one local file. Writes nothing if a source is missing.
+/// `-getmerge`: concatenates files, and the files in folders, into one local file. Writes nothing if a source is
+/// missing.
 pub(super) fn merge(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
     let (sources, target) = with_target(paths);
     let Some(target) = shell.report(shell.hdfs.local(target)) else { return Ok(()) };
@@ -269,7 +270,7 @@ pub(super) fn append(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Fail
     Ok(())
 }
 
-/// Appends files to the target, each followed by its `ending`. `anew` empties the target first.
+/// Appends files to the target, each followed by its `ending`. If `anew` is set, truncates the target first.
 fn append_all(
     files: &[Item],
     target: &Place,

@@ -144,7 +144,7 @@ pub(super) fn stat(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failur
         return Err(Failure::Usage("Not enough arguments: expected 1 but got 0".into()));
     }
     let mut items = shell.items(paths);
-    // `items` is a stack, so that the content of a folder directly follows the folder.
+    // Use `items` as a stack, so that a folder's contents are printed directly after the folder.
     items.reverse();
     while let Some(item) = items.pop() {
         shell.print(&formatted(format, &item))?;
@@ -155,7 +155,7 @@ pub(super) fn stat(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failur
     Ok(())
 }
 
-/// Replaces each `%` and its letter by a property of the item, such as `%b` by its length.
+/// Replaces each `%` placeholder with a property of the item. For example, `%b` becomes its length.
 fn formatted(format: &str, item: &Item) -> String {
     let (is_folder, meta) = (item.is_folder(), &item.meta);
     let modified = meta.modified().unwrap_or(SystemTime::UNIX_EPOCH);

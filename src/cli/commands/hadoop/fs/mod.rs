@@ -1,7 +1,7 @@
 //! `hadoop fs`: Hadoop's file commands, on the local folder that emulates HDFS.
 //!
-//! Output, messages and exit codes are those of Hadoop's `FsShell` (`org.apache.hadoop.fs.shell`). An error about one
-//! path does not stop a command: it goes on with the next, and ends with exit code 1.
+//! Output, messages and exit codes match Hadoop's `FsShell` (`org.apache.hadoop.fs.shell`). An error on one path does
+//! not stop a command: it continues with the next path, and finally exits with code 1.
 
 mod change;
 mod copy;
@@ -17,7 +17,7 @@ use super::paths::{Hdfs, Place};
 use crate::cli::output::stdout::{self, Stdout};
 use crate::cli::output::{Failure, say};
 
-/// Exit code for wrong arguments: Java's -1.
+/// Exit code for invalid arguments. Hadoop exits with -1, which the shell sees as 255.
 const WRONG_USAGE: u8 = 255;
 
 /// A command of `hadoop fs`.
@@ -25,8 +25,8 @@ struct Command {
     name: &'static str,
     /// Its arguments, as the usage message shows them.
     usage: &'static str,
-    /// Names of its options, separated by spaces. `t=` takes a value, which is ignored. `p*` may have more letters, as
-    /// in `-ptopx`.
+    /// Names of its options, separated by spaces. An option written like `t=` takes a value, which is ignored. An
+    /// option written like `p*` may be followed by more letters, as in `-ptopx`.
     options: &'static str,
     /// Minimum and maximum number of paths.
     paths: (usize, usize),
@@ -95,7 +95,7 @@ static COMMANDS: [Command; 27] = [
     Command::new("usage", "[cmd ...]", "", (0, ANY), usage),
 ];
 
-/// Deprecated names of commands, with the current name and the option that they imply.
+/// Deprecated commands, as (old name, current name, implied option).
 const OLD: [(&str, &str, &str); 3] = [("lsr", "ls", "R"), ("rmr", "rm", "r"), ("dus", "du", "s")];
 
 /// A running command.
@@ -104,7 +104,7 @@ struct Shell<'s> {
     /// The name under which it was called, for messages.
     name: &'s str,
     options: Vec<String>,
-    /// Standard output, once something is printed.
+    /// Standard output. Opened on first use.
     out: Option<BufWriter<Stdout>>,
     failed: bool,
 }
@@ -221,7 +221,8 @@ impl Shell<'_> {
         self.write(format!("{line}\n").as_bytes())
     }
 
-    /// Returns the value, or prints the error about a path. The command then goes on, and ends with exit code 1.
+    /// Returns the value of `result`, or prints its error. After an error the command continues, but finally exits with
+    /// code 1.
     fn report<T>(&mut self, result: Result<T, String>) -> Option<T> {
         match result {
             Ok(value) => return Some(value),
@@ -231,7 +232,7 @@ impl Shell<'_> {
         None
     }
 
-    /// The places that paths and patterns name. Reports patterns that match nothing.
+    /// Expands paths and patterns to places. Reports patterns that match nothing.
     fn places(&mut self, paths: &[String]) -> Vec<Place> {
         let mut all = Vec::new();
         for path in paths {
@@ -242,7 +243,7 @@ impl Shell<'_> {
         all
     }
 
-    /// The files and folders that paths and patterns name. Reports those that do not exist.
+    /// Expands paths and patterns to existing files and folders. Reports paths that do not exist.
     fn items(&mut self, paths: &[String]) -> Vec<Item> {
         let places = self.places(paths);
         places.into_iter().filter_map(|place| self.report(Item::at(place))).collect()
