@@ -1,8 +1,8 @@
 //! Runs user code: scripts ([`streaming`]) and Python functions ([`python`]) as processes in a [`sandbox`], and
 //! WebAssembly components ([`wasm`]) in this process.
 //!
-//! Each kind is a [`Runner`](gristmill_engine::runner::Runner) behind an app that the command line offers like any
-//! other. [`check`] finds mistakes in scripts and Python functions.
+//! Each kind of code has a [`Runner`](gristmill_engine::runner::Runner), wrapped in an app that the command line offers
+//! alongside the built-in apps. [`check`] finds mistakes in scripts and Python functions.
 
 // Three modules may use unsafe code: `process::child`, `process::clock` and `wasm::pages`.
 #![deny(unsafe_code)]
@@ -30,7 +30,8 @@ pub mod fuzz;
 
 use gristmill_engine::sizes::Size;
 
-/// The amount of a resource for each task: the value of the job's flag, or by default the worker's maximum for a task.
+/// Returns a task's limit for a resource: `asked`, the value of the job's flag, or by default `most`, the worker's
+/// maximum per task.
 ///
 /// # Errors
 /// Fails if the flag requests more than the worker has.

@@ -1,11 +1,13 @@
 //! `check`: finds mistakes in a job of Python functions or scripts that make its result depend on how it is run.
 //!
 //! The engine runs the whole job over a sample of its input, many times. Each of the `probes` compares two runs that
-//! differ in how one function is called, so a difference identifies the faulty function. Only final `results` are
-//! compared: a mapper may aggregate, and a step may pass on lists in any order. The sample is then shrunk, and `report`
-//! shows the remaining records.
+//! differ in how one function is called, so a difference identifies the faulty function. Only the job's final results
+//! are compared, because intermediate records may legitimately differ: a mapper may aggregate, and a step may pass on
+//! lists in any order. If the results differ, the sample is shrunk to the fewest records that still show the
+//! difference, and `report` prints those records.
 //!
-//! The job is built once. Its runner reads the current run from a shared `Trial`.
+//! The job is built only once. Before each run, the run's settings and records are stored in a shared `Trial`, where
+//! the job's runner reads them.
 
 mod probes;
 mod report;
@@ -30,9 +32,9 @@ use probes::{AGAIN, PROBES, Probe};
 
 /// Default number of records of each input in the sample.
 pub const DEFAULT_LIMIT: u64 = 1000;
-/// Maximum number of smaller inputs that are tried. Each takes two runs.
+/// Maximum number of smaller inputs to try while shrinking the sample. Each try takes two runs.
 const MAX_SHRINKS: usize = 200;
-/// Time after which shrinking stops, for jobs that start slowly.
+/// Time limit for shrinking the sample. It matters for jobs that start slowly.
 const MAX_SHRINKING: Duration = Duration::from_secs(120);
 
 /// Something that a job may depend on.
@@ -44,13 +46,13 @@ pub enum Allowed {
     Splits,
 }
 
-/// What a check has found.
+/// The result of a check.
 pub enum Verdict {
     /// All runs had the same result.
     Passed {
         /// Number of records in the sample.
         records: u64,
-        /// Number of runs over it.
+        /// Number of times that the job was run over the sample.
         runs: u64,
         /// Number of lines of the result.
         lines: u64,
@@ -59,14 +61,15 @@ pub enum Verdict {
     Mistake(String),
 }
 
-/// Runs the job of a check once, over the files of each of its named inputs. The context has one thread.
+/// Runs the checked job once. The first argument has a list of files for each named input. The context has a single
+/// thread.
 pub type RunJob<'r> = dyn Fn(Vec<Vec<Input>>, Target, &Context<'_>) -> Result<(), Error> + 'r;
 
 /// The check of one job.
 pub struct Check(Arc<Trial>);
 
 impl Check {
-    /// A check that ends early once `stop` is set.
+    /// Creates a check, which ends early once `stop` is set.
     pub fn new(stop: &'static AtomicBool) -> Self {
         let (functions, sample, run, needs_new_interpreter) = Default::default();
         Self(Arc::new(Trial { stop, functions, sample, run, needs_new_interpreter }))
@@ -102,7 +105,7 @@ impl Check {
     }
 }
 
-/// How a run has ended.
+/// The outcome of one run of the job.
 struct Outcome {
     /// The output, or the failure of the code.
     output: Result<String, Error>,
@@ -141,7 +144,7 @@ impl Search<'_> {
         let (mut runs, mut reference) = (1, None);
         for (probe, function) in probes {
             let [first, second] = variations(probe, function);
-            // Neighbouring probes mostly have the same first run.
+            // Consecutive probes usually have the same first run, so reuse its outcome.
             let kept = reference.take().filter(|(variation, _)| *variation == first).map(|(_, outcome)| outcome);
             runs += 1 + u64::from(kept.is_none());
             let two = [kept.map_or_else(|| self.run(first, &all), Ok)?, self.run(second, &all)?];
@@ -167,7 +170,8 @@ impl Search<'_> {
     ) -> Result<String, Error> {
         let (all, mut ways) = (Vec::from_iter(&self.sample.records), variations(probe, function));
         if function.is_some() {
-            // Code that reads a clock may have passed `AGAIN` because both runs saw the same time. Test it again.
+            // Code that reads the clock may have passed the `AGAIN` probe only because both runs saw the same time.
+            // Repeat that probe before blaming this function.
             let again = self.run(ways[0], &all)?;
             if again.differs_from(&two[0]) {
                 (probe, function, ways[1], two[1]) = (&AGAIN, None, ways[0], again);
@@ -180,7 +184,8 @@ impl Search<'_> {
             }
             let new = self.run(ways[0], records).and_then(|first| Ok([first, self.run(ways[1], records)?]));
             let Ok(new) = new.map_err(|e| error = Some(e)) else { return false };
-            // A run that fails only on the smaller input shows another problem.
+            // If a run succeeds on one input and fails on the other, the smaller input shows a different problem, so
+            // reject it.
             let is_alike = new.iter().zip(&two).all(|(new, old)| new.output.is_ok() == old.output.is_ok());
             let fails = is_alike && new[0].differs_from(&new[1]);
             if fails {
@@ -198,7 +203,8 @@ impl Search<'_> {
     /// Runs the job over some records, with new processes.
     fn run(&self, variation: Variation, records: &[&Record]) -> Result<Outcome, Error> {
         let tasks = self.sample.tasks(records, self.inputs);
-        // The engine starts a map task for each empty input, and the trial's runner gives it its records.
+        // Give the engine one empty placeholder file per map task. The trial's runner then feeds each task its records
+        // from the sample.
         let empty =
             Input { path: "/dev/null".into(), len: 0, compression: None, source: Source::Memory(Arc::default()) };
         let inputs = tasks.iter().map(|tasks| vec![empty.clone(); tasks.len().max(1)]).collect();
@@ -219,7 +225,7 @@ impl Search<'_> {
     }
 }
 
-/// The two runs of a probe for a function.
+/// The settings of a probe's two runs, applied to `function`.
 fn variations(probe: &Probe, function: Option<FunctionId>) -> [Variation; 2] {
     probe.runs.map(|(way, _)| if way == Variation::PLAIN { way } else { Variation { function, ..way } })
 }

@@ -5,9 +5,9 @@ use super::Allowed;
 use crate::trial::{Combining, Kind, Order, Tasks, Variation};
 
 pub(super) struct Probe {
-    /// The kind of function that it varies.
+    /// The kind of function that the probe tests.
     pub(super) kind: Kind,
-    /// The two runs, each with the text that follows "result" in the report.
+    /// The settings of the two runs, each with its label, which follows the word "result" in the report.
     pub(super) runs: [(Variation, &'static str); 2],
     /// The text that follows the function's name in the report.
     pub(super) mistake: &'static str,
@@ -19,7 +19,7 @@ impl Probe {
         self.runs[1].0.tasks == Tasks::Split
     }
 
-    /// The value of `--allow` that turns it off.
+    /// The value of `--allow` that disables this probe.
     pub(super) fn allowed_by(&self) -> Option<Allowed> {
         let reorders = self.runs[1].0.order != Order::Input;
         reorders.then_some(Allowed::Order).or(self.splits().then_some(Allowed::Splits))
@@ -82,7 +82,8 @@ const SPLITTING: Probe = Probe {
 
 const WITHOUT: (Variation, &str) = (UNCOMBINED, "without combining");
 
-/// The order matters: a faulty function would also fail the later probes of other functions, which would get the blame.
+/// All probes, in the order in which they run. The order matters: a faulty function also makes later probes fail, and
+/// those probes would blame the wrong function.
 pub(super) const PROBES: [Probe; 9] = [
     combining(WITHOUT, Combining::Once, "with all values of a key combined"),
     combining(WITHOUT, Combining::Apart, "with the first value of a key combined apart from the others"),

@@ -7,7 +7,7 @@ use super::probes::Probe;
 use crate::trial::sample::{Record, Sample, cuts};
 use gristmill_engine::job::results::only_in;
 
-/// Maximum lines of the input and of each result, and maximum characters of a line.
+/// Limits of the report: lines shown of the input and of each result, and characters shown per line.
 const MAX_LINES: usize = 10;
 const MAX_WIDTH: usize = 200;
 
@@ -47,7 +47,7 @@ fn section(title: &str, lines: Vec<String>) -> String {
     format!("{}:\n  {}\n", printable(title), shown.join("\n  "))
 }
 
-/// The start of a line, with control characters other than tabs escaped.
+/// Truncates a line to `MAX_WIDTH` characters, and escapes control characters other than tabs.
 fn printable(line: &str) -> String {
     let escaped = |c: char| if c.is_control() && c != '\t' { c.escape_default().to_string() } else { c.to_string() };
     let start: String = line.chars().take(MAX_WIDTH).map(escaped).collect();

@@ -1,7 +1,7 @@
-//! Unpacks archives among the files of a job: zip (jar, whl) and tar, plain or compressed. Nothing in them is executed,
-//! and nothing is written outside of the target folder. Devices are skipped, and so are links that lead out of it,
-//! except to the system's programs. Of file modes, only the executable bit is kept. Bytes, number of files and memory
-//! are limited.
+//! Unpacks the archives that are shipped with a job: zip (jar, whl) and tar, plain or compressed. Nothing in them is
+//! executed, and nothing is written outside of the target folder. Device files are skipped. So are links that point
+//! outside the target folder, unless they point to the system's programs. Only the executable bit of a file's mode is
+//! kept. The unpacked size, the number of files and the memory used are all limited.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use gristmill_engine::error::Error;
 
 use crate::sandbox::SYSTEM;
 
-/// Maximum bytes of headers and long names between two files of a tar. They are held in memory.
+/// Maximum bytes of metadata (headers and long names) before each file in a tar. The metadata is held in memory.
 const HEADERS: u64 = 1 << 20;
 /// Longest path on Linux, in bytes.
 const LONGEST_PATH: u64 = 4096;
@@ -62,10 +62,10 @@ impl<'r> Room<'r> {
         Ok(())
     }
 
-    /// Writes all of `from` into a file. The size that the entry states may be wrong, so it is not used.
+    /// Copies all of `from` into a file. Ignores the size in the entry's header, which may be wrong.
     fn file(&mut self, from: &mut dyn Read, path: &Path, mode: Option<u32>) -> io::Result<()> {
         path.parent().map_or(Ok(()), fs::create_dir_all)?;
-        // Replace an earlier file of this name: hard links may share its content, so do not write into it.
+        // Unlink any earlier file of this name instead of overwriting it, since hard links may share its content.
         let _ = fs::remove_file(path);
         let mut made = File::create(path)?;
         loop {
@@ -84,7 +84,7 @@ impl<'r> Room<'r> {
     }
 }
 
-/// Whether a file of this name can be unpacked.
+/// Whether the file name has the extension of a supported archive format.
 pub(crate) fn is_archive(name: &str) -> bool {
     is_zip(name) || is_tar(name)
 }
@@ -97,7 +97,7 @@ fn is_tar(name: &str) -> bool {
     [".tar", ".tgz", ".tar.gz", ".tar.zst", ".tar.bz2"].iter().any(|end| name.ends_with(end))
 }
 
-/// Unpacks an archive, which is called `name`, into a folder.
+/// Unpacks `archive` into the folder `to`. `name` determines the format, and appears in errors.
 ///
 /// # Errors
 /// Fails if it is not an archive, has entries outside of the folder, or exceeds a limit.
@@ -118,7 +118,8 @@ pub(crate) fn unpack_pieces(
         true => zip(file, to, room, &mut links),
         false => tar(name, further.iter().try_fold(Box::new(file) as Input, chain)?, to, room, &mut links),
     });
-    // Several wheels are unpacked into one folder, and a later one could write through the links of an earlier one.
+    // Skip the links of wheels. Several wheels are unpacked into one folder, so a later wheel could write through a
+    // link of an earlier wheel.
     let unpacked = unpacked.and_then(|()| if name.ends_with(".whl") { Ok(()) } else { links.create(to) });
     unpacked.map_err(|source| match source.raw_os_error() {
         // An OS error, such as a full disk, is not the archive's fault.
@@ -127,7 +128,7 @@ pub(crate) fn unpack_pieces(
     })
 }
 
-/// The path of an entry below the folder. A leading `/` is ignored.
+/// Converts an entry's name to a path relative to the target folder. A leading `/` is ignored.
 fn below(name: &Path) -> io::Result<PathBuf> {
     let mut path = PathBuf::new();
     for part in name.components() {
@@ -164,12 +165,12 @@ impl Links {
         Ok(())
     }
 
-    /// Creates the links, then removes those that dangle or lead neither into the folder nor to [`SYSTEM`], where the
-    /// interpreters of virtual environments are.
+    /// Creates the links, then removes any link that dangles or points outside both the target folder and [`SYSTEM`].
+    /// System folders are allowed because a virtual environment links to its interpreter there.
     fn create(self, to: &Path) -> io::Result<()> {
         let root = to.canonicalize()?;
         for (path, target) in &self.all {
-            // A later entry replaces an earlier one of the same name, but not a folder with files.
+            // A later entry replaces an earlier entry of the same name, unless that entry is a folder.
             let _ = fs::remove_file(path);
             symlink(target, path).or_else(|e| if path.is_dir() { Ok(()) } else { Err(e) })?;
         }
@@ -234,7 +235,7 @@ fn tar(name: &str, file: Input, to: &Path, room: &mut Room<'_>, links: &mut Link
         room.one_more()?;
         let kind = entry.header().entry_type();
         let path = to.join(below(&entry.path()?)?);
-        // The content of an entry is limited by `room` instead.
+        // Lift the limit on headers while reading the entry's content, which `room` limits instead.
         left.set(u64::MAX);
         // Other kinds of entries, such as devices, pipes and sparse files, are skipped.
         if kind.is_dir() {
@@ -246,15 +247,15 @@ fn tar(name: &str, file: Input, to: &Path, room: &mut Room<'_>, links: &mut Link
         } else if let (true, Some(target)) = (kind.is_symlink(), entry.link_name()?) {
             links.add(path, target.into_owned())?;
         } else if let (true, Some(first)) = (kind.is_hard_link(), entry.link_name()?) {
-            // Another name of an earlier file or link. If GNU tar is given a file twice, it stores the second one as a
-            // hard link to itself.
+            // A hard link refers to an earlier file or link. It may also refer to itself: if GNU tar is given a file
+            // twice, it stores the second copy that way.
             let first = to.join(below(&first)?);
             path.parent().map_or(Ok(()), fs::create_dir_all)?;
             if first != path && fs::hard_link(&first, &path).is_err() {
                 links.add(path, std::path::absolute(first)?)?;
             }
         }
-        // The content of a skipped entry still counts towards the limit of bytes.
+        // The content of a skipped entry still counts towards the size limit.
         let rest = io::copy(&mut Read::take(&mut entry, room.bytes.saturating_add(1)), &mut io::sink())?;
         room.take(rest)?;
         left.set(HEADERS);
@@ -269,7 +270,7 @@ mod tests {
 
     use super::*;
 
-    /// A tar of entries (type, name, mode and content), which need not be valid.
+    /// Builds a tar from (type, name, mode, content) tuples, without validating them.
     fn tar_of(entries: &[(tar::EntryType, &str, u32, &[u8])]) -> Vec<u8> {
         let mut builder = tar::Builder::new(Vec::new());
         for (kind, name, mode, content) in entries {
@@ -304,7 +305,7 @@ mod tests {
         fs::set_permissions(&outside, fs::Permissions::from_mode(0o600)).unwrap();
         let absolute = outside.to_str().unwrap();
         let archive = tar_of(&[
-            // No file could be created in a folder with this mode.
+            // If this mode were applied, no file could be created in the folder.
             (FOLDER, "lib", 0o555, b""),
             (FILE, "lib/run", 0o755, b"theirs"),
             (FILE, absolute, 0o4755, b"theirs"),
@@ -350,7 +351,7 @@ mod tests {
         let archive = tar_of(&[(tar::EntryType::GNULongName, "long", 0o644, &long), (FILE, "a", 0o644, b"")]);
         let error = unpacked("a.tar", &archive, &dir.path().join("to"), (1 << 30, 10)).unwrap_err();
         assert!(error.contains("a file header exceeds 1 MiB"), "{error}");
-        // A skipped entry may be as long as the limit of bytes allows.
+        // The limit on headers does not apply to the content of a skipped entry; only the size limit does.
         let archive = tar_of(&[(tar::EntryType::Char, "device", 0o644, &long), (FILE, "a", 0o644, b"")]);
         unpacked("a.tar", &archive, &dir.path().join("to"), (1 << 30, 10)).unwrap();
     }
@@ -365,7 +366,7 @@ mod tests {
         assert!(error.to_string().contains("the job was stopped"), "{error}");
     }
 
-    /// A tar of links (type, name, target) after a program `bin/run` and before a file `etc/last`.
+    /// Builds a tar with the program `bin/run`, then `links` (type, name, target), then the file `etc/last`.
     fn tar_of_links(links: &[(tar::EntryType, &str, &str)]) -> Vec<u8> {
         let mut builder = tar::Builder::new(Vec::new());
         let file = |builder: &mut tar::Builder<Vec<u8>>, name: &str| {
@@ -472,7 +473,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (to, outside) = (dir.path().join("to"), dir.path().join("outside"));
         fs::create_dir(&outside).unwrap();
-        // `etc/last` comes after the link.
+        // The archive has `etc/last` after the link `etc`, so a naive unpacker would write it through the link.
         let archive = tar_of_links(&[(tar::EntryType::Symlink, "etc", outside.to_str().unwrap())]);
         unpacked("a.tar", &archive, &to, (100, 20)).unwrap();
         assert!(to.join("etc/last").is_file());

@@ -1,6 +1,7 @@
-//! Finds the cause of a failure in the last lines that the code wrote: a denial by the sandbox, a missing file, or the
-//! Python line of a crash. The kernel does not report denials, so their messages are the only evidence. The lines are
-//! untrusted, and only choose advice. Also names the limit for which a process was killed.
+//! Diagnoses a failure from the last lines that user code wrote: an access that the sandbox denied, a missing file, or
+//! the line of Python that crashed. The kernel does not notify the supervisor of denied accesses, so the code's own
+//! error messages are the only evidence. These lines are untrusted, so they are used only to choose the advice. This
+//! module also describes which limit a killed process exceeded.
 
 use std::path::{Path, PathBuf};
 
@@ -10,10 +11,10 @@ use rustix::process::Signal;
 use super::Command;
 use super::plan::Bound;
 
-/// How programs report a denied file (EACCES), and a denied system call (EPERM).
+/// Error messages for a denied file access (EACCES) and for a denied system call (EPERM).
 const DENIED: &str = "Permission denied";
 const NOT_PERMITTED: &str = "Operation not permitted";
-/// How programs report that they cannot reach a name server or a host.
+/// Error messages for an unreachable name server or host.
 const UNREACHABLE: [&str; 7] = [
     "failure in name resolution",
     "Name or service not known",
@@ -23,20 +24,20 @@ const UNREACHABLE: [&str; 7] = [
     "UnknownHostException",
     "EAI_AGAIN",
 ];
-/// Words that show that a denied system call was for the network.
+/// Words indicating that a denied system call was a network call.
 const SOCKETS: [&str; 4] = ["socket", "Socket", "urlopen", "/dev/tcp"];
-/// Words that show that the call was for a local socket, which `--network` does not allow.
+/// Words indicating that the denied call was for a Unix socket, which `--network` would not allow either.
 const LOCAL_SOCKETS: [&str; 3] = ["AF_UNIX", "socketpair", "multiprocessing/connection.py"];
 /// SQLite's message for a file that is denied or missing.
 const NO_DATABASE: &str = "unable to open database file";
-/// How programs report that they cannot start a process or a thread.
+/// Error messages for a failure to start a process or a thread.
 const TOO_MANY: [&str; 3] = ["can't start new thread", "pthread_create failed", "Cannot fork"];
-/// How programs report that a file has reached its limit (EFBIG).
+/// Error message for a file that has reached its size limit (EFBIG).
 const TOO_LARGE: &str = "File too large";
-/// Parts of the paths of Python files that are not the job's.
+/// Path fragments that identify library files, as opposed to the job's own Python files.
 const LIBRARIES: [&str; 5] = ["/lib/python", "/lib64/python", "/.harness/", "/.wheels/", "<frozen "];
 
-/// Advice for the last denial in these lines, to be appended to an error.
+/// Advice for the last denied operation that these lines mention, to be appended to an error.
 pub(super) fn denial(command: &Command, lines: &[String]) -> Option<String> {
     let sandbox = command.sandbox.as_ref()?;
     let has = |line: &str, words: &[&str]| words.iter().any(|word| line.contains(word));
@@ -71,7 +72,7 @@ fn flag(command: &Command, what: &str) -> String {
     }
 }
 
-/// Describes the end of a process by a signal.
+/// Describes why a process died from a signal.
 pub(super) fn of_signal(command: &Command, signal: i32) -> String {
     let name = match signal {
         _ if signal == Signal::XCPU.as_raw() => {
@@ -131,14 +132,14 @@ pub(super) fn general(command: &Command) -> &'static str {
     }
 }
 
-/// The path in a message: the last text in quotes, or else the text before the cause.
+/// Extracts the path from an error message: the last quoted text, or else the text before "Permission denied".
 fn path_in(line: &str) -> Option<&str> {
     let within = |(open, close): (char, char)| Some(line.rsplit_once(close)?.0.rsplit_once(open)?.1);
     let quoted = [('\'', '\''), ('‘', '’'), ('"', '"')].into_iter().find_map(within);
     let before = || {
         let text = line.split_once(DENIED)?.0;
         let text = text.strip_suffix(": ").or(text.strip_suffix(" ("))?;
-        // A single word is the name of the program.
+        // If only one word precedes the error, it is the program's name and not a path.
         Some(text.rsplit_once(" /").map_or(text.rsplit_once(' ')?.1, |(start, _)| &text[start.len() + 1..]))
     };
     quoted.or_else(before).filter(|path| !path.is_empty() && !path.contains(DENIED))
@@ -148,7 +149,7 @@ fn path_in(line: &str) -> Option<&str> {
 fn of_path(command: &Command, named: &Path) -> String {
     let Some(sandbox) = &command.sandbox else { return String::new() };
     let whole = command.folder.join(named);
-    // Do not resolve links on a worker: the user may see only what the code itself printed.
+    // Do not resolve symlinks on a worker: the advice must not reveal paths that the code did not print itself.
     let path = if command.is_foreign { whole } else { resolved(&whole) };
     let is_below = |folders: &[PathBuf]| folders.iter().any(|folder| path.starts_with(resolved(folder)));
     let (shown, folder) = (path.display(), path.parent().unwrap_or(&path).display());
@@ -167,7 +168,7 @@ fn of_path(command: &Command, named: &Path) -> String {
             "; the sandbox denies {shown}: ship it with --file, or start workers with --sandbox-read {shown}; code can \
              write only in its own folder"
         ),
-        // Reading a missing file gives another error, so the code tried to create it.
+        // Reading a missing file would fail with ENOENT instead, so the code must have tried to create the file.
         false if !path.exists() => format!("; the sandbox denies creating {shown}: add --sandbox-write {folder}"),
         false if sandbox.can_read(&path) => {
             format!("; the sandbox denies writing {shown}: add --sandbox-write {shown}")
@@ -176,7 +177,7 @@ fn of_path(command: &Command, named: &Path) -> String {
     }
 }
 
-/// The path without links. Its last component need not exist.
+/// Resolves the symlinks in `path`. Its last component need not exist.
 fn resolved(path: &Path) -> PathBuf {
     let of_parent = || Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
     path.canonicalize().ok().or_else(of_parent).unwrap_or_else(|| path.into())

@@ -1,8 +1,9 @@
 //! Starts the process of user code: it inherits no open files and no signal settings from this program, and gets its own
 //! limits.
 //!
-//! The process shares the supervisor's memory until exec, as with posix_spawn(3), which cannot set limits. Until then only
-//! system calls are allowed and no allocation, since another thread may hold any lock.
+//! As with posix_spawn(3), the child shares the supervisor's memory until exec. We cannot use posix_spawn itself,
+//! because it cannot set limits. Before exec the child may only make system calls. It must not allocate, since another
+//! thread may hold any lock.
 
 #![allow(unsafe_code)]
 
@@ -15,7 +16,7 @@ use std::path::Path;
 use rustix::io::Errno;
 use rustix::process::{Pid, Resource, Rlimit, Signal, WaitOptions};
 
-/// Bytes of stack for a process before exec. It also gets room for a copy of its list of arguments.
+/// Size in bytes of the child's stack before exec. Space for a copy of the argument list is added to this.
 const STACK: usize = 64 << 10;
 
 /// A limit on a resource.
@@ -67,7 +68,7 @@ struct Start<'s> {
 }
 
 impl Program {
-    /// `None` if there are no words, or one contains NUL.
+    /// Returns `None` if `words` is empty, or if a word or the folder contains NUL.
     pub(crate) fn new(words: &[String], folder: &Path, limits: Vec<Bound>) -> Option<Self> {
         let words: Vec<CString> = words.iter().map(|word| CString::new(word.as_str()).ok()).collect::<Option<_>>()?;
         let folder = CString::new(folder.as_os_str().as_bytes()).ok()?;
@@ -75,8 +76,8 @@ impl Program {
         (!words.is_empty()).then_some(Self { words, folder, limits, stack })
     }
 
-    /// Starts a process in a group of its own, which is killed when the calling thread ends. The program is looked for
-    /// in the caller's `PATH`. `environment` has a NUL after each `NAME=VALUE`.
+    /// Starts a process in a new process group. The process is killed when the calling thread ends. The program is
+    /// looked up in the caller's `PATH`. `environment` has a NUL after each `NAME=VALUE`.
     pub(crate) fn start(&mut self, environment: &[u8], streams: &[OwnedFd; 3]) -> Result<Pid, Errno> {
         let variables = environment.split_inclusive(|byte| *byte == 0).flat_map(CStr::from_bytes_with_nul);
         let mut start = Start {
@@ -99,13 +100,14 @@ impl Program {
     }
 }
 
-/// Runs in the new process. Its result is the exit code if the program cannot be executed.
+/// Entry point of the child. Returns, with the child's exit code, only if the program cannot be executed.
 extern "C" fn execute(start: *mut c_void) -> c_int {
-    // SAFETY: `Program::start` passes its `Start`, and does not use it meanwhile.
+    // SAFETY: the pointer is the `Start` of `Program::start`, which does not use it until the child has called exec or
+    // exited.
     let start = unsafe { &mut *start.cast::<Start<'_>>() };
     start.failed = Some(prepare(start).err().unwrap_or_else(|| {
-        // SAFETY: both lists hold C strings and end with a null pointer, and the first has a program. The process has
-        // its own copy of the signal handlers. Neither call allocates.
+        // SAFETY: both lists hold C strings and end with a null pointer, and `arguments` has at least the program's
+        // name. The child has its own copy of the signal handlers. Neither call allocates.
         unsafe {
             libc::signal(libc::SIGPIPE, libc::SIG_DFL);
             libc::execvpe(start.arguments[0], start.arguments.as_ptr(), start.environment.as_ptr());

@@ -1,4 +1,5 @@
-//! Reads the processor time of another process, to the nanosecond. `/proc` has it only in ticks, and costs far more.
+//! Reads the CPU time of another process, with nanosecond resolution. `/proc` reports it only in clock ticks, and is
+//! far slower to read.
 
 // rustix cannot read the clocks of other processes.
 #![allow(unsafe_code)]

@@ -1,12 +1,13 @@
-//! Measures the folders of attempts, for the limits that supervisors enforce.
+//! Measures the disk usage of attempts' folders, so that supervisors can enforce scratch limits.
 
 use std::path::{Path, PathBuf};
 
 use super::folder::ATTEMPT;
 
-/// Maximum number of files in a task's folder. With more, the task exceeds its limit of bytes, whatever their size.
+/// Maximum number of files in a task's folder. A folder with more files is treated as over its size limit.
 const MAX_FILES: usize = 1_000_000;
-/// A folder below `1 / MIN_SHARE` of the shared limit is never blamed, which saves measuring the other folders.
+/// A folder smaller than `1 / MIN_SHARE` of the shared limit is never blamed for exceeding that limit. Small tasks
+/// therefore need not measure the folders of all other tasks.
 const MIN_SHARE: u64 = 256;
 
 /// Whether `folder`, whose size is `bytes`, is to blame for full scratch space: all attempts' folders together exceed

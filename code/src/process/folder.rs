@@ -1,6 +1,6 @@
 //! The files of a job's scripts: a folder for the job with copies of the shipped files, a folder for each attempt with
 //! links to them, and the saved files of failed attempts. An attempt can read the shipped files and write to its own
-//! folder, but cannot access the others.
+//! folder, but cannot access the folders of other attempts.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -23,7 +23,7 @@ pub(crate) const TMP: &str = ".tmp";
 /// Name of the folder in an attempt's folder for files that become part of the job's output.
 pub(crate) const OUTPUT: &str = ".output";
 
-/// Names that user files may not have in the folder of an attempt or of shipped files, as this program uses them.
+/// Names that this program uses in the folders of attempts and of shipped files. User files may not have them.
 const RESERVED: [&str; 4] = [TMP, OUTPUT, ".harness", ".wheels"];
 
 /// Prefix of the name of each attempt's folder.
@@ -32,20 +32,20 @@ pub(super) const ATTEMPT: &str = "attempt-";
 /// Name of the folder for shipped files in the job's folder.
 const SHIPPED: &str = "files";
 
-/// Maximum bytes saved of a failed attempt's input.
+/// Maximum size in bytes of the input that is saved for a failed attempt.
 const MAX_KEPT: u64 = 1 << 30;
 
 /// A file shipped with a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Shipped {
-    /// Its name for scripts, without a folder.
+    /// The file name that scripts see. It has no folder part.
     pub(crate) name: String,
-    /// Its path in the job's flags.
+    /// The path as given in the job's flags.
     pub(crate) path: PathBuf,
-    /// Path of its copy on this machine; for a folder, the copies of all files in it, by their relative names. Empty if
-    /// the file itself is on this machine.
+    /// The local copies of a file that was submitted from another machine, as (relative name, path of the copy). A
+    /// folder has one entry per file in it. Empty if the original is on this machine.
     copies: Vec<(String, PathBuf)>,
-    /// Whether it is an archive to be unpacked into a folder of its name.
+    /// Whether the file is an archive, to be unpacked into a folder called `name`.
     pub(crate) unpack: bool,
     /// Whether to link the file instead of copying it.
     link: bool,
@@ -81,7 +81,8 @@ impl Shipped {
         }
     }
 
-    /// Puts an executable copy into `files`. Unpacks an archive, and only links a folder of this machine.
+    /// Puts an executable copy of the file into `files`. An archive is unpacked instead, and a local folder is
+    /// symlinked.
     fn ship(&self, files: &Path, room: &mut Room<'_>) -> Result<(), Error> {
         let to = files.join(&self.name);
         let failed = |source| Error::Write { action: "ship", path: self.path.clone(), source };
@@ -106,7 +107,8 @@ impl Shipped {
     }
 }
 
-/// Paths of the copies of a file, or of all files in a folder, by their names below it.
+/// Looks up the local copies of the shipped file or folder `path`. Returns (name relative to `path`, path of the copy)
+/// for each file.
 ///
 /// # Errors
 /// Fails if the file was not shipped with the job, or a name leads out of the folder.
@@ -167,7 +169,7 @@ pub(crate) fn shipped(plain: &[PathBuf], named: &[String], archives: &[String]) 
     Ok(all)
 }
 
-/// Checks that the files exist, and finds their copies.
+/// Checks that local files exist, and looks up the local copies of files that were submitted from another machine.
 ///
 /// # Errors
 /// Fails if a file is missing.
@@ -185,7 +187,7 @@ pub(crate) fn find(shipped: &mut [Shipped], files: registry::Files<'_>) -> Resul
     Ok(())
 }
 
-/// A folder in which user code works. Dropping it removes the folder with everything in it.
+/// A working directory of user code. Dropping it removes the folder with everything in it.
 pub(crate) struct Folder(tempfile::TempDir);
 
 impl Folder {
@@ -205,7 +207,7 @@ impl Drop for Folder {
 pub(crate) struct Files {
     folder: TempFolder,
     names: Vec<String>,
-    /// The folder that keeps the files of failed attempts.
+    /// The folder in which the files of failed attempts are saved.
     keep: PathBuf,
 }
 
@@ -237,7 +239,7 @@ impl Files {
         Ok(Self { folder, names, keep: parent.into() })
     }
 
-    /// The folder that is removed on drop.
+    /// The job's top folder, which is removed on drop.
     pub(crate) fn path(&self) -> &Path {
         self.folder.path()
     }
@@ -247,14 +249,14 @@ impl Files {
         self.folder.path().join(SHIPPED)
     }
 
-    /// The paths that attempts may read: the copies, and shipped folders, which are not copied.
+    /// The paths that attempts may read: the folder of shipped files, and the targets of the symlinks in it.
     pub(crate) fn readable(&self) -> Vec<PathBuf> {
         let shipped = self.shipped();
         let folders = self.names.iter().filter_map(|name| fs::read_link(shipped.join(name)).ok()).collect::<Vec<_>>();
         [vec![shipped], folders].concat()
     }
 
-    /// Copies further files into a new folder among the shipped ones, where processes that already run can read them.
+    /// Copies more files into a new subfolder of the shipped files, so that running processes can read them too.
     pub(crate) fn add(&self, shipped: &[Shipped], stop: &AtomicBool) -> Result<Folder, Error> {
         let made = tempfile::Builder::new().prefix(".job-").tempdir_in(self.shipped());
         let folder = Folder(made.map_err(|source| Error::Write {
@@ -283,7 +285,8 @@ impl Files {
         made().map_err(|source| Error::Write { action: "create a folder in", path: self.folder.path().into(), source })
     }
 
-    /// Whether the folder of an attempt holds exactly what [`Files::attempt`] put there, and its owner can still use it.
+    /// Whether an attempt's folder still holds exactly the entries that [`Files::attempt`] created, and its owner still
+    /// has full permissions on it.
     pub(crate) fn is_unchanged(&self, folder: &Folder) -> bool {
         let has = |path: &Path, entries: usize| {
             fs::symlink_metadata(path).is_ok_and(|at| at.is_dir() && at.permissions().mode() & 0o700 == 0o700)
@@ -357,7 +360,8 @@ fn copy_all(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The script that repeats an attempt, with copies of the `shipped` files in `files`.
+/// Returns a shell script that reruns an attempt. Paths in the attempt's folder or in `shipped` are rewritten to point
+/// to the saved copies in `files`.
 fn run_again(command: &Command, shipped: &Path, files: &Path) -> String {
     let quoted = |text: &str| shlex::try_quote(text).map_or_else(|_| "''".into(), |quoted| quoted.into_owned());
     let [folder, shipped, files] = [&command.folder, shipped, files].map(|path| path.to_string_lossy());

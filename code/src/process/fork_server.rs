@@ -1,8 +1,9 @@
 //! The supervisor's side of a fork server: a program that loads its libraries once, and forks for each request. Each task
 //! still gets a process of its own. `streaming/mrjob.py` has the other side.
 //!
-//! The server's standard input is a socket. It gets the supervisor's requests (`link`), and answers each with 32 bits when the
-//! forked process has ended: its exit code, or the negated number of its signal. It runs in the sandbox, and is not trusted.
+//! The server's standard input is a socket, on which it receives requests in the format of `link`. When a forked
+//! process ends, the server replies with a 32-bit integer: the exit code, or the negated signal number. The server runs
+//! in the sandbox, and is not trusted.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -26,7 +27,7 @@ impl ForkServer {
         Self { pid, socket }
     }
 
-    /// Asks for a process with this environment and these standard streams.
+    /// Asks the server to fork a process with this environment and these standard streams.
     pub(super) fn fork(&self, environment: &[u8], streams: &[OwnedFd; 3]) -> io::Result<()> {
         self.socket.set_write_timeout(Some(link::END))?;
         link::send(&self.socket, environment, &streams.each_ref().map(AsFd::as_fd))

@@ -1,4 +1,4 @@
-//! The socket between this program and a supervisor, which user code does not inherit.
+//! The socket between this program and a supervisor. User code does not inherit it.
 //!
 //! Requests go to the supervisor, each prefixed with its length: first the plan, then an environment with three pipes
 //! for each process to start. Reports come back as lines of JSON. Closing the socket ends the supervisor and all its
@@ -22,7 +22,7 @@ use rustix::net::{
 use super::plan::{Plan, SupervisorReport};
 use super::{Command, supervisor};
 
-/// Maximum bytes of a request. No system starts a process with that many arguments and variables.
+/// Maximum size of a request in bytes. It exceeds every system's limit on a process's arguments and environment.
 const LONGEST: usize = 64 << 20;
 /// Timeout for a supervisor to end all processes.
 pub(super) const END: Duration = Duration::from_secs(10);
@@ -31,7 +31,7 @@ pub(super) const END: Duration = Duration::from_secs(10);
 pub(super) struct Supervisor {
     child: Child,
     socket: UnixStream,
-    /// Bytes of reports that were received but not returned yet.
+    /// Received bytes that have not been parsed into reports yet.
     inbox: Vec<u8>,
     /// Whether the supervisor has exited.
     pub(super) gone: bool,
@@ -41,7 +41,7 @@ impl Supervisor {
     /// Starts a supervisor for the processes of a command.
     pub(super) fn start(command: &Command) -> io::Result<Self> {
         let (socket, theirs) = UnixStream::pair()?;
-        // The supervisor looks for the code's program in its own `PATH`.
+        // Pass on the command's `PATH`, because the supervisor looks up the program in its own `PATH`.
         let path = command.environment.iter().filter(|(name, _)| name == "PATH").cloned();
         let child = std::process::Command::new("/proc/self/exe")
             .arg0("gristmill")

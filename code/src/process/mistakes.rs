@@ -1,20 +1,20 @@
-//! Common mistakes in a command or in the first line of its script. The system reports them only as a missing file or
-//! a syntax error, so the error of a failed attempt names the mistake.
+//! Detects common mistakes in a command or in the first line of its script. They show up only as a missing file or a
+//! syntax error, so we add an explanation to the error of the failed attempt.
 
 use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
 
-/// Bytes of a script that are examined. Linux reads no more of a `#!` line.
+/// Number of bytes to read from the start of a script. Linux truncates a `#!` line at this length too.
 const HEAD: u64 = 256;
 /// Words that only a shell understands.
 const OPERATORS: [&str; 6] = ["|", "&&", "||", "<", ">", ">>"];
 /// Extensions of scripts that `sh` cannot run. Any script without a `#!` line is passed to `sh`.
 const NOT_SH: [&str; 6] = ["py", "pl", "rb", "R", "js", "php"];
 
-/// The advice for a mistake in a command that starts in `folder`, to be appended to its error.
+/// Returns advice to append to the error if the command has a common mistake. `folder` is its working directory.
 pub(super) fn advice(words: &[String], folder: &Path) -> Option<&'static str> {
-    // After a flag, as in `cut -d |`, an operator is probably its value.
+    // Ignore an operator that follows a separator flag, as in `cut -d |`: it is probably the flag's value.
     if words.windows(3).any(|three| OPERATORS.contains(&three[1].as_str()) && !takes_value(&three[0])) {
         return Some("; commands run without a shell, so write a pipeline as sh -c 'A | B'");
     }

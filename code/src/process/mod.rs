@@ -1,4 +1,5 @@
-//! Runs user code as processes, exchanges input and output with them, and saves the files that repeat a failed attempt.
+//! Runs user code as processes, exchanges input and output with them, and saves the files needed to reproduce a failed
+//! attempt.
 //!
 //! `Command` holds the program, its folder and limits. `session` sends input and reads output over pipes, on the
 //! calling thread. `side_files` reads the files that a task leaves for the output. `stderr` collects counters, status
@@ -6,7 +7,7 @@
 //! command lines as Hadoop does. `mistakes` and `causes` explain why a command fails, and `python_path`
 //! adapts Python to the sandbox.
 //!
-//! Each process runs below a `supervisor`, which starts it in its sandbox and ends all processes that it started.
+//! Each process is the child of a `supervisor`, which starts it in its sandbox and later kills all its descendants.
 //! `link` is the socket over which session and supervisor exchange a `plan` and reports. `tree` lists and measures
 //! processes, `disk` measures their folders, `clock` reads their CPU time, and `child` starts a process. For mrjob, a
 //! `fork_server` forks the processes. `script` reuses a supervisor across attempts. Callers such as `streaming` define
@@ -56,7 +57,7 @@ pub(crate) struct Command {
     pub(crate) folder: PathBuf,
     /// The sandbox; `None` runs the process without one.
     pub(crate) sandbox: Option<Sandbox>,
-    /// Whether the job was submitted from another machine. Advice then names the worker's flags.
+    /// Whether the job was submitted from another machine. If so, advice in errors refers to the worker's flags.
     pub(crate) is_foreign: bool,
     /// The folder with the copies of the job's files.
     pub(crate) shipped: PathBuf,
@@ -73,7 +74,7 @@ pub(crate) struct Command {
 }
 
 impl Command {
-    /// Advice for the failure that these last lines of the process report; empty if there is none.
+    /// Advice for a failure, derived from the process's last lines on standard error. Empty if there is no advice.
     pub(crate) fn advice(&self, lines: &[String]) -> String {
         causes::denial(self, lines).or_else(|| causes::missing(lines)).unwrap_or_default()
     }
@@ -88,8 +89,8 @@ pub(crate) struct Place {
 }
 
 impl Place {
-    /// Copies the shipped files into a new folder below `parent`, and notes any missing features of the sandbox. Also
-    /// returns the remaining limits for unpacking archives there.
+    /// Copies the shipped files into a new folder below `parent`, and warns the user if the sandbox lacks features on
+    /// this machine. Also returns the remaining budget for unpacking more archives into that folder.
     pub(crate) fn new<'c>(
         sandbox: &SandboxFlags,
         shipped: &[Shipped],
@@ -102,7 +103,7 @@ impl Place {
         Self::with_files(sandbox, sandbox.limits(context.exec.threads()), shipped, parent, context.stop)
     }
 
-    /// Like [`Place::new`], for a sandbox that has been checked.
+    /// Like [`Place::new`], but the caller has already checked the sandbox.
     pub(crate) fn with_files<'c>(
         sandbox: &SandboxFlags,
         limits: Limits,
@@ -116,7 +117,7 @@ impl Place {
         Ok((Self { files, limits, python_path }, room))
     }
 
-    /// A command that works in `folder`, without a time limit.
+    /// Builds a command that runs in `folder`, without a time limit.
     pub(crate) fn command(
         &self,
         sandbox: &SandboxFlags,
@@ -139,7 +140,7 @@ impl Place {
         }
     }
 
-    /// Adds the job's own entries to `PYTHONPATH`.
+    /// Prepends the job's own entries to `PYTHONPATH`.
     pub(crate) fn completed(&self, mut environment: Vec<(OsString, OsString)>) -> Vec<(OsString, OsString)> {
         let at = environment.iter().position(|(name, _)| name == python_path::NAME);
         let others = at.map(|at| PathBuf::from(environment.remove(at).1)).filter(|all| !all.as_os_str().is_empty());

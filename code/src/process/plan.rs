@@ -1,4 +1,4 @@
-//! The plan of a supervisor and its reports. `link` carries them between `session` and `supervisor`.
+//! The messages that `link` carries: the plan that `session` sends to a `supervisor`, and the reports that come back.
 
 use std::path::PathBuf;
 
@@ -34,14 +34,14 @@ pub(crate) enum End {
     Over(Bound, u64),
 }
 
-/// Limits that supervisors watch.
+/// The limits that a supervisor enforces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Bound {
     /// Bytes of memory.
     Memory,
-    /// Bytes in its folder.
+    /// Size of the task's folder, in bytes.
     Scratch,
-    /// Bytes in its folder, when all tasks' folders together exceed the worker's limit and this folder is the largest.
+    /// The worker's limit on the total size of all tasks' folders. Only the task with the largest folder fails.
     SharedScratch,
     /// Processes and threads.
     Processes,
@@ -54,6 +54,6 @@ pub(crate) enum SupervisorReport {
     Ended(End),
     /// The code was not started, since its sandbox could not be created.
     NoSandbox(String),
-    /// No process of the code is left. The supervisor waits for the next request.
+    /// All of the code's processes have ended. The supervisor waits for the next request.
     Idle,
 }

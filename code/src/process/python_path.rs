@@ -8,14 +8,15 @@ use std::path::{Path, PathBuf};
 use gristmill_engine::error::Error;
 
 pub(crate) const NAME: &str = "PYTHONPATH";
-/// Name of the shipped archive with the modules of the user's `PYTHONPATH`. Its entries are `0`, `1` and so on.
+/// Name of the shipped archive with the modules of the user's `PYTHONPATH`. Each path is stored under its index: `0`,
+/// `1` and so on.
 pub const MODULES: &str = ".python-path.tar.zst";
 /// File name and source of the module that adapts an interpreter to the sandbox.
 pub(crate) const SITE: (&str, &str) = ("gristmill_site.py", include_str!("gristmill_site.py"));
-/// The folder for our files, within the job's files.
+/// Where `sitecustomize.py` and its module are installed, relative to the job's shipped files.
 const OURS: &str = ".harness/site";
 
-/// The entries of this process's `PYTHONPATH`. They are absolute, since user code works in other folders.
+/// The entries of this process's `PYTHONPATH`, made absolute because user code has another working directory.
 pub(crate) fn inherited() -> Vec<PathBuf> {
     let Some(value) = std::env::var_os(NAME).filter(|value| !value.is_empty()) else { return Vec::new() };
     // An empty entry means the current folder.
@@ -27,7 +28,7 @@ pub(crate) fn joined(entries: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Os
     entries.into_iter().map(|entry| entry.as_ref().to_owned()).collect::<Vec<_>>().join(OsStr::new(":"))
 }
 
-/// Writes our files among the job's `files`. Returns the entries that come before the user's.
+/// Writes our modules into the folder `files`. Returns the `PYTHONPATH` entries to put before the user's entries.
 pub(super) fn install(files: &Path) -> Result<Vec<PathBuf>, Error> {
     write(&files.join(OURS), &[SITE, ("sitecustomize.py", include_str!("sitecustomize.py"))])?;
     let modules = (0_u32..).map(|n| files.join(MODULES).join(n.to_string())).take_while(|entry| entry.exists());

@@ -1,4 +1,4 @@
-//! A script as the session of an attempt, and the reuse of its supervisor.
+//! Runs a script as the `Session` of an attempt, and reuses its supervisor for later attempts.
 //!
 //! Setting up a supervisor with its sandbox and folder costs several times as much as starting a small process. So the
 //! job's next attempt with the same command reuses them, if the script left no process or file behind. The attempt
@@ -15,7 +15,7 @@ use super::folder::{Files, Folder, OUTPUT};
 use super::session::Process;
 use super::{Command, side_files};
 
-/// Maximum number of a job's supervisors that wait for another attempt.
+/// Maximum number of idle supervisors that a job keeps for reuse.
 const MAX_IDLE: usize = 64;
 
 /// A process with its folder. Dropping it ends the process, and then removes the folder.
@@ -25,13 +25,13 @@ pub(crate) struct Script {
 }
 
 impl Script {
-    /// Starts a command, which works in `folder`, below a new supervisor.
+    /// Starts a command under a new supervisor. `folder` is the command's working directory.
     pub(crate) fn begin(command: &Command, folder: Folder) -> Result<Self, AttemptError> {
         Ok(Self { process: Process::begin(command)?, folder })
     }
 }
 
-/// The scripts of a job that have ended, and whose supervisors wait for another attempt. The oldest comes first.
+/// A job's finished scripts, oldest first. Their supervisors are still running, and can be reused by another attempt.
 #[derive(Default)]
 pub(crate) struct Idle(Mutex<Vec<Script>>);
 

@@ -1,5 +1,5 @@
-//! A process that runs an attempt: sends its input, and reads its output and standard error, all on the calling thread
-//! by poll(2). A supervisor starts and ends the process, and reports how it ended.
+//! Drives the process that runs an attempt: writes its input, and reads its output and standard error. All I/O happens
+//! on the calling thread, with poll(2). A supervisor starts and kills the process, and reports how it ended.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -22,14 +22,15 @@ use super::{Command, causes, mistakes};
 const LOOK: Duration = Duration::from_millis(100);
 /// Size of the pipes in bytes, if the system allows it.
 const PIPE: usize = 1 << 20;
-/// Bytes that are read at a time.
+/// Size of the read buffer in bytes.
 const READ: usize = 256 << 10;
-/// Timeout for standard error that other processes keep open, without writing to it, after the code has ended.
+/// How long to wait for more standard error after the code has exited. Processes that it left behind may hold the pipe
+/// open without ever writing to it.
 const LINGER: Duration = Duration::from_secs(5);
 /// Maximum blocks read from standard error after a failure.
 const READS: usize = 16;
 
-/// A running process. Dropping it ends the process and all that it started.
+/// A running process. Dropping it kills the process and all its descendants.
 pub(crate) struct Process {
     supervisor: Supervisor,
     /// Whether the supervisor has reported that no process is left.
@@ -42,11 +43,12 @@ pub(crate) struct Process {
     error: Option<OwnedFd>,
     unread: u64,
     stderr: StderrLog,
-    /// Lines of standard error to show to the user, not fetched yet.
+    /// Lines of standard error to show to the user. `take_lines` drains them.
     shown: Vec<String>,
-    /// Time of the last input or output, plus the time spent between calls, so that only idle time within calls counts.
+    /// Start of the idle timeout: the time of the last input or output. It is moved forward by the time spent outside
+    /// of `exchange` and `finish`, so that the process is not blamed for the caller's delays.
     active: Instant,
-    /// When the last call ended.
+    /// When `exchange` or `finish` last returned.
     left: Option<Instant>,
     /// How the process ended; `None` while it runs.
     end: Option<End>,
@@ -82,7 +84,7 @@ impl Process {
         Ok(process)
     }
 
-    /// The resident bytes of the process and of all that it started.
+    /// Resident memory of the process and all its descendants, in bytes.
     pub(crate) fn memory(&self) -> u64 {
         super::tree::used(&super::tree::descendants_of(self.supervisor.pid())).memory
     }
@@ -109,7 +111,7 @@ impl Process {
         let pipe = || rustix::pipe::pipe_with(PipeFlags::CLOEXEC);
         let ((stdin, input), (output, stdout), (error, stderr)) = (pipe()?, pipe()?, pipe()?);
         for pipe in [&input, &output, &error] {
-            // Otherwise a read or write could block forever.
+            // Make our ends of the pipes non-blocking. Otherwise a read or write could block forever.
             rustix::io::ioctl_fionbio(pipe, true)?;
         }
         for pipe in [&input, &output] {
@@ -123,7 +125,8 @@ impl Process {
         Ok(())
     }
 
-    /// Waits until a pipe is ready, and reads or writes what is possible. Returns how many bytes of `input` were taken.
+    /// Waits until a pipe is ready, then reads or writes as much as possible without blocking. Returns how many bytes
+    /// of `input` were consumed.
     fn step(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, Failed> {
         let mut fds = Vec::with_capacity(4);
         if let Some(pipe) = self.input.as_ref().filter(|_| !input.is_empty()) {
@@ -138,7 +141,7 @@ impl Process {
         if self.end.is_none() {
             fds.push((Descriptor::End, self.supervisor.as_fd(), PollFlags::IN));
         }
-        // If the process no longer reads, its input is dropped at once, without waiting for output.
+        // If the process has closed its standard input, discard `input` at once instead of waiting for output.
         let wait = if self.input.is_none() && !input.is_empty() { Duration::ZERO } else { LOOK };
         let ready = poll(&fds, wait).map_err(|e| failed(&format!("waiting for it failed: {e}")))?;
         let mut taken = 0;
@@ -163,7 +166,7 @@ impl Process {
         Ok(taken)
     }
 
-    /// Time between calls does not count as idle time.
+    /// Excludes the time since `exchange` or `finish` last returned from the idle timeout.
     fn enter(&mut self) {
         if let Some(left) = self.left.take() {
             self.active += left.elapsed();
@@ -275,11 +278,12 @@ impl Process {
         Failed { what: what + &place + &status + &advice, words }
     }
 
-    /// Ends the process. Returns its last status for an error, and the last lines of its standard error.
+    /// Kills the process. Returns its last status, formatted for an error message, and the last lines of its standard
+    /// error.
     fn last_words(&mut self) -> (String, Vec<String>) {
         self.kill();
         let shown = &mut self.shown;
-        // A process that could not be ended might write forever.
+        // Bound the number of reads: a process that survived the kill might write forever.
         let mut rounds = 0..READS;
         while rounds.next().is_some()
             && let Some(pipe) = &self.error
@@ -330,7 +334,7 @@ impl Process {
         }
     }
 
-    /// Reads all of standard error that has arrived, without waiting for more. An unfinished line ends here.
+    /// Reads the standard error that has arrived, without waiting for more. Treats an unterminated line as complete.
     pub(crate) fn settle(&mut self) {
         self.read_lines();
         let shown = &mut self.shown;
@@ -358,12 +362,13 @@ impl Process {
         std::mem::take(&mut self.stderr.counters)
     }
 
-    /// Sets a status that the code reported by other means than standard error.
+    /// Sets the status, for code that reports it by other means than standard error.
     pub(crate) fn set_status(&mut self, status: &str) {
         self.stderr.status = Some(status.into());
     }
 
-    /// A failure that the code itself reported. `words` are added to its last lines.
+    /// Kills the process, and builds the error for a failure that the code itself reported. `words` are appended to the
+    /// last lines of its standard error.
     pub(crate) fn failed(&mut self, what: String, words: Vec<String>) -> Failed {
         let (status, mut all) = self.last_words();
         all.extend(words);
@@ -396,8 +401,8 @@ impl Process {
         self.enter();
         let mut end = self.poll_end()?;
         if let Some(pipe) = self.input.take() {
-            // Once the input is closed, the bytes that a running process has not read are unknown. It is assumed to
-            // read them all.
+            // After closing the pipe, we can no longer measure how much input is unread. If the process is still
+            // running, assume that it will read everything.
             self.unread = if end.is_some() { rustix::io::ioctl_fionread(&pipe).unwrap_or(0) } else { 0 };
             self.active = Instant::now();
         }
@@ -405,8 +410,8 @@ impl Process {
             self.step(&[], out)?;
             end = self.poll_end()?;
         }
-        // Processes that the code left behind may write output for as long as they run. Wait for their standard error
-        // only for a short time.
+        // Processes that the code left behind may still produce output, so wait until standard output is closed. Wait
+        // for standard error only until it has been quiet for `LINGER`.
         let silent = self.output.is_none() && (self.error.is_none() || self.active.elapsed() > LINGER);
         match end {
             Some(end) if silent => {
@@ -453,7 +458,7 @@ fn failed(what: &str) -> Failed {
     Failed { what: what.into(), words: Vec::new() }
 }
 
-/// What to do about a program that cannot be started.
+/// Advice for a program that cannot be started.
 fn remedy(e: &io::Error) -> &'static str {
     match e.kind() {
         io::ErrorKind::NotFound => {

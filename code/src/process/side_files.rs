@@ -1,4 +1,5 @@
-//! Files that a task leaves for the job's output, in a folder of their own: Hadoop's "task side-effect files".
+//! Extra files that a task writes to a special folder, to be added to the job's output. Hadoop calls them "task
+//! side-effect files".
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -8,10 +9,11 @@ use std::path::Path;
 use gristmill_engine::error::Error;
 use gristmill_engine::runner::TakeFile;
 
-/// Maximum number of files that a task may leave. The kernel's limit on the length of a path bounds their depth.
+/// Maximum number of side files per task. Nesting needs no limit, because the kernel limits the length of a path.
 const MAX_FILES: usize = 10_000;
 
-/// Passes all files below `folder` to `take`, in the order of their paths. No process may write there any more.
+/// Passes all files below `folder` to `take`, in the order of their paths. The caller must ensure that no process can
+/// still write to the folder.
 ///
 /// # Errors
 /// Fails if there are too many, or one is not a regular file: a link could lead to files that the task must not read.
@@ -30,7 +32,7 @@ pub(crate) fn each(folder: &Path, take: &mut TakeFile<'_>) -> Result<(), Error> 
     Ok(())
 }
 
-/// Adds the paths of all files below `folder`, each after `prefix`.
+/// Appends the relative paths of all files below `folder` to `names`, each prefixed with `prefix`.
 fn list(folder: &Path, prefix: &str, names: &mut Vec<String>) -> io::Result<()> {
     let mut entries = fs::read_dir(folder)?.collect::<io::Result<Vec<_>>>()?;
     entries.sort_by_key(fs::DirEntry::file_name);

@@ -1,5 +1,5 @@
-//! Reads the standard error of user code: counters and status, marked by a prefix, and messages for people. Everything
-//! that it keeps is bounded, as code may write without end.
+//! Parses the standard error of user code. Lines with a special prefix report counters and status. All other lines are
+//! messages for the user. Every buffer is bounded, because the code may write forever.
 
 use std::collections::VecDeque;
 
@@ -8,18 +8,18 @@ use gristmill_engine::stats::counters;
 
 /// Longest line that is kept, in bytes. The rest is dropped.
 const LONGEST: usize = 4 << 10;
-/// Number of last lines that are kept for the error.
+/// Number of most recent lines that are kept for the error message.
 const KEPT: usize = 20;
-/// Number of lines of an attempt that are shown. Later ones are only kept for the error.
+/// Maximum number of lines shown per attempt. Later lines appear only in the error message, if the attempt fails.
 const SHOWN: u64 = 1000;
 
 /// Standard error of an attempt so far: counters, status and the last lines.
 pub(crate) struct StderrLog {
     prefix: Option<String>,
-    /// The last line so far, if its end has not arrived yet.
+    /// The current line, whose terminator has not arrived yet.
     line: Vec<u8>,
     pub(crate) counters: Counters,
-    /// The last status that it reported.
+    /// The last status that the code reported.
     pub(crate) status: Option<String>,
     pub(crate) words: VecDeque<String>,
     shown: u64,
@@ -30,7 +30,7 @@ impl StderrLog {
         Self { prefix, line: Vec::new(), counters: Counters::new(), status: None, words: VecDeque::new(), shown: 0 }
     }
 
-    /// Forgets everything, for another attempt.
+    /// Resets the log for another attempt.
     pub(crate) fn forget(&mut self) {
         *self = Self::new(self.prefix.take());
     }
@@ -70,7 +70,8 @@ impl StderrLog {
         }
         let Some(counter) = told.strip_prefix("counter:") else { return false };
         if is_cut {
-            // Truncation removed the amount. Add the counter anyway, so that its overlong name fails the job.
+            // The line was truncated, so the amount is lost. Add the counter anyway, so that its overlong name fails
+            // the job.
             counters::add(&mut self.counters, counter.into(), 0);
             return true;
         }

@@ -1,9 +1,10 @@
 //! The supervisor of user code: this program, started again as `__supervise` with a socket (`link`) as standard input.
 //!
-//! It creates the sandbox once. For each request it starts the code there, with the request's standard streams, and then
-//! closes its own copies of them. As a subreaper it becomes the parent of all processes that the code leaves behind. So
-//! it can find all of them, watch what they use together, and end them: when they exceed a limit, on SIGTERM, and when
-//! the socket is closed. It reports at once how the code ended, and takes the next request when no process is left.
+//! The supervisor creates the sandbox once. For each request it starts the code in the sandbox, with the request's
+//! standard streams, and then closes its own copies of those streams. It is a subreaper, so it adopts all processes
+//! that the code leaves behind. This lets it find all of them and measure their total resource usage. It kills them
+//! when they exceed a limit, on SIGTERM, and when the socket is closed. It reports the code's exit immediately, but
+//! accepts the next request only when no process is left.
 //!
 //! The parent process handles input, output and time limits, and interprets the code's exit status.
 
@@ -39,7 +40,7 @@ const GONE: Duration = Duration::from_secs(30);
 /// Headroom in the process limit, for processes that other code of the same user starts while a task runs.
 const SPARE: u64 = 4096;
 
-/// Runs the supervisor if the program's arguments say so.
+/// Runs the supervisor if the first argument is `__supervise`. Otherwise returns `None`.
 pub fn run_if_requested(mut arguments: impl Iterator<Item = OsString>) -> Option<ExitCode> {
     if arguments.nth(1)? != COMMAND {
         return None;
@@ -95,7 +96,8 @@ impl Starter {
                 let _ = tell.send(Err(SupervisorReport::NoSandbox(why)));
                 return;
             }
-            // The streams are closed after each round. An open end of a pipe would keep its reader waiting.
+            // Each iteration drops its streams. If we kept the write end of a pipe open, its reader would never see
+            // EOF.
             for (environment, streams) in requested {
                 let child = program.start(&environment, &streams);
                 let _ = tell.send(child.map_err(|e| SupervisorReport::Ended(End::NotBegun(e.raw_os_error()))));
@@ -113,13 +115,14 @@ impl Starter {
     }
 }
 
-/// Chooses the code's user and makes it the owner of its folder. Also returns how many processes that user may have
-/// outside of this task.
+/// Chooses the user that runs the code, and gives that user ownership of the task's folder. Also returns the number of
+/// processes outside of this task that the user's process limit must allow for.
 fn user(plan: &Plan) -> Result<(Identity, u64), SupervisorReport> {
     let identity = match &plan.sandbox {
         None => Identity::Same,
         Some(sandbox) if sandbox.writable.is_empty() => Identity::choose(std::process::id()),
-        // All tasks share a user, so that later ones can open the files that this one leaves in a writable folder.
+        // With a writable folder, all tasks run as the same user, so that each can open the files that earlier tasks
+        // left there.
         Some(_) => Identity::choose(0),
     };
     for folder in plan.sandbox.iter().flat_map(|sandbox| &sandbox.own) {
@@ -127,8 +130,8 @@ fn user(plan: &Plan) -> Result<(Identity, u64), SupervisorReport> {
             .give(folder)
             .map_err(|e| SupervisorReport::NoSandbox(format!("cannot change the owner of its folder: {e}")))?;
     }
-    // The kernel counts all processes of a user, not those of one task. So this limit only stops fork bombs, and the
-    // supervisor enforces the task's own limit.
+    // `RLIMIT_NPROC` counts all processes of a user, not just those of this task. So the kernel's limit only stops fork
+    // bombs, and the supervisor enforces the task's own limit.
     let used = match identity {
         Identity::Same => tree::threads_of_user() + SPARE,
         Identity::Own(_) if plan.sandbox.as_ref().is_some_and(|sandbox| !sandbox.writable.is_empty()) => SPARE,
@@ -140,7 +143,7 @@ fn user(plan: &Plan) -> Result<(Identity, u64), SupervisorReport> {
 /// The running code. Dropping it ends all processes that are left.
 struct Watch<'p> {
     plan: &'p Plan,
-    /// The process that was started, until it has ended. It leads the code's process group.
+    /// The process that we started, and the leader of the code's process group. `None` once it has ended.
     child: Option<Pid>,
     /// Set if `child` is a fork server.
     server: Option<ForkServer>,
@@ -161,7 +164,7 @@ impl Watch<'_> {
         environment: Vec<u8>,
         streams: [OwnedFd; 3],
     ) -> Result<(), SupervisorReport> {
-        // Code may open its streams again by name, as `/dev/stderr`, so it must own them.
+        // The code may reopen its streams by path, such as `/dev/stderr`, which requires that its user owns them.
         starter.identity.give_streams(&streams);
         self.reap();
         (self.measured, self.times) = (Instant::now(), Vec::new());
@@ -170,14 +173,15 @@ impl Watch<'_> {
         }
         let failed = |e: io::Error| SupervisorReport::Ended(End::NotBegun(e.raw_os_error().unwrap_or(0)));
         if self.server.is_none() {
-            // The server writes to the first task's streams, so that this task reports why the server cannot start.
+            // Give the server the first task's output streams. If the server fails to start, that task then reports the
+            // error message.
             let ((ours, theirs), [_, output, error]) = (UnixStream::pair().map_err(failed)?, &streams);
             let own = [theirs.into(), output.try_clone().map_err(failed)?, error.try_clone().map_err(failed)?];
             self.server = Some(ForkServer::new(self.spawn(starter, environment.clone(), own)?, ours));
         }
         self.is_forked = true;
         match self.server.iter().try_for_each(|server| server.fork(&environment, &streams)) {
-            // The server has ended, and its status says why.
+            // The server has exited. `reap` will report its exit status as the cause.
             Err(e) if e.kind() == io::ErrorKind::BrokenPipe => Ok(()),
             sent => sent.map_err(failed),
         }
@@ -214,15 +218,16 @@ impl Watch<'_> {
                 return Ok(!ends);
             }
             if let Some((bound, used)) = self.over() {
-                // Report the limit before killing the child, whose end would otherwise be reported as a signal. This
-                // replaces an earlier report, since processes that the code left behind may still have had output to write.
+                // Report the exceeded limit before killing the child, whose death would otherwise be reported as a
+                // signal. This overrides an earlier report of a normal exit: processes that the code left behind are
+                // about to be killed, so the output may be incomplete.
                 return link::report(socket, &[SupervisorReport::Ended(End::Over(bound, used))]).map(|()| false);
             }
         }
     }
 
-    /// Waits for the end of the code, or for the next check. Returns whether the socket was closed: no request arrives
-    /// while code runs.
+    /// Waits until the code ends or the next check is due. Returns whether the socket was closed. No request arrives
+    /// while code runs, so a readable socket means EOF.
     fn wait(&self, socket: &UnixStream) -> bool {
         let wait = Timespec { tv_sec: 0, tv_nsec: LOOK.as_nanos() as i64 };
         let end = self.child.and_then(|pid| rustix::process::pidfd_open(pid, PidfdFlags::empty()).ok());
@@ -233,7 +238,7 @@ impl Watch<'_> {
         !fds[0].revents().is_empty()
     }
 
-    /// Collects all processes that have ended. Returns how the code ended, if it did.
+    /// Reaps all processes that have ended. Returns how the code ended, if it did.
     fn reap(&mut self) -> Option<End> {
         let mut end = self.server.as_ref().filter(|_| self.is_forked).and_then(ForkServer::end);
         self.is_forked &= end.is_none();
@@ -260,7 +265,8 @@ impl Watch<'_> {
     fn over(&mut self) -> Option<(Bound, u64)> {
         let limits = Some(&self.plan.limits).filter(|limits| **limits != Limits::INHERITED)?;
         let mut times = Vec::from_iter(self.times.iter().map(|(pid, _)| (*pid, clock::processor_time(*pid))));
-        // Skip the costly reading of `/proc` if no process has run: none can have allocated memory or started a child.
+        // Skip the costly scan of `/proc` if no process has used CPU time since the last check. In that case no process
+        // can have allocated memory or started a child.
         if !times.is_empty() && times == self.times && self.measured.elapsed() <= MEASURE {
             return None;
         }
@@ -274,7 +280,8 @@ impl Watch<'_> {
             return Some((Bound::Processes, used.threads));
         }
         if used.memory > limits.memory {
-            // `used` counts shared pages once per process, and includes file pages, which the system can reclaim.
+            // `used` overestimates: it counts shared pages once per process, and includes reclaimable file pages.
+            // Confirm with the slower, exact measurement.
             let memory = tree::proportional(&pids).unwrap_or(used.memory);
             if memory > limits.memory {
                 return Some((Bound::Memory, memory));

@@ -1,5 +1,5 @@
-//! Finds the descendants of this process in `/proc`, measures what they use, and ends them. The supervisor uses it to
-//! enforce the limits of a task.
+//! Finds the descendants of this process in `/proc`, measures their resource usage, and kills them. The supervisor uses
+//! this module to enforce the limits of a task.
 
 use std::fs;
 
@@ -14,7 +14,7 @@ pub(crate) struct Use {
     pub(crate) threads: u64,
 }
 
-/// Maximum number of processes to look at, which is more than a task can have.
+/// Bound on the number of processes to scan. It is more than a task can have.
 const MAX_PROCESSES: usize = 100_000;
 
 /// All descendants of this process, parents before children.
@@ -46,8 +46,8 @@ fn children(of: &[Pid]) -> Vec<Pid> {
     all
 }
 
-/// The total use of these processes. Memory is the size of resident pages; shared pages count once per process.
-/// Processes that have ended count as 0.
+/// The total resource usage of these processes. Memory is the resident size, so shared pages are counted once per
+/// process. Processes that have ended are ignored.
 pub(crate) fn used(pids: &[Pid]) -> Use {
     let page = rustix::param::page_size() as u64;
     pids.iter().filter_map(|pid| stat(*pid)).fold(Use::default(), |sum, (threads, pages)| Use {
@@ -59,14 +59,14 @@ pub(crate) fn used(pids: &[Pid]) -> Use {
 /// Number of threads and of resident pages, from proc_pid_stat(5).
 fn stat(pid: Pid) -> Option<(u64, u64)> {
     let text = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?;
-    // The name may contain anything, and ends at the last parenthesis.
+    // Parse from the last `)`, because the command name before it may contain spaces and parentheses.
     let mut fields = text[text.rfind(')')? + 1..].split_ascii_whitespace();
     let threads = fields.nth(17)?.parse().ok()?;
     Some((threads, fields.nth(3)?.parse().ok()?))
 }
 
-/// Bytes of memory, without pages of files and with each shared page counted once, by the kernel's proportional shares.
-/// Slow. `None` if the kernel does not report them.
+/// Total proportional set size (PSS) of these processes in bytes, excluding file-backed pages. A shared page is counted
+/// only once. Slow. `None` if the kernel does not report PSS.
 pub(crate) fn proportional(pids: &[Pid]) -> Option<u64> {
     let of = |pid: &Pid| {
         let text = fs::read_to_string(format!("/proc/{}/smaps_rollup", pid.as_raw_nonzero())).ok()?;
@@ -74,7 +74,7 @@ pub(crate) fn proportional(pids: &[Pid]) -> Option<u64> {
         let parts = ["Pss_Anon:", "Pss_Shmem:"].map(|label| text.lines().find_map(|line| line.strip_prefix(label)));
         parts.into_iter().map(|part| number(part?)).sum::<Option<u64>>()
     };
-    // A process that has ended has no memory, even if nobody has waited for it yet.
+    // Skip processes without a PSS: they have exited and hold no memory, even if they are not reaped yet.
     let known: Vec<u64> = pids.iter().filter_map(of).collect();
     (!known.is_empty()).then(|| known.iter().sum())
 }
@@ -90,10 +90,11 @@ pub(crate) fn threads_of_user() -> u64 {
     fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(ours).map(|(threads, _)| threads).sum()
 }
 
-/// Kills all descendants. It stops all of them before it kills the first, so that none can start new processes
-/// meanwhile. The caller must still wait for them.
+/// Kills all descendants. First stops them all with SIGSTOP, so that none can fork while the others are being killed.
+/// The caller must still reap them.
 pub(crate) fn end_all() {
-    /// Maximum rounds of stopping new processes. Code that starts them faster runs into the process limit.
+    /// Maximum rounds of finding and stopping new processes. Code that forks faster than we stop it will hit the
+    /// process limit.
     const ROUNDS: usize = 100;
     let mut stopped = Vec::new();
     for _ in 0..ROUNDS {

@@ -1,5 +1,5 @@
-//! Splits command lines as Hadoop's `StreamUtil.splitArgs` does: at spaces. `'…'` and `"…"` are a word each, also
-//! inside of another word, and there are no escapes. No shell is involved.
+//! Splits command lines at spaces, as Hadoop's `StreamUtil.splitArgs` does. Text in `'…'` or `"…"` is always a separate
+//! word, so `a'b c'd` is three words. There are no escapes, and no shell is involved.
 
 /// The words of a command line.
 pub(crate) fn split(line: &str) -> Vec<String> {

@@ -3,9 +3,10 @@
 //! A frame is the length of its payload (32 bits, little-endian), a byte for its kind, and the payload. Structured payloads use
 //! the format of Python's module `marshal`, version 2, with the additions of `tags`, unless their kind specifies JSON.
 
-/// Target bytes of input in a frame of lines or records.
+/// Target size in bytes of a frame of lines or records.
 pub(crate) const BATCH: usize = 256 << 10;
-/// Bytes that an interpreter turns into objects at a time, so that these stay in the processor's cache.
+/// Bytes of input that an interpreter deserializes at a time. Small enough that the resulting objects stay in the CPU
+/// cache.
 pub(crate) const CACHED: usize = 16 << 10;
 /// Bytes before the payload.
 pub(crate) const HEAD: usize = 5;
@@ -28,7 +29,7 @@ macro_rules! numbered {
     };
 }
 
-/// The kinds of frames that an interpreter gets.
+/// The kinds of frames that the program sends to an interpreter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Down {
@@ -44,8 +45,8 @@ pub(crate) enum Down {
     Lines,
     /// Length-prefixed records.
     Records,
-    /// Length-prefixed pickled lists of rows. A header precedes them: the number of input bytes that they cover, the
-    /// number of offsets, and the offset of each row. All these numbers have 32 bits.
+    /// Length-prefixed pickled lists of rows, after a header. The header has the number of input bytes that the rows
+    /// were parsed from, the number of offsets, and each row's offset in the input. All these numbers have 32 bits.
     Rows,
     /// Like `Rows`, with pickled columns.
     Columns,
@@ -53,18 +54,20 @@ pub(crate) enum Down {
     Batch,
     /// Like `Rows`, for a batch that stays in the program: see `input/views.rs`.
     View,
-    /// An Arrow stream, which the interpreter sends back after its own output.
+    /// An Arrow stream that the interpreter sends back unchanged, after its own output.
     Echo,
     /// Pairs of an earlier step: a list in which keys and values alternate. A value of type `bytes` is a pickled list
     /// that wraps the real value.
     Pairs,
     /// Like `Pairs`, with a list of matches after each pair.
     Matches,
-    /// A list of keys, each with the list of its values. In a join, each has a tuple with such a list for each source.
+    /// A list of keys, each with the list of its values. In a join, each key instead has a tuple of such lists, one per
+    /// source.
     Groups,
-    /// Like `Groups`, but the values come in runs: lists, and bytes that are pickled lists.
+    /// Like `Groups`, but each key's values are split into runs. A run is either a plain list or a pickled list
+    /// (`bytes`).
     GroupsInRuns,
-    /// The key of a group that needs several frames, with its first runs.
+    /// Starts a group that spans several frames: its key, and its first runs of values.
     LargeGroup,
     /// Further runs of the large group.
     MoreValues,
@@ -104,8 +107,9 @@ numbered! {
         Batch,
         /// Rows of the output as a view of a batch: see `output/views.rs`.
         View,
-        /// Requests the content of a view: a byte that selects Arrow as the format, then the view. For JSON input, the
-        /// payload is only the number of a block (64 bits). The program then holds back all input until `Resume`.
+        /// Requests the rows of a view. The payload is a byte that says whether to answer in Arrow's format, then the
+        /// view. For JSON input, the payload is only the number of a block (64 bits). The program then holds back all
+        /// input until `Resume`.
         Fetch,
         /// Asks for bytes of an open file: its number in the task, an offset and a length, of 64 bits each. The program then
         /// holds back all input until `Resume`.
@@ -114,7 +118,7 @@ numbered! {
         Bad,
         /// A note for the user.
         Note,
-        /// A warning, a record of `logging` or the times of a task: a line of text, and then JSON.
+        /// A warning, a `logging` record or a task's timings: a line of text, followed by JSON.
         Warning,
         /// The text that a function has passed to `gristmill.status`.
         Status,
@@ -128,9 +132,9 @@ numbered! {
         Room,
         /// Offers a piece to helpers or actors: an [`Address`], and the piece.
         Offer,
-        /// Asks for the outcomes of a piece: an [`Address`], and a threshold (32 bits). The task takes a piece back
-        /// only if at least that many are waiting. With 0, the program waits briefly for an outcome. It then holds back
-        /// all input until `Resume`.
+        /// Asks for the outcomes of a piece. The payload is an [`Address`] and a threshold (32 bits). The task takes a
+        /// piece back to run it itself only if at least that many pieces are waiting for helpers. If the threshold is
+        /// 0, the program waits briefly for an outcome. The program then holds back all input until `Resume`.
         Ask,
         /// Asks for entries of the journal. The program then holds back all input until `Resume`.
         Load,
@@ -138,7 +142,7 @@ numbered! {
         Resume,
         /// The ticket of a piece, then an entry for the journal.
         Save,
-        /// The ticket of a piece, a byte that marks its last outcomes, then the outcomes.
+        /// The ticket of a piece, a byte that says whether this is the piece's last frame, then the outcomes.
         Outcomes,
         /// The task or the actor has ended. The payload holds its counters as JSON.
         Done,
@@ -148,7 +152,7 @@ numbered! {
 }
 
 numbered! {
-    /// Who calls the function for a piece.
+    /// Where a piece is sent to run.
     enum Site {
         Helpers,
         Actors,
@@ -157,8 +161,8 @@ numbered! {
     }
 }
 
-/// The first byte of the answer to [`Up::Ask`]. Three numbers of 32 bits follow: how many helpers or actors there are, how many
-/// pieces wait for one, and which piece the answer is about.
+/// The first byte of the answer to [`Up::Ask`]. Three numbers of 32 bits follow: how many helpers or actors there are,
+/// how many pieces are waiting, and which piece the answer is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Answer {
@@ -183,7 +187,7 @@ pub(crate) struct Address {
 }
 
 impl Address {
-    /// The address at the start of a payload, and the rest.
+    /// Splits a payload into its leading address and the rest.
     pub(crate) fn split(payload: &[u8]) -> Option<(Self, &[u8])> {
         let (site, rest) = payload.split_first()?;
         let (function, rest) = rest.split_first_chunk()?;
@@ -216,7 +220,7 @@ impl Frame<'_> {
     }
 }
 
-/// The first frame; `Ok(None)` if it is incomplete.
+/// Parses the first frame of `bytes`; `Ok(None)` if it is incomplete.
 pub(crate) fn first(bytes: &[u8]) -> Result<Option<Frame<'_>>, &'static str> {
     let Some(([a, b, c, d, kind], rest)) = bytes.split_first_chunk::<HEAD>() else { return Ok(None) };
     let len = u32::from_le_bytes([*a, *b, *c, *d]) as usize;
@@ -231,7 +235,7 @@ pub(crate) fn first(bytes: &[u8]) -> Result<Option<Frame<'_>>, &'static str> {
 mod tests {
     use super::*;
 
-    /// The names below the line `head`, up to the line `end`, in lower case and without underscores.
+    /// Extracts the variant names between the lines `head` and `end`, in lower case and without underscores.
     fn names(source: &str, head: &str, end: &str) -> Vec<String> {
         let lines = source.lines().map(str::trim).skip_while(|line| !line.ends_with(head)).skip(1);
         let name = |line: &str| line.split([',', ' ']).next().unwrap().replace('_', "").to_lowercase();

@@ -1,12 +1,12 @@
 //! `run python`: runs a Python file as a job. The file defines the functions `map` and `reduce`, or `steps`. A Dataset
 //! of the Python package runs the same way, with a `plan` in place of the file.
 //!
-//! Each thread has an interpreter for the whole job, which runs `python/gristmill/_worker`. Each of these modules uses only
-//! those before it:
+//! Each thread has an interpreter for the whole job, which runs `python/gristmill/_worker`. Each module in this list
+//! uses only the modules before it:
 //!
 //! - `frame` and `codec` are the formats in which this program and an interpreter exchange records.
 //! - `plan` describes a Dataset, and `steps` the passes of a file with steps.
-//! - `output` handles what an interpreter returns, and `input` builds the frames that it receives.
+//! - `output` handles the frames that an interpreter sends, and `input` builds the frames that it receives.
 //! - `install` puts the job's files in place, and `interpreter` starts and keeps the processes.
 //! - `calls` lets other interpreters call a task's functions, and records these calls in a journal.
 //! - `task` runs one attempt, and `runner` is the interface to the engine.
@@ -122,8 +122,8 @@ fn mapper(file: &File, pass: Option<&Pass>) -> (FunctionId, Option<usize>) {
     (FunctionId { kind, step: pass.step, source }, input)
 }
 
-/// Parses bytes as if an interpreter had sent them, as batches of keys with their values, as pairs of a step, as rows, and as a
-/// key. Also reads them as a dataset, and as JSON Lines.
+/// Fuzz target: feeds `bytes` to each parser of untrusted data. These are the parsers of an interpreter's output
+/// (groups, pairs, rows and keys), of stored datasets, and of JSON Lines.
 ///
 /// # Panics
 /// Panics if encoding and decoding changes a key.
@@ -136,7 +136,7 @@ pub fn fuzz(bytes: &[u8]) {
     use plan::Takes;
 
     let mut reader = marshal::Reader(bytes);
-    // Parsing may fail, but must end and stay within the bytes.
+    // Parsing may fail, but it must terminate and stay within bounds.
     let _ = reader.groups(|key, n, values| {
         assert!(key.len() <= bytes.len() && values.len() <= bytes.len() && n <= i32::MAX as usize);
         Some(())
@@ -172,6 +172,6 @@ pub fn fuzz(bytes: &[u8]) {
         key::encode(&key, &mut again).expect("a decoded key can be encoded");
         assert_eq!(sorts, again, "encoding a key again changes it");
     }
-    // Keys from segments are untrusted bytes too.
+    // Keys that are read from shuffle segments are untrusted too.
     let _ = key::decode(bytes, &mut Vec::new());
 }

@@ -1,4 +1,4 @@
-//! The functions of a job or of a pass, as the engine's [`Runner`].
+//! Implements the engine's [`Runner`] for the Python functions of a job or of a pass.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -139,7 +139,8 @@ impl Functions {
         self.delivery.as_ref().filter(|delivery| delivery.stage == stage)
     }
 
-    /// Whether the tasks of a stage have a limit or a delivery, and so store only part of their output.
+    /// Whether the tasks of a stage have a record limit or stream their output, so that their stored output is
+    /// incomplete.
     fn is_partial(&self, stage: Stage) -> bool {
         self.limit.as_ref().is_some_and(|limit| limit.stage == stage) || self.delivery(stage).is_some()
     }
@@ -148,7 +149,8 @@ impl Functions {
         self.limit.as_ref()?.of(attempt)
     }
 
-    /// Without a `guard`, the input is for an interpreter that runs on its own.
+    /// Builds the feeder of an attempt. `guard` is `None` when the input is saved to reproduce a failure: that
+    /// interpreter will run alone, without helpers.
     fn feeder(&self, attempt: &Attempt<'_>, limited: Option<Limited<'_>>, guard: Option<&Guard<'_>>) -> Feeder {
         let (room, is_exact) = (limited.map(|limited| limited.room), limited.is_some_and(|limited| limited.is_exact));
         let shares = self.file.shares() && guard.is_some_and(|guard| !guard.has(Precaution::NoHelpers));
@@ -189,7 +191,7 @@ impl Functions {
     fn entries(&self, attempt: &Attempt<'_>) -> Option<Entries> {
         let here = self.file.flags.checkpoint.as_ref().zip(self.plan()).map(|(checkpoint, (plan, pass))| {
             let task = format!("{}/{}", function_name(Some(pass), attempt.stage), attempt.task);
-            // The slices of a compressed file share the number of their task.
+            // Include the start offset in the name, because all slices of a compressed file have the same task number.
             let path = match &plan.calls {
                 Some(folder) => folder.join(format!("{task}-{}", attempt.split.map_or(0, |split| split.start))),
                 None => checkpoint.join("_calls").join(task),
@@ -226,7 +228,7 @@ impl Runner for Functions {
 
     fn steps(&self, folder: &Path, context: &Context<'_>) -> Result<Option<Steps>, Error> {
         let file = self.file.clone();
-        // A read error is reported later, when the file is shipped.
+        // Ignore a read error here. It is reported later, when the file is shipped.
         let text =
             || String::from_utf8_lossy(&std::fs::read(&file.flags.script.script).unwrap_or_default()).into_owned();
         let graph = match &file.flags.plan {
@@ -248,7 +250,7 @@ impl Runner for Functions {
     }
 
     fn has(&self, stage: Stage) -> bool {
-        // The interpreter combines its own output.
+        // There is no separate combine stage: the interpreter combines its own output.
         stage != Stage::Combine
     }
 
@@ -265,7 +267,8 @@ impl Runner for Functions {
     }
 
     fn divides_streams(&self) -> bool {
-        // Limits, deliveries and samples are keyed by task number, which all slices of a compressed file share.
+        // Limits, streaming and sampling identify a task by its number. All slices of a compressed file have the same
+        // number, so such jobs must not slice files.
         !self.is_partial(Stage::Map) && !self.samples() && !self.plan().is_some_and(|(plan, _)| plan.saves_by_number)
     }
 
@@ -296,7 +299,8 @@ impl Runner for Functions {
         let has_fixed_parts = flags.plan.is_none() && pass.is_none_or(|pass| pass.writes != Writes::Dataset);
         let place = (has_fixed_parts.then_some(attempt.reduces), self.samples().then_some(attempt.task));
         let input = (attempt.format.to_string(), attempt.skip_bad_records, self.table.as_ref().map(|table| &table.1));
-        // How rows are stored depends on the output's format, and how they are parsed on the plan.
+        // Include the output format, which determines how rows are stored, and the plan's settings, which determine how
+        // they are parsed.
         let output = (
             self.rows.writes,
             self.pairs,
@@ -325,7 +329,8 @@ impl Runner for Functions {
             None => file.interpreter(loaded)?,
         };
         if self.plan().is_some() && attempt.stage == Stage::Map && route.takes != Takes::Nothing {
-            // Report progress in records. Bytes read are a poor measure, because the input of a range is only a few bytes.
+            // Report progress in records. Bytes read can be a poor measure: a `range` of any length is only a few bytes
+            // of input.
             attempt.observer.records(&attempt.to_string(), 0, Some(0.0));
         }
         let guard = self.precautions.guard(attempt, route.may_need_actors && file.shares());

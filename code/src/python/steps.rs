@@ -4,15 +4,16 @@
 use gristmill_engine::runner::{Division, Reduces, RunnerJob};
 use gristmill_engine::steps::{Pass, Writes};
 
-/// Bytes of a dataset for each map task. It is the same on one machine and on a cluster, so that `combine` gets the same
-/// batches, and sums of floats the same rounding.
+/// Bytes of a dataset per map task. The size is fixed, so that `combine` gets the same batches on one machine and on a
+/// cluster, and float sums are rounded the same way.
 const TASK_BYTES: u64 = 4 << 20;
 /// The keywords with which the arguments of a `step(…)` call may begin.
 const ARGUMENTS: [&str; 10] =
     ["map", "map_batch", "combine", "reduce", "join", "how", "inputs", "name", "repeat", "**"];
 
-/// Whether the text of a file seems to define steps. Only such a file is loaded to find out: `submit` and `--explain`
-/// must not need the packages that other files import.
+/// Guesses from a file's text whether it defines steps. The file is loaded to confirm this only if the guess is yes.
+/// Loading needs the packages that the file imports, and `submit` and `--explain` must work without them for a file
+/// without steps.
 pub(super) fn may_be_in(text: &str) -> bool {
     let is_argument = |line: &str| {
         ARGUMENTS.iter().any(|name| {

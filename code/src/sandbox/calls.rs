@@ -1,7 +1,7 @@
-//! System calls that a filter in the kernel (seccomp) refuses: calls that change the machine, inspect other processes,
-//! create namespaces, or reach other machines.
+//! The sandbox's seccomp filter. It refuses system calls that change the machine, inspect other processes, create
+//! namespaces, or reach other machines.
 //!
-//! The filter lists refused calls, not allowed ones, since interpreters make calls of all kinds. Landlock restricts
+//! The filter is a denylist and not an allowlist, since interpreters use a very wide range of calls. Landlock restricts
 //! access to files.
 
 use std::collections::BTreeMap;
@@ -40,7 +40,7 @@ const REFUSED: &[i64] = &[
     // Namespaces; see also `clone`.
     libc::SYS_unshare,
     libc::SYS_setns,
-    // Memory outside of processes: no limit covers it, and it can outlive them.
+    // Memory that belongs to no process: our limits do not cover it, and it can outlive the task.
     libc::SYS_memfd_create,
     libc::SYS_memfd_secret,
     libc::SYS_shmget,
@@ -67,8 +67,8 @@ const REFUSED: &[i64] = &[
     libc::SYS_sethostname,
     libc::SYS_setdomainname,
     libc::SYS_vhangup,
-    // Calls that bypass the other rules: files by handle, user-space page faults, and io_uring, whose calls no filter
-    // sees.
+    // Calls that bypass the other rules: opening files by handle, user-space page faults, and io_uring, whose
+    // operations seccomp cannot see.
     libc::SYS_open_by_handle_at,
     libc::SYS_name_to_handle_at,
     libc::SYS_fanotify_init,
@@ -108,7 +108,7 @@ const REFUSED_SOCKETS: [(i32, i32); 4] = [
     (libc::AF_UNIX, libc::SOCK_DGRAM),
 ];
 
-/// On x86-64 each call has a second number with this bit set (x32).
+/// On x86-64, each call can also be made through the x32 ABI, by a number that has this bit set.
 #[cfg(target_arch = "x86_64")]
 const OTHER_NUMBERS: i64 = 0x4000_0000;
 
@@ -116,7 +116,7 @@ fn is(argument: u8, op: SeccompCmpOp, value: u64) -> Result<SeccompCondition, se
     SeccompCondition::new(argument, SeccompCmpArgLen::Dword, op, value)
 }
 
-/// Calls whose first argument is a process, which could be any process of the same user.
+/// Calls whose first argument is a process id. Unfiltered, they could affect any process of the same user.
 const OF_PROCESS: [i64; 5] = [
     libc::SYS_prlimit64,
     libc::SYS_sched_setaffinity,
@@ -152,7 +152,8 @@ fn rules(sandbox: &Sandbox, same_user: bool) -> Result<BTreeMap<i64, Vec<Seccomp
         false => REFUSED_SOCKETS.map(of_kind).into_iter().chain([SeccompRule::new(other)]).collect::<Result<_, _>>()?,
     };
     rules.insert(libc::SYS_socket, sockets);
-    // Pairs must be Unix sockets that stay connected to each other. A datagram socket could send to any path.
+    // Allow `socketpair` only for Unix sockets that stay connected to each other. A datagram socket could send to any
+    // path.
     let foreign = SeccompRule::new(vec![is(0, SeccompCmpOp::Ne, libc::AF_UNIX as u64)?]);
     let pairs = REFUSED_SOCKETS.map(of_kind).into_iter().chain([foreign]);
     rules.insert(libc::SYS_socketpair, pairs.collect::<Result<_, _>>()?);
@@ -164,7 +165,7 @@ fn rules(sandbox: &Sandbox, same_user: bool) -> Result<BTreeMap<i64, Vec<Seccomp
             let other = |argument| SeccompRule::new(vec![is(argument, SeccompCmpOp::Ne, 0)?]);
             rules.insert(call, vec![other(0)?, other(1)?]);
         }
-        // The first argument of this call is a kind of target, where 1 is a process.
+        // `ioprio_set` is like the calls in `OF_KIND`, except that the kind 1 means a process.
         let other = |argument, this| SeccompRule::new(vec![is(argument, SeccompCmpOp::Ne, this)?]);
         rules.insert(libc::SYS_ioprio_set, vec![other(0, 1)?, other(1, 0)?]);
     }
@@ -190,8 +191,8 @@ pub(crate) fn restrict(sandbox: &Sandbox, same_user: bool) -> Result<(), String>
     let failed = |e: &dyn std::fmt::Display| format!("seccomp: {e}");
     let arch = TargetArch::try_from(std::env::consts::ARCH).map_err(|e| failed(&e))?;
     let refused = rules(sandbox, same_user).map_err(|e| failed(&e))?;
-    // The flags of `clone3` are behind a pointer, which a filter cannot read. It is reported as missing, so that
-    // programs use `clone` instead.
+    // A filter cannot inspect the flags of `clone3`, because they are behind a pointer. Make the call fail with ENOSYS,
+    // so that programs fall back to `clone`.
     let unknown = BTreeMap::from([(libc::SYS_clone3, Vec::new())]);
     for (rules, errno) in [(refused, libc::EPERM), (unknown, libc::ENOSYS)] {
         let filter = SeccompFilter::new(rules, SeccompAction::Allow, SeccompAction::Errno(errno as u32), arch);

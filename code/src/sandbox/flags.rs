@@ -1,5 +1,5 @@
-//! Users' flags for the sandbox, and the default limits of a task. On a worker, the policy of its administrator
-//! restricts these flags for the code of other users.
+//! The sandbox's command-line flags, and the default limits of a task. On a worker, the administrator's policy
+//! restricts what jobs may request with these flags.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -12,11 +12,11 @@ use gristmill_engine::sizes::Size;
 
 const HEADING: &str = "Sandbox";
 
-/// Default limit for the processes and threads of a task, and the highest one on a cluster.
+/// Default limit for the processes and threads of a task. On a cluster, it is also the maximum.
 const PROCESSES: u64 = 512;
 /// Default limit for the bytes that a task may write.
 const SCRATCH: u64 = 10 << 30;
-/// Minimum memory that a task gets by default, in bytes.
+/// Lower bound for a task's default memory limit, in bytes.
 const MIN_MEMORY: u64 = 512 << 20;
 
 // A documentation comment here would replace the help of the app.
@@ -59,7 +59,7 @@ pub(crate) struct SandboxFlags {
     pub(crate) shared_scratch: Option<u64>,
 }
 
-/// Permissions and limits of user code from cluster jobs on a worker.
+/// A worker's policy: the permissions and limits of the user code in cluster jobs.
 #[derive(Clone, Debug)]
 pub struct Policy {
     /// Whether code may only run if the sandbox is complete.
@@ -127,7 +127,7 @@ impl SandboxFlags {
             return Err("--sandbox-write works only with run".into());
         }
         self.foreign = true;
-        // Without a policy, the job is only inspected here, or its user repeats a task by hand.
+        // There is no policy if the job is only being inspected, or if its user is rerunning a task by hand.
         let Some(policy) = policy else { return Ok(self) };
         if self.network && !policy.network {
             return Err("--network: this worker does not allow network access (see its --processes)".into());
@@ -162,8 +162,8 @@ impl SandboxFlags {
         }
     }
 
-    /// The sandbox of a command that works in `folder`. The command may also read `more`, and the files that its words
-    /// and environment name. `None` if the sandbox is off.
+    /// Builds the sandbox of a command that runs in `folder`. The command may also read `more`, and the paths that
+    /// appear in its arguments and environment. `None` if the sandbox is off.
     pub(crate) fn sandbox(
         &self,
         words: &[String],
@@ -189,7 +189,7 @@ impl SandboxFlags {
             own: vec![folder.into()],
             writable: self.sandbox_write.clone(),
             network: self.network,
-            // On a worker, only devices are writable.
+            // On a worker, `sandbox_write` holds only the devices of the policy.
             has_devices: self.foreign && !self.sandbox_write.is_empty(),
         })
     }

@@ -1,12 +1,14 @@
 //! The sandbox of user code: which files, system calls and capabilities it may use, and how much of each resource.
 //!
-//! `Sandbox` lists these rights. `Sandbox::enter` applies them to the calling thread and to all that it starts,
-//! and cannot be undone. `paths` lists what interpreters need to read, `calls` the system calls that are refused, and
-//! `flags` has the settings of users. `process::supervisor` starts, watches and ends the code. It also enforces the
-//! limits that the kernel does not have: the memory of a process with its children, and the size of a folder.
+//! `Sandbox` lists these rights. `Sandbox::enter` applies them irreversibly to the calling thread, and to all threads
+//! and processes that it starts. `paths` lists the files that interpreters need to read, `calls` lists the refused
+//! system calls, and `flags` has the user's settings. `process::supervisor` starts, watches and kills the code. It also
+//! enforces the limits that the kernel cannot: the total memory of a process and its children, and the size of a
+//! folder.
 //!
-//! No part needs privileges, and root drops its own: the code runs under a separate user id, which owns only its folder
-//! and can read only what Landlock permits. If a kernel lacks a part, the other parts still apply, and `missing` reports it.
+//! The sandbox needs no privileges. If this program runs as root, the code runs under a separate user id, which owns
+//! only its folder and can read only the files that Landlock permits. If the kernel lacks one of the mechanisms, the
+//! others still apply, and `missing` reports the gap.
 //!
 //! Sources: the kernel's `Documentation/userspace-api/landlock.rst` and `seccomp_filter.rst`; capabilities(7).
 
@@ -28,10 +30,10 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use paths::{SYSTEM, needed};
 
-/// The newest version of Landlock that is used. Older ones restrict less.
+/// The newest Landlock ABI that we use. On kernels with an older ABI, the sandbox restricts less.
 const LANDLOCK: ABI = ABI::V6;
-/// First user id for code that root runs; a process id is added. These ids are above the ranges for
-/// people, services and containers (systemd's `UIDS-GIDS.md`).
+/// Base of the user ids that code runs under if this program is root. A process id is added to it. These ids are above
+/// the ranges for people, services and containers (systemd's `UIDS-GIDS.md`).
 const FIRST_UID: u32 = 1_900_000_000;
 /// Maximum number of files that a process may have open.
 const OPEN_FILES: u64 = 1024;
@@ -39,24 +41,24 @@ const OPEN_FILES: u64 = 1024;
 /// The rights of user code.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Sandbox {
-    /// Files and folders that it may read and execute.
+    /// Files and folders that the code may read and execute.
     pub(crate) readable: Vec<PathBuf>,
-    /// Folders to which it has full access. The user that it runs as becomes their owner.
+    /// Folders to which the code has full access. Their owner is changed to the code's user.
     pub(crate) own: Vec<PathBuf>,
-    /// Other files and folders to which it has full access, unless their permissions exclude that user.
+    /// Other files and folders to which the code has full access, subject to their file permissions.
     pub(crate) writable: Vec<PathBuf>,
-    /// Whether it may use the network.
+    /// Whether the code may use the network.
     pub(crate) network: bool,
-    /// Whether a worker grants it devices. It then also gets the access that GPU drivers need.
+    /// Whether a worker grants the code devices. The code then also gets the access that GPU drivers need.
     pub(crate) has_devices: bool,
 }
 
 /// Limits of the resources that user code may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Limits {
-    /// Bytes of memory of a process and all that it started.
+    /// Bytes of memory of a process and all its descendants.
     pub(crate) memory: u64,
-    /// Bytes in its folder.
+    /// Bytes in the task's folder.
     pub(crate) scratch: u64,
     /// Bytes in the folders of all tasks of a worker.
     pub(crate) shared_scratch: Option<u64>,
@@ -71,15 +73,16 @@ impl Limits {
     pub(crate) const INHERITED: Self =
         Self { memory: u64::MAX, scratch: u64::MAX, shared_scratch: None, processes: u64::MAX, cpu: None };
 
-    /// The limits of a single process. `used` is the number of other processes and threads of the same user, which the
-    /// kernel counts too.
+    /// The rlimits of a single process. `used` is the number of the user's processes and threads outside of this task,
+    /// which count towards `RLIMIT_NPROC` too.
     pub(crate) fn of_process(&self, used: u64) -> Vec<(Resource, Rlimit)> {
         if *self == Self::INHERITED {
             return Vec::new();
         }
         let limits = [
             (Resource::Nofile, Some(OPEN_FILES)),
-            // 1 MiB above the task's limit, so that the supervisor detects the excess first. Its message is clearer.
+            // Allow 1 MiB more than the task's limit, so that the supervisor detects the excess first. Its error
+            // message is clearer than the kernel's signal.
             (Resource::Fsize, Some(self.scratch.saturating_add(1 << 20))),
             (Resource::Nproc, Some(self.processes + used + 8)),
             (Resource::Core, Some(0)),
@@ -87,8 +90,8 @@ impl Limits {
         ];
         let limit = |(resource, most): (Resource, Option<u64>)| {
             let most = most?;
-            // At the hard CPU limit the kernel sends SIGKILL, which hides the reason. The soft limit, 5 s earlier,
-            // sends SIGXCPU.
+            // At the hard CPU limit the kernel sends SIGKILL, which does not reveal the cause. Set the hard limit 5 s
+            // above the soft limit, so that SIGXCPU comes first.
             let later = if resource == Resource::Cpu { most + 5 } else { most };
             // A lower hard limit of the system stays in force.
             let hard = rustix::process::getrlimit(resource).maximum.unwrap_or(u64::MAX);
@@ -101,15 +104,16 @@ impl Limits {
 /// The user that code runs as.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Identity {
-    /// The user who started it.
+    /// The user that this program runs as.
     Same,
     /// A separate user with this id.
     Own(u32),
 }
 
 impl Identity {
-    /// Chooses a separate user if this process is root, may change its user, and the kernel can restrict what that user
-    /// reads. `process` is the id of a running process, which makes the user unique, or 0 for a user that tasks share.
+    /// Chooses a separate user if this process is root, may change its user id, and Landlock is available to restrict
+    /// that user's reads. Pass the id of a running process as `process` to get a unique user, or 0 to get the user that
+    /// tasks share.
     pub(crate) fn choose(process: u32) -> Self {
         let id = FIRST_UID + process;
         let may = CapabilitySet::CHOWN | CapabilitySet::SETUID | CapabilitySet::SETGID | CapabilitySet::SETPCAP;
@@ -153,7 +157,7 @@ impl Sandbox {
     /// Puts the calling thread into the sandbox, with all threads and processes that it starts from then on.
     pub(crate) fn enter(&self, identity: Identity) -> Result<(), String> {
         if let Identity::Own(id) = identity {
-            // The user keeps one of root's capabilities: to read all files. Landlock then restricts it.
+            // The new user keeps root's capability to read all files. Landlock restricts its reads below.
             become_user(id).map_err(|e| format!("cannot drop the rights of root: {e}"))?;
         } else {
             // Most users have no capabilities to lose, so errors are ignored.
@@ -165,7 +169,7 @@ impl Sandbox {
         calls::restrict(self, identity == Identity::Same)
     }
 
-    /// Whether the code may read a path that has no links.
+    /// Whether the code may read `path`, which must be canonical.
     pub(crate) fn can_read(&self, path: &Path) -> bool {
         let system = paths::SYSTEM.iter().chain(paths::OF_DRIVERS.iter().filter(|_| self.has_devices));
         let mut all = system.map(PathBuf::from).chain(paths::of_etc()).chain(self.readable.clone());
@@ -190,8 +194,8 @@ impl Sandbox {
             (self.own.clone(), write),
             (self.writable.clone(), write),
         ];
-        // Root owns the kernel's settings in /proc and could write them without capabilities, so root gets no write
-        // access.
+        // Do not make /proc writable for code that runs as root. Root owns the kernel's settings there, and could
+        // change them even without capabilities.
         let names_threads = !rustix::process::geteuid().is_root();
         let of_drivers = [
             (paths::OF_DRIVERS.iter().map(PathBuf::from).collect(), read),
@@ -240,7 +244,7 @@ fn drop_capabilities(keep: CapabilitySet) -> rustix::io::Result<()> {
     rustix::thread::set_capabilities(None, CapabilitySets { effective: keep, permitted: keep, inheritable: keep })
 }
 
-/// The kernel's version of Landlock. It is tested in a separate thread, since the test restricts the thread.
+/// The kernel's Landlock ABI. The probe runs in a separate thread, because it irreversibly restricts its thread.
 fn landlock_abi() -> ABI {
     let ask = || {
         let rules = Ruleset::default().handle_access(AccessFs::Execute)?.create()?;

@@ -4,7 +4,8 @@
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
-/// Readable by all code. `/proc` reveals little about processes that the code may not trace.
+/// Readable by all code. `/proc` is safe to include: it reveals little about processes that the code is not allowed to
+/// ptrace.
 pub(crate) const SYSTEM: &[&str] = &[
     "/bin",
     "/gnu/store",
@@ -32,7 +33,7 @@ pub(crate) const SHARED_MEMORY: &str = "/dev/shm";
 /// Standard devices that all code may use.
 pub(crate) const DEVICES: &[&str] = &["/dev/full", "/dev/null", "/dev/random", "/dev/urandom", "/dev/zero"];
 
-/// Files and folders of `/etc` without secrets.
+/// Files and folders of `/etc` that hold no secrets, and that all code may read.
 const ETC: &[&str] = &[
     "alternatives",
     "ca-certificates",
@@ -68,9 +69,9 @@ const ETC: &[&str] = &[
 /// Names of interpreters' folders in `/etc`, which may have a version appended.
 const ETC_OF: &[&str] = &["R", "java", "perl", "php", "python"];
 
-/// Files and folders beside an interpreter's `bin` folder that it may need.
+/// Siblings of an interpreter's `bin` folder that the interpreter may need.
 const BESIDE: &[&str] = &["conf", "etc", "include", "lib", "lib64", "libexec", "pyvenv.cfg", "release", "ssl"];
-/// Also needed beside `bin`, except below a home folder, where `share` holds the user's data.
+/// Another sibling of `bin`. It is excluded below the home folder, where `share` holds the user's data.
 const SHARE: &str = "share";
 
 /// Files in these folders stay unreadable even if the command names them.
@@ -103,9 +104,9 @@ pub(crate) fn of_etc() -> Vec<PathBuf> {
     all
 }
 
-/// Paths that a command needs to read beyond the system's files: files that it names by absolute paths, the folders in
-/// `PATH` with the libraries beside them, and the folders in variables for libraries. `HOME` and the folders above it
-/// are never included.
+/// The paths that a command needs to read, besides the system's files. These are the files that it names by absolute
+/// path, the folders in `PATH` with their sibling library folders, and the folders in the variables of `LIBRARIES`.
+/// `HOME` and its ancestors are never included.
 pub(crate) fn needed(words: &[String], variable: impl Fn(&str) -> Option<String>) -> Vec<PathBuf> {
     let home = variable("HOME").map(PathBuf::from).and_then(|home| home.canonicalize().ok());
     let mut all: Vec<PathBuf> = Vec::new();
@@ -113,11 +114,11 @@ pub(crate) fn needed(words: &[String], variable: impl Fn(&str) -> Option<String>
         let path = Path::new(word);
         if path.is_file() && !NEVER.iter().any(|folder| path.starts_with(folder)) {
             all.push(path.into());
-            // If the file is a program, its libraries are beside its folder.
+            // The file may be a program, whose libraries are in sibling folders such as `../lib`.
             all.extend(path.parent().into_iter().flat_map(beside));
         }
     }
-    // The program may be a link into the folder that has its libraries.
+    // The program in `PATH` may be a symlink. Its libraries are then near the link's target.
     if let Some(program) = words.first().filter(|word| !word.contains('/')) {
         let paths = variable("PATH").unwrap_or_default();
         let found = std::env::split_paths(&paths).map(|folder| folder.join(program)).find(|path| path.is_file());
@@ -147,9 +148,9 @@ pub(crate) fn needed(words: &[String], variable: impl Fn(&str) -> Option<String>
     whole
 }
 
-/// The libraries that belong to a folder of programs.
+/// The library folders that belong to a folder of programs, such as `lib` for `bin`.
 fn beside(folder: &Path) -> Vec<PathBuf> {
-    // For `/bin` and the like, the lists above are enough.
+    // Top-level folders such as `/bin` are already covered by `SYSTEM` and `ETC`.
     let Some(parent) = folder.parent().filter(|parent| parent.parent().is_some()) else { return Vec::new() };
     match folder.file_name().and_then(OsStr::to_str) {
         Some("bin" | "sbin") => {
@@ -163,7 +164,7 @@ fn beside(folder: &Path) -> Vec<PathBuf> {
             }
             all
         }
-        // Shims of pyenv, rbenv and asdf start programs elsewhere below their parent folder.
+        // The shims of pyenv, rbenv and asdf run programs that are installed elsewhere below the parent of `shims`.
         Some("shims") => vec![parent.into()],
         _ => Vec::new(),
     }

@@ -1,7 +1,7 @@
 //! `-reducer aggregate`: Hadoop's aggregate library as a reducer and a combiner that run in this process.
 //!
-//! Keys are `Type:id`, with the types of `org.apache.hadoop.mapred.lib.aggregate`. A combiner keeps the type, so that a
-//! reducer can aggregate further; a reducer drops it.
+//! Keys are `Type:id`, with the types of `org.apache.hadoop.mapred.lib.aggregate`. The combiner keeps the `Type:`
+//! prefix in its output, because the reducer still needs it. The reducer removes it.
 
 use std::collections::BTreeMap;
 
@@ -87,7 +87,8 @@ fn double(value: &str) -> Result<f64, String> {
     value.trim().parse().map_err(|_| format!("'{value}' is not a number"))
 }
 
-/// Number of values, lowest count, median, highest count, and the mean and standard deviation of the counts.
+/// Formats the result of `ValueHistogram`: the number of distinct values, then the minimum, median, maximum, mean and
+/// standard deviation of their counts.
 fn histogram(mut counts: Vec<i64>) -> String {
     counts.sort_unstable();
     let n = counts.len();
@@ -121,7 +122,7 @@ pub(super) struct Aggregate {
     /// Separator between key and value in the input; `out` is the separator in the output.
     between: Vec<u8>,
     out: Vec<u8>,
-    /// Keep types in keys, as a combiner does.
+    /// Whether this is a combiner, which keeps the `Type:` prefix of keys.
     combines: bool,
     line: Vec<u8>,
     current: Option<(Vec<u8>, Sum)>,

@@ -12,9 +12,9 @@ use super::names;
 
 /// Maximum bytes of a file.
 const FILE_BYTES: u64 = 1 << 20;
-/// Maximum references that are replaced in one value, as in Hadoop.
+/// Maximum number of `${…}` references that are expanded in one value, as in Hadoop.
 const REFERENCES: usize = 20;
-/// Maximum bytes by which references may lengthen all values together.
+/// Maximum total bytes that expanding references may add to all values.
 const ADDED_BYTES: usize = 1 << 20;
 
 #[derive(Default)]
@@ -26,7 +26,7 @@ struct Property {
 }
 
 impl Property {
-    /// Sets a field from an attribute or an element of this name.
+    /// Sets the field named `field`, from an XML attribute or child element.
     fn set(&mut self, field: &[u8], text: &str) {
         match field {
             b"name" => self.name = text.trim().into(),
@@ -37,8 +37,8 @@ impl Property {
     }
 }
 
-/// The settings of these files in their order, each as `NAME=VALUE`. `defines`, the settings of `-D`, are only used for
-/// references in values. The caller puts them last, so that they replace even final settings.
+/// Reads the settings of these files in order, each as `NAME=VALUE`. `defines` are the settings of `-D`, and are used
+/// here only to expand references. The caller appends them to the result, so that they override even `final` settings.
 pub(super) fn defines(files: &[PathBuf], defines: &[String]) -> Result<Vec<String>, String> {
     let (mut all, mut finals) = (Vec::new(), BTreeSet::new());
     for file in files {

@@ -22,7 +22,7 @@ pub(super) fn parse(options: &str) -> Result<(Vec<KeySpec>, Vec<&str>), String> 
     if keys.is_empty() && !options.is_empty() {
         keys.push(KeySpec { last_field: None, ..KeySpec::fields(1) });
     }
-    // As in sort(1), general options do not apply to a key that has its own.
+    // As in sort(1), the global `-n` and `-r` do not apply to a key that has its own options.
     for key in keys.iter_mut().filter(|key| !key.numeric && !key.reverse) {
         (key.numeric, key.reverse) = (numeric, reverse);
     }
@@ -57,7 +57,7 @@ fn key(text: &str) -> Option<KeySpec> {
     Some(KeySpec {
         first_field: first_field.max(1),
         first_byte: first_byte.unwrap_or(1),
-        // Field 0 is the end of the key, and byte 0 the end of the last field.
+        // In the end position, field 0 means the end of the key, and byte 0 means the end of that field.
         last_field: last.map(|(field, _)| field).filter(|field| *field > 0),
         last_byte: last.and_then(|(_, byte)| byte).filter(|byte| *byte > 0),
         numeric: flags.contains('n'),

@@ -1,12 +1,12 @@
-//! `run streaming`: scripts in any language as mapper, combiner and reducer, by the contract of Hadoop Streaming.
+//! `run streaming`: runs scripts in any language as mapper, combiner and reducer, compatibly with Hadoop Streaming.
 //!
-//! `settings` reads `-D` settings, and `conf` reads settings from files. `names` lists them with their old names, and
-//! `key_options` parses options such as `-k1,2n`. `reader` parses the flag `-inputreader`. `unshipped` finds files that
-//! commands name but no flag ships. `scripts` starts the commands; `aggregate` and `identity` are built-in commands.
-//! The engine's `runner` divides and shuffles lines, and `process` runs the scripts. `mrjob` turns an mrjob script into
-//! such jobs.
+//! `settings` reads `-D` settings, and `conf` reads settings from files. `names` lists the known settings with their
+//! old names, and `key_options` parses options such as `-k1,2n`. `reader` parses the flag `-inputreader`. `unshipped`
+//! finds files that a command refers to but that no flag ships. `scripts` starts the commands; `aggregate` and
+//! `identity` are built-in commands. The engine's `runner` divides and shuffles lines, and `process` runs the scripts.
+//! `mrjob` turns an mrjob script into such jobs.
 //!
-//! Source of the contract: Hadoop's documentation and code of Streaming (`hadoop-streaming`, 3.x).
+//! Reference: the documentation and source code of Hadoop Streaming (`hadoop-streaming`, 3.x).
 
 mod aggregate;
 mod conf;
@@ -36,7 +36,7 @@ use settings::{Classes, Settings, class};
 /// The app's name.
 pub const NAME: &str = gristmill_engine::runner::normalise_flags::STREAMING;
 
-/// Hadoop's flags with a value that are accepted without effect, as aliases of `-fs`.
+/// Hadoop flags that take a value, and that we accept but ignore. They are declared as aliases of `-fs`.
 const IGNORED: [&str; 6] = ["dfs", "jt", "libjars", "mapdebug", "reducedebug", "tokenCacheFile"];
 
 /// Run scripts as mapper and reducer, as Hadoop Streaming does
@@ -139,9 +139,9 @@ pub(crate) fn entry_with(policy: Option<Policy>, trial: Option<Arc<Trial>>) -> E
     )
 }
 
-/// Replaces each `--conf=FILE` among the `arguments` of a submission by the settings in it, because masters need them
-/// but do not read a job's files. Leaves out settings of Hadoop's services, which often hold passwords, and returns a
-/// note about them.
+/// Replaces each `--conf=FILE` among the `arguments` of a submission with the file's settings, as `-D` flags. Masters
+/// need the settings, but do not read a job's files. Settings of Hadoop's own services often hold passwords, so they
+/// are left out, and the returned note says so.
 ///
 /// # Errors
 /// Fails if a file cannot be read.
@@ -220,7 +220,7 @@ fn checked(job: RunnerJob, flags: &Flags, trial: &Arc<Trial>) -> RunnerJob {
     ];
     let functions = scripts.into_iter().filter_map(|(stage, kind, role, command)| {
         let name = format!("{role} `{}`", command.filter(|_| job.runner.has(stage))?);
-        // With NLineInputFormat, the user has chosen the splits.
+        // With NLineInputFormat the user has chosen the splits, so the mapper may depend on them.
         Some(Function { id: id(kind), name, reads_splits: kind == Kind::Map && job.division.lines.is_none() })
     });
     trial.define(functions.collect());
@@ -231,7 +231,7 @@ fn checked(job: RunnerJob, flags: &Flags, trial: &Arc<Trial>) -> RunnerJob {
 mod tests {
     use super::*;
 
-    /// The job of a command line in Hadoop's syntax, whose files need not exist.
+    /// Builds a job from a command line in Hadoop's syntax. The files that it names need not exist.
     fn built(line: &str) -> Result<(), String> {
         let words = line.split(' ').map(OsString::from).collect();
         let flags = gristmill_engine::runner::normalise_flags::flags(words);

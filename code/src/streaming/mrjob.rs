@@ -1,8 +1,8 @@
 //! `run mrjob`: runs a script for the Python package mrjob as a job with steps, using the user's installation of mrjob.
 //!
-//! `mrjob.py` runs the script once in the sandbox, to get its `Description`. Each step is then a job of scripts, as
-//! mrjob would start it on Hadoop, but with the results of mrjob's inline runner where the two differ: values stay in
-//! input order, and lines get no tab at their end.
+//! `mrjob.py` runs the script once in the sandbox, to get its `Description`. Each step then runs as a streaming job, as
+//! mrjob would start it on Hadoop. Where Hadoop and mrjob's inline runner differ, we follow the inline runner: values
+//! stay in input order, and no trailing tab is added to lines.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -27,9 +27,10 @@ use crate::sandbox::flags::{Policy, SandboxFlags};
 /// The app's name.
 pub const NAME: &str = "mrjob";
 
-/// The program that interpreters run. Under the name `mrjob.py` it would hide the package.
+/// The main program of the interpreters. It is installed under another name, because `mrjob.py` would shadow the
+/// `mrjob` package.
 const PROGRAMS: Programs = &[("gristmill_mrjob.py", include_str!("mrjob.py"))];
-/// Maximum bytes of a description.
+/// Maximum size in bytes of the `Description` that the script prints.
 const DESCRIPTION_BYTES: usize = 1 << 20;
 
 /// Run a script of mrjob, the Python package, as it is
@@ -71,7 +72,7 @@ struct Description {
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct StepDescription {
     mapper: Option<Start>,
-    /// Also `None` if the combiner runs within the mapper's process.
+    /// `None` if there is no combiner, or if it runs within the mapper's process.
     combiner: Option<Start>,
     reducer: Option<Start>,
     /// Hadoop's settings, as `NAME=VALUE`.
@@ -107,7 +108,8 @@ pub fn entry(policy: Option<Policy>) -> Entry {
             return pass_job(&flags, description, pass, files, Arc::default());
         }
         let installation = Installation::new(&flags.script, PROGRAMS, files)?;
-        // The notes are about variables that are not passed on, but mrjob's own --cmdenv may pass them.
+        // The notes warn about environment variables that the job does not get. Suppress them if mrjob's own --cmdenv
+        // is used, since it may pass those variables.
         let has_cmdenv = flags.arguments.iter().any(|word| word.starts_with("--cmdenv"));
         let notes = if has_cmdenv { Vec::new() } else { installation.notes.clone() };
         let runner = Box::new(LazyMrjob { flags, installation, loaded: OnceLock::new() });
@@ -122,7 +124,7 @@ pub fn entry(policy: Option<Policy>) -> Entry {
     Entry::with_code::<Flags>(NAME, build, named).with_example("job.py logs/ -o out/ -- --own-option 3")
 }
 
-/// Turns the words after `--` into flags of the app. Otherwise they would be taken for inputs.
+/// Rewrites each word after `--` as `--argument=WORD`. Otherwise these words would be parsed as inputs.
 pub fn with_arguments(mut words: Vec<OsString>) -> Vec<OsString> {
     let Some(at) = words.iter().position(|word| word == "--") else { return words };
     words.remove(at);
@@ -203,7 +205,8 @@ impl Description {
         Graph { inputs, steps: self.steps.iter().enumerate().map(step).collect() }
     }
 
-    /// Removes duplicates: entries with the same name and the same real file as a `known` or an earlier entry.
+    /// Removes each file or archive that repeats an entry of `known` or an earlier entry. Two entries are the same if
+    /// they have the same name and resolve to the same file.
     fn remove_repeated(&mut self, mut known: Vec<Shipped>) {
         let mut is_new = |file: &String| {
             let Ok(Some(file)) = folder::shipped(&[], std::slice::from_ref(file), &[]).map(|mut one| one.pop()) else {
@@ -218,8 +221,8 @@ impl Description {
         self.archives.retain(is_new);
     }
 
-    /// Checks the files that the script asks for. They are copied outside of the sandbox, so each must be one that the
-    /// script could read anyway, or that the user has named.
+    /// Validates the files that the script asks to ship. We copy them from outside of the sandbox, so each must be a
+    /// file that the script could read anyway (below `homes`), or a file that the user has named.
     fn check_files(&self, flags: &Flags, homes: &[PathBuf]) -> Result<(), String> {
         let words = flags.arguments.iter().flat_map(|word| word.split(['=', ',', '#']));
         let named = words.map(String::from).chain(flags.script.paths()?);
@@ -239,7 +242,8 @@ impl Description {
                         "it asks for {path}, which is outside of its folder; name it with --files too"
                     ));
                 }
-                // Links in a folder may lead out of it, or form a cycle.
+                // Check the entries of a folder too, since symlinks may point outside of it. Visit each folder once, in
+                // case they form a cycle.
                 if real.is_dir() && folders.insert(real) {
                     for entry in path.read_dir().map_err(failed)? {
                         paths.push(entry.map_err(failed)?.path());
@@ -251,17 +255,17 @@ impl Description {
     }
 }
 
-/// The runner of a whole job. It only describes the steps.
+/// The runner of the job as a whole. It only discovers the steps; each pass has its own runner.
 struct LazyMrjob {
     flags: Flags,
     installation: Installation,
     loaded: OnceLock<Loaded>,
 }
 
-/// A script that has run once.
+/// The result of running the script once to describe itself.
 struct Loaded {
     description: Description,
-    /// The folder in which it ran, with the files that it wrote. It is below `_place`.
+    /// The folder in which the script ran, with the files that it wrote. It is inside `_place`.
     folder: Folder,
     _place: Place,
 }
@@ -309,7 +313,7 @@ impl Runner for LazyMrjob {
             return Ok(None);
         }
         let path = self.load(folder, context)?.folder.path().canonicalize().map(|folder| folder.join(input));
-        // A link could lead to a file that the script may not read.
+        // Reject symlinks: they could point to a file that the script is not allowed to read.
         Ok(path.ok().filter(|path| path.canonicalize().is_ok_and(|real| real == *path && real.is_file())))
     }
 

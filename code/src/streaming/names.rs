@@ -1,4 +1,4 @@
-//! The names of Hadoop's settings: old names with their new ones, and names that cannot change a result.
+//! The names of Hadoop's settings: maps old names to new ones, and lists the settings that cannot affect a result.
 
 /// The settings that this app knows, each under its new name, followed by its old names.
 const KNOWN: &[&[&str]] = &[
@@ -58,8 +58,8 @@ const SERVICES: [&str; 16] = [
     "yarn.",
 ];
 
-/// Substrings of other settings that cannot change a result: those for resources, scheduling, logging, notifications
-/// and sequence files.
+/// Substrings that identify other settings that cannot affect a result: settings for resources, scheduling, logging,
+/// notifications and sequence files.
 const RESOURCES: [&str; 18] = [
     ".acl-",
     "child.ulimit",

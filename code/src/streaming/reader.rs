@@ -1,10 +1,12 @@
-//! The flag `-inputreader`: records that begin and end with a mark, as Hadoop's `StreamXmlRecordReader` finds them.
+//! Parses the flag `-inputreader`, which selects records that lie between a begin mark and an end mark, like Hadoop's
+//! `StreamXmlRecordReader`.
 
 use gristmill_engine::app::Marks;
 
 use super::settings::class;
 
-/// The marks of `StreamXmlRecord,begin=MARK,end=MARK`. Other settings of that class only limit Hadoop's search.
+/// Parses the marks of `StreamXmlRecord,begin=MARK,end=MARK`. The class's other settings are ignored: they only tune
+/// Hadoop's search for the marks.
 pub(super) fn marks(reader: &str) -> Result<Marks, String> {
     let (name, settings) = reader.split_once(',').unwrap_or((reader, ""));
     if !matches!(class(name), "StreamXmlRecord" | "StreamXmlRecordReader") {

@@ -1,4 +1,4 @@
-//! The scripts of a job as its runner: which command runs each stage, and the environment that it gets.
+//! The `Runner` of a streaming job: chooses the command for each stage, and builds its environment.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -105,17 +105,17 @@ pub(super) fn reducers(flag: Option<u32>, settings: &Settings) -> Result<Option<
     }
 }
 
-/// The variable with the arguments of a forked process, as JSON.
+/// The environment variable that holds the arguments of a forked process, as JSON.
 const ARGUMENTS: &str = "GRISTMILL_ARGUMENTS";
 
 /// Maximum number of attempts per task that a job can ask for.
 const MAX_ATTEMPTS: u64 = 100;
 
-/// The code of a stage: a command, or one that is built in.
+/// The code of a stage: an external command, or a built-in one.
 #[derive(Clone)]
 pub(super) enum Code {
     Process(Vec<String>),
-    /// A fork of the program of [`Kit::Python`], which gets these arguments in [`ARGUMENTS`].
+    /// A process forked from the Python program of [`Kit::Python`]. It gets these arguments in [`ARGUMENTS`].
     Python(Vec<String>),
     Aggregate,
     Identity,
@@ -178,8 +178,8 @@ impl Scripts {
             Code::Aggregate | Code::Identity => return None,
         };
         if let (Some(launcher), Kit::Python(python)) = (launcher, &self.kit) {
-            // The user's script chose this command's words and variables, so paths in them must not become readable.
-            // Use the launcher's own sandbox instead.
+            // This command's arguments and variables come from the user's script, which must not be able to widen its
+            // sandbox by naming paths in them. Use the launcher's own sandbox instead.
             let own = |words| here.command(&self.sandbox, words, python.environment(folder), folder);
             command.sandbox = launcher.command(&[], own).sandbox;
         }
@@ -248,9 +248,10 @@ impl Scripts {
         ];
         if let Some(split) = attempt.split {
             let whole = std::path::absolute(split.name).map(|path| path.to_string_lossy().into_owned());
-            // On a cluster this is a name in the store, not a path.
+            // On a cluster, `split.name` is a name in the store and not a local path, so leave it unchanged.
             let path = whole.ok().filter(|_| attempt.job.is_empty()).unwrap_or_else(|| split.name.into());
-            // mrjob's inline runner keeps the name as it was given, except for `mapper_raw`.
+            // Like mrjob's inline runner, use the name as it was given instead of an absolute path, except for
+            // `mapper_raw`.
             let path = match self.kit {
                 Kit::Python(_) if split.name.contains("://") => split.name.into(),
                 Kit::Python(_) if !self.reads_files => format!("file://{}", split.name),
@@ -307,7 +308,7 @@ impl Runner for Scripts {
             command.environment = here.completed(self.environment(attempt, &command.folder));
             self.apply_settings(command);
         };
-        // A sandbox that allows an input file is specific to one attempt, so it cannot be reused.
+        // A sandbox that grants access to this attempt's input file cannot be reused by another attempt.
         let may_reuse = self.whole_file(attempt).is_none();
         let script = match may_reuse.then(|| idle.restart(fits, change)).flatten() {
             Some(script) => script,

@@ -1,5 +1,5 @@
-//! Converts flags and `-D` settings into the settings of the engine: how a job divides its input, and how it divides,
-//! sorts and writes lines. `names` knows settings under their old and new names.
+//! Converts flags and `-D` settings into the engine's settings: how a job splits its input, and how it partitions,
+//! sorts and writes lines. `names` maps the old names of settings to their new names.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,14 +12,14 @@ use gristmill_engine::runner::{
 
 use super::{key_options, names, reader};
 
-/// Settings with key options. As in Hadoop, unknown words in them are ignored.
+/// The settings whose values are key options, such as `-k1,2n`. As in Hadoop, unknown words in them are ignored.
 const KEY_OPTIONS: [&str; 2] =
     ["mapreduce.partition.keypartitioner.options", "mapreduce.partition.keycomparator.options"];
 
 /// Settings by name. The last value wins, even if a setting is given under both its old and its new name.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Settings {
-    /// Values by the new names of the settings.
+    /// The values, keyed by each setting's new name.
     values: BTreeMap<String, String>,
     /// Notes about settings whose old and new names were given different values.
     replaced: Vec<String>,
@@ -86,7 +86,7 @@ impl Settings {
     pub(super) fn is(&self, name: &str, default: bool) -> Result<bool, String> {
         match self.get(name).map(str::trim) {
             None => Ok(default),
-            // Python formats this boolean as `True`.
+            // Ignore case, because Python formats booleans as `True` and `False`.
             Some(text) if text.eq_ignore_ascii_case("true") => Ok(true),
             Some(text) if text.eq_ignore_ascii_case("false") => Ok(false),
             Some(other) => Err(format!("{name} must be true or false, not '{other}'")),
@@ -146,7 +146,8 @@ impl Settings {
         })
     }
 
-    /// Whether lines have only keys. `side` is the setting for it, such as `stream.map.input`; `-io` overrides it.
+    /// Whether lines consist of only a key. `side` names the setting that decides this, such as `stream.map.input`. The
+    /// flag `-io` overrides it.
     fn key_only(&self, side: &str, classes: &Classes<'_>) -> Result<bool, String> {
         // As in Hadoop, case does not matter.
         match classes.io.or(self.get(side)).unwrap_or_default().trim() {
@@ -161,7 +162,7 @@ impl Settings {
         let format = self.input_format(classes);
         let key_only = self.key_only("stream.map.input", classes)?;
         let between = self.separator("stream.map.input.field.separator");
-        // By default, Hadoop drops the offsets of lines only for this format.
+        // By default, Hadoop omits the key (the line's offset) only for `TextInputFormat`.
         let ignores_key = self.is("stream.map.input.ignoreKey", class(format) == "TextInputFormat")?;
         match class(format) {
             "TextInputFormat" | "StreamInputFormat" if classes.reader.is_some() => {
@@ -211,8 +212,8 @@ impl Settings {
             },
             mapped: fields(mapped, "stream.map.output.field.separator", "stream.num.map.output.key.fields")?,
             between: Between((!key_only("stream.reduce.input")?).then_some(between)),
-            // This also applies to the output of combiners, which has values unless both mappers and reducers write
-            // only keys.
+            // These fields also parse the output of combiners. That output has values unless both the mappers and the
+            // reducers write only keys.
             reduced: fields(
                 mapped && reduced,
                 "stream.reduce.output.field.separator",
@@ -228,7 +229,7 @@ impl Settings {
         })
     }
 
-    /// The fields of keys that a setting selects.
+    /// The key fields that the setting `name` selects.
     fn keys(&self, name: &str) -> Result<Vec<KeySpec>, String> {
         Ok(key_options::parse(self.get(name).unwrap_or_default())?.0)
     }

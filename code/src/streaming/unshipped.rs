@@ -1,14 +1,15 @@
-//! Finds files that commands name but no flag ships. In Hadoop's local mode, commands run in the user's folder, where
-//! these files are.
+//! Finds files that a command refers to but that no flag ships. Such commands work in Hadoop's local mode, because it
+//! runs them in the user's current folder.
 
 use std::fs;
 
 use crate::process::folder::Shipped;
 
-/// Files above this size in bytes are linked, not copied: a command may contain the name of an input by chance.
+/// Files above this size in bytes are linked instead of copied. A command may happen to contain the name of a large
+/// input file.
 const LARGE: u64 = 16 << 20;
 
-/// Adds the files of the current folder that these commands name, also within the quotes of `sh -c '…'`.
+/// Adds to `shipped` each file in the current folder whose name appears in a command, even inside `sh -c '…'`.
 pub(super) fn add<'c>(commands: impl IntoIterator<Item = &'c str>, shipped: &mut Vec<Shipped>) {
     // Quotes may enclose shell commands, as in `sh -c 'cut -f 1 | sort'`.
     for command in commands.into_iter().flat_map(|line| line.split(['\'', '"', ';', '|', '&', '(', ')'])) {

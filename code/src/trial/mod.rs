@@ -1,4 +1,5 @@
-//! The state that a check shares with its job: the job's functions, and how the current run calls them.
+//! The state that `gristmill check` shares with the job under test: the job's functions, and how the current run calls
+//! them.
 //!
 //! `runner` wraps the job's own runner, and gives it records of the `sample`.
 
@@ -25,7 +26,7 @@ pub(crate) struct RowCodec {
     pub(crate) frame: fn(&[u8]) -> Vec<u8>,
 }
 
-/// The role of a function. A join function counts as `Reduce`.
+/// The role of a function. A join function has the kind `Reduce`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Kind {
@@ -43,7 +44,7 @@ pub(crate) struct FunctionId {
     pub(crate) source: usize,
 }
 
-/// A function or a script of the user.
+/// A user function or script.
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Function {
     pub(crate) id: FunctionId,
@@ -69,9 +70,9 @@ pub(crate) struct Variation {
 pub(crate) enum Combining {
     Never,
     Once,
-    /// The first value in one call, and the others in a second.
+    /// One call combines the first value, and a second call combines the remaining values.
     Apart,
-    /// The output of one call is the input of a second.
+    /// The values are combined, and the output is then combined again.
     Twice,
 }
 
@@ -109,12 +110,12 @@ pub(crate) struct Run {
     pub(crate) outputs: Mutex<Vec<(FunctionId, Digest)>>,
 }
 
-/// Shared by a check, the runner of its job, and the Python file.
+/// The state that is shared between a check, its job's runner, and the job's Python `File`.
 pub(crate) struct Trial {
     pub(crate) stop: &'static AtomicBool,
     pub(crate) functions: OnceLock<Vec<Function>>,
     pub(crate) sample: Mutex<Sample>,
-    /// `None` while the job only fills the sample.
+    /// The current run. `None` during the first run, which only fills the sample.
     pub(crate) run: Mutex<Option<Arc<Run>>>,
     pub(crate) needs_new_interpreter: AtomicBool,
 }

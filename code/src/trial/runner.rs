@@ -1,7 +1,8 @@
-//! The runner of a checked job, which wraps the job's own. In the first run it fills the sample and starts no code. In later
-//! runs it gives mappers records of the sample in place of their input, and applies the run's variation.
+//! Wraps the runner of a job under check. The first run only fills the sample, and starts no user code. Later runs
+//! replace the mappers' input with records from the sample, and apply the run's variation.
 //!
-//! Python's order of values and calls of `combine` are varied within the interpreter, by `_job_file/check.py`.
+//! For Python, the order of values and the calls of `combine` are varied inside the interpreter, by
+//! `_job_file/check.py`.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -37,7 +38,8 @@ pub(crate) fn vary(
 ) -> RunnerJob {
     let text = if let Shape::Text(text) = &job.shape { Some(text.clone()) } else { None };
     job.runner = Box::new(Varied { own: job.runner, trial: trial.clone(), mapper, input, text, codec });
-    // Hadoop's order of values changes with the splits, which would vary two things at once.
+    // Keep values in input order. Hadoop's order depends on the splits, so varying the splits would also vary the
+    // order.
     job.is_stable = true;
     (job.division.combines, job.splits_by_key, job.compression) = (false, false, None);
     job
@@ -104,12 +106,12 @@ impl EncodeBatch for RowCodec {
     }
 }
 
-/// An attempt that collects its input, and runs the code at the end.
+/// An attempt that buffers all of its input, and then runs the user code.
 struct Buffered<'b> {
     runner: &'b Varied,
     attempt: Attempt<'b>,
     run: Option<Arc<Run>>,
-    /// The named input that it maps.
+    /// The index of the named input that the attempt maps, if any.
     input: Option<usize>,
     /// Maximum bytes of input that the attempt needs.
     room: usize,
@@ -156,7 +158,7 @@ impl Session for Buffered<'_> {
     }
 }
 
-/// The output of code.
+/// The output and the counters of user code.
 #[derive(Default)]
 struct Made {
     bytes: Vec<u8>,

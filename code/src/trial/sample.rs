@@ -11,13 +11,13 @@ use super::{FunctionId, RowCodec};
 
 /// Maximum number of map tasks per input in the sample. For scripts, each task costs one process per run.
 pub(crate) const MAX_TASKS: usize = 20;
-/// Bytes of an input after which the sample takes no further record.
+/// The sample stops taking records from an input once it has this many bytes of it.
 const MAX_BYTES: usize = 4 << 20;
 
 /// The records that were taken so far.
 #[derive(Default)]
 pub(crate) struct Sample {
-    /// Maximum number of records of an input.
+    /// Maximum number of records per input.
     limit: usize,
     /// Keyed by the index of the job's named input.
     inputs: BTreeMap<usize, Taken>,
@@ -27,7 +27,7 @@ pub(crate) struct Sample {
 
 /// How much of an input is in the sample.
 struct Taken {
-    /// The first function that read it. Others get the same records.
+    /// The first function that read this input. Other functions that read it get the same records.
     reader: FunctionId,
     tasks: usize,
     records: usize,
@@ -50,7 +50,7 @@ enum Form {
     Lines,
     /// Each record is prefixed with its length.
     Sized,
-    /// Rows of CSV. Holds the record with their header.
+    /// Rows of CSV. The bytes are the record that holds the header.
     Csv(Vec<u8>),
     /// Rows of Parquet, each pickled and prefixed with its length.
     Parquet(RowCodec),
@@ -61,8 +61,8 @@ pub(crate) struct Record {
     task: usize,
     /// Its number in its file, from 1.
     number: usize,
-    /// The split that holds this record if its task is split. Splits double in length, so a few of them cover both
-    /// short and long splits. The record keeps its split in any subset of the sample.
+    /// The number of the split that gets this record if its task is split. Each split is twice as long as the previous
+    /// one, so a few splits test both short and long inputs. The number does not change when the sample is shrunk.
     split: u32,
     bytes: Vec<u8>,
 }
@@ -72,9 +72,9 @@ pub(crate) struct Task {
     pub(crate) name: String,
     pub(crate) start: u64,
     pub(crate) format: Format,
-    /// The input of the mapper of each split.
+    /// The mapper's input for each split, if the task is split.
     pub(crate) splits: Vec<Vec<u8>>,
-    /// The input of a single mapper.
+    /// The mapper's input if the task is not split.
     pub(crate) whole: Vec<u8>,
 }
 
@@ -92,7 +92,7 @@ impl Sample {
         }
     }
 
-    /// Adds the first records of a map task. Without a `codec`, `bytes` were meant for a script.
+    /// Adds the first records of a map task. `codec` is `None` if the mapper is a script.
     pub(crate) fn add(
         &mut self,
         (input, reader): (usize, FunctionId),
@@ -174,7 +174,8 @@ fn records<'b>(
 ) -> (Form, Box<dyn Iterator<Item = &'b [u8]> + 'b>) {
     match format {
         _ if codec.is_none() || matches!(format, Format::Lines | Format::Json) => {
-            // A script reads a line feed after each record, which may have several lines itself.
+            // For a script, each record is followed by a line feed, but may also contain line feeds. So use the format
+            // to find the end of each record.
             let ends = Chunk::new(bytes, format, 0, "").records().map(|record| {
                 let end = record.as_ptr().addr() - bytes.as_ptr().addr() + record.len();
                 memchr::memchr(b'\n', &bytes[end..]).map_or(bytes.len(), |at| end + at + 1)
@@ -192,7 +193,7 @@ fn records<'b>(
     }
 }
 
-/// The pieces of `bytes` between these offsets, without empty ones.
+/// Splits `bytes` at these offsets, and skips empty pieces.
 fn cut_at(bytes: &[u8], offsets: impl Iterator<Item = usize>) -> impl Iterator<Item = &[u8]> {
     let mut start = 0;
     let piece = move |end: usize| bytes.get(std::mem::replace(&mut start, end)..end).filter(|piece| !piece.is_empty());

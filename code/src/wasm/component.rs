@@ -44,10 +44,10 @@ pub(super) struct Limits {
 pub(super) struct HostState {
     pub(super) counters: Counters,
     pub(super) status: Option<String>,
-    /// Logged lines that were not passed on yet.
+    /// Logged lines that have not been forwarded to the observer yet.
     pub(super) lines: Vec<String>,
     said: usize,
-    /// Bytes of all memories, and their limit.
+    /// Total bytes of all linear memories, and the limit for that total.
     memory: (usize, usize),
     /// Entries in all tables.
     entries: usize,
@@ -88,7 +88,7 @@ impl ResourceLimiter for HostState {
         }
         Ok(granted)
     }
-    // A component has an instance for each of its modules, and one for their adapter.
+    // One component needs several core instances: one for each of its modules, and one for their adapter.
     fn instances(&self) -> usize {
         64
     }
@@ -120,7 +120,7 @@ impl App {
         let failed = |e: wasmtime::Error| one_line(&format!("{e:#}"));
         let made;
         let bytes = match bytes {
-            // A module has version 1 and no layer.
+            // The header of a core module: version 1, layer 0.
             [b'\0', b'a', b's', b'm', 1, 0, 0, 0, ..] => {
                 made = of_module(bytes)?;
                 &made
@@ -130,8 +130,8 @@ impl App {
         };
         let mut config = Config::new();
         config.wasm_component_model(true).epoch_interruption(true).cache(cache());
-        // Copies initial data into the memory of an instance instead of mapping it, since only anonymous memory has
-        // huge pages.
+        // Copy the initial data into an instance's memory instead of mapping it, since only anonymous memory gets huge
+        // pages.
         config.with_host_memory(Arc::new(HugePages)).memory_init_cow(false);
         let engine = Engine::new(&config).map_err(failed)?;
         let component = Component::from_binary(&engine, bytes).map_err(failed)?;
@@ -153,7 +153,7 @@ impl App {
         Ok(Self { engine, instance, limits, has_combine, has_reduce, _clock: clock })
     }
 
-    /// The host's data for an instance, with its limits.
+    /// Creates the store for an instance, with its limits.
     pub(super) fn store(&self) -> Store<HostState> {
         let most = usize::try_from(self.limits.memory).unwrap_or(usize::MAX);
         let state = HostState {
@@ -177,9 +177,9 @@ impl App {
     }
 }
 
-/// A cache of compiled apps, if there is a folder for it. An app of 18 MB, such as one that contains an interpreter,
-/// takes 16 s to compile. Entries are named by the digest of the app and of its compiler. wasmtime limits the cache to
-/// 512 MiB and removes the oldest entries first.
+/// The cache of compiled apps, if the user has a cache folder. Compiling is slow: an app of 18 MB, such as one that
+/// contains an interpreter, takes 16 s. Entries are keyed by a digest of the app and the compiler. wasmtime limits the
+/// cache to 512 MiB and evicts the oldest entries first.
 fn cache() -> Option<Cache> {
     let mut config = CacheConfig::new();
     config.with_directory(crate::cache::folder("wasm")?);
@@ -214,7 +214,7 @@ fn of_module(module: &[u8]) -> Result<Vec<u8>, String> {
     if !exports.iter().any(|name| name == NEEDED) {
         return Err(format!("it exports no function {NEEDED}; see docs/guides/wasm.md"));
     }
-    // The app's interface, limited to what the module exports.
+    // Build a WIT world that declares only the functions that this module exports.
     let mut wit = String::new();
     for line in WIT.lines() {
         let export = line.trim_start().strip_prefix("export ").and_then(|rest| rest.split(':').next());
@@ -247,7 +247,7 @@ fn exported(module: &[u8]) -> Result<Vec<String>, wasmparser::BinaryReaderError>
     Ok(all)
 }
 
-/// Puts a message into one line and shortens it, since errors of compilers are long.
+/// Joins a message into one line and truncates it, since compiler errors can be long.
 pub(super) fn one_line(text: &str) -> String {
     const MAX_BYTES: usize = 500;
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -255,7 +255,8 @@ pub(super) fn one_line(text: &str) -> String {
     if end < text.len() { format!("{}…", &text[..end]) } else { text }
 }
 
-/// A thread that increments an engine's epoch once per tick, for the time limit of calls.
+/// A thread that increments an engine's epoch once per tick. wasmtime uses the epoch to enforce the time limit of
+/// calls.
 struct Clock {
     ends: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,

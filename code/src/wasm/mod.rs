@@ -1,4 +1,5 @@
-//! `run wasm`: an app as a WebAssembly component, which can do nothing but compute: no files, no network, no clock.
+//! `run wasm`: runs an app that is a WebAssembly component. The app can only compute: it has no files, network or
+//! clock.
 //!
 //! `app.wit` defines what an app exports and may import. `component` loads a component, or builds one from a plain
 //! module. `session` runs a task in an instance of its own, on the calling thread. The host limits the memory that it
@@ -32,8 +33,8 @@ pub const NAME: &str = "wasm";
 const MEMORY: u64 = 1 << 30;
 /// Largest app that a worker compiles, in bytes. Compiling needs several times the app's size in memory.
 const MAX_APP: u64 = 64 << 20;
-/// Highest time limit of a call on a worker, in seconds. Only this limit can interrupt a call, so cancelling a job or
-/// draining a worker may take as long.
+/// Maximum `--timeout` on a worker, in seconds. Nothing else can interrupt a call, so cancelling a job or draining a
+/// worker may take this long.
 const MAX_TIME: u64 = 240;
 /// Bytes that a module can address.
 const MAX_MEMORY: u64 = 4 << 30;
@@ -129,7 +130,8 @@ impl Runner for Component {
         self.flags.attempts
     }
 
-    /// Chooses few, large tasks: the more input an instance reads, the less memory and output it needs per byte.
+    /// Chooses few, large tasks. The more input an instance reads, the less memory it needs and the less output it
+    /// writes per input byte.
     fn split_bytes(&self, all: u64, threads: u64) -> u64 {
         all.div_ceil(threads).clamp(4 << 20, 256 << 20)
     }

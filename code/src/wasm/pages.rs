@@ -3,7 +3,7 @@
 //! By default, wasmtime maps pages of 4 KiB. An app that accesses a table of several MiB then often misses the TLB, and
 //! the kernel clears and maps each page separately. Here, the whole address range is reserved at once, followed by a
 //! guard region that lets compiled code omit bounds checks. Only memory that the app has requested is accessible;
-//! `component.rs` limits the amount. Source of the contract: `wasmtime::MemoryCreator`.
+//! `component.rs` limits the amount. `wasmtime::MemoryCreator` documents the safety requirements.
 
 #![expect(unsafe_code, reason = "wasmtime takes memory as a pointer, and only system calls reserve without allocating")]
 

@@ -1,5 +1,5 @@
-//! Runs a task in an instance of an app: sends batches of records or pairs, and takes pairs or lines. Mapped pairs are
-//! combined here, and get the number of their part.
+//! Runs a task in an instance of an app: passes it batches of records or pairs, and collects the pairs or lines that it
+//! returns. This module also combines mapped pairs, and prefixes each with the number of its part.
 
 use gristmill_engine::app::Format;
 use gristmill_engine::job::Observer;
@@ -20,7 +20,7 @@ const REDUCED: usize = 1 << 20;
 /// Longest record in bytes.
 const LONGEST: usize = 256 << 20;
 
-/// The result of an app's function: bytes, or the reason of a failure.
+/// The result of an app's function: bytes, or an error message.
 type Returned = Result<Vec<u8>, String>;
 type MapFunction<'f> = TypedFunc<(&'f [u8],), (Returned,)>;
 type ReduceFunction<'f> = TypedFunc<(&'f [u8], bool), (Returned,)>;
@@ -41,7 +41,7 @@ pub(super) struct Task<'t> {
     /// Pairs that wait to be combined.
     pairs: Vec<u8>,
     records: Records,
-    /// The last key of the batch to be reduced, and the offset of its first pair.
+    /// The last key in the reducer's batch, and the offset of that key's first pair.
     last: (Vec<u8>, usize),
     taken: u64,
     done: u64,
@@ -86,7 +86,8 @@ impl<'t> Task<'t> {
         Ok(task)
     }
 
-    /// Reports an optional function that exists with the wrong type, instead of treating it as absent.
+    /// Fails if the optional function `name` is exported. Called after a typed lookup has failed, so that a wrong
+    /// signature is reported instead of being treated as a missing function.
     fn optional(&mut self, name: &str) -> Result<(), Failed> {
         match self.instance.get_func(&mut self.store, name) {
             None => Ok(()),
@@ -120,8 +121,8 @@ impl<'t> Task<'t> {
         returned.map_err(|what| failed(format!("{name} failed: {}", one_line(&what))))
     }
 
-    /// The offset in `input` at which the current batch ends, if it ends there. A batch ends with the first record that
-    /// brings it to `BATCH` bytes, regardless of how the input is divided into calls.
+    /// The offset in `input` at which the current batch ends, or `None` if `input` does not fill the batch. A batch
+    /// ends with the first record that brings it to `BATCH` bytes, regardless of how the input is chunked.
     fn batch_end(&self, input: &[u8]) -> Option<usize> {
         if !self.lines {
             // Framed records arrive whole, one at a time.
@@ -159,11 +160,12 @@ impl<'t> Task<'t> {
         self.hand_on(combined, out)
     }
 
-    /// Passes pairs on to the job, each with the number of its part, or as lines if they are the output.
+    /// Appends pairs to the task's output, each prefixed with the number of its part. In a map-only job, appends them
+    /// as lines.
     fn hand_on(&self, pairs: Vec<u8>, out: &mut Vec<u8>) -> Result<(), Failed> {
         match self.parts {
             0 => return each(&pairs, |key, value| line(key, value, out)),
-            // If there is only one part, its number takes no bytes.
+            // With a single part, the part number is empty, so the pairs need only be validated.
             1 if out.is_empty() => {
                 each(&pairs, |_, _| ())?;
                 *out = pairs;
@@ -207,7 +209,8 @@ impl<'t> Task<'t> {
     /// Adds whole pairs to the batch to be reduced.
     fn add(&mut self, pairs: &[u8], out: &mut Vec<u8>) -> Result<(), Failed> {
         let (last, mut done) = (std::mem::take(&mut self.last.0), Ok(()));
-        // Offset of the first pair that is not in the batch yet, offset of the current pair, and the key before it.
+        // `from` is the offset of the first pair not yet copied to the batch, `at` is the offset of the current pair,
+        // and `before` is the previous pair's key.
         let (mut from, mut at, mut before) = (0, 0, &last[..]);
         packed::each(pairs, |key, value| {
             if done.is_err() {
@@ -231,8 +234,8 @@ impl<'t> Task<'t> {
         done
     }
 
-    /// Reduces a full batch. If more pairs of its last key may follow, that key waits for the next batch, unless it is
-    /// the only one.
+    /// Reduces a full batch. If `more` pairs of the last key follow, that key's pairs are held back for the next batch,
+    /// unless they fill the whole batch.
     fn reduce_most(&mut self, more: bool, out: &mut Vec<u8>) -> Result<(), Failed> {
         let rest = if more { self.batch.split_off(self.last.1) } else { Vec::new() };
         if self.batch.is_empty() {
@@ -337,7 +340,7 @@ fn failed(what: String) -> Failed {
     Failed { what, words: Vec::new() }
 }
 
-/// The failure of a call that did not return.
+/// Builds the error for a call that trapped, timed out or failed in the host.
 fn failure(app: &App, store: &Store<HostState>, e: &wasmtime::Error, name: &str) -> Failed {
     let held = store.data();
     let most = Size(app.limits.memory);

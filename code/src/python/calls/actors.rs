@@ -2,8 +2,8 @@
 //! `_worker/actor.py` is the actor's side, and `_calls/actors.py` the task's.
 //!
 //! A task offers its records in pieces, and asks for their results in order (`at_actors`). Each actor has a thread that
-//! takes pieces, starts the interpreter, and restarts it after a crash. The thread knows nothing of records or retries.
-//! On a cluster, helpers also submit pieces from the tasks of other workers.
+//! takes pieces, starts the interpreter, and restarts it after a crash. The thread treats pieces as opaque bytes, and
+//! leaves retries to the task. On a cluster, helpers also submit pieces from the tasks of other workers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -28,18 +28,19 @@ use crate::python::interpreter::pool::Interpreter;
 use crate::python::interpreter::reports::{Reported, ReportedFailure, failed};
 use crate::python::plan::Limits;
 
-/// Longest wait of a task for a result, after which it checks whether it was stopped.
+/// Maximum time that a task waits for a result before checking whether it was stopped.
 pub(super) const LOOK: Duration = Duration::from_millis(100);
-/// Time limits for closing an actor's function: normally, and while it still runs the pieces of a failed job.
+/// Timeouts for closing an actor's function. `ABORTING` applies if the actor is still running pieces of a failed job.
 const CLOSING: Duration = Duration::from_secs(60);
 const ABORTING: Duration = Duration::from_secs(2);
-/// On a worker, an actor without pieces ends after this time. The worker does not know when a pass is over.
+/// Idle timeout of an actor on a worker. It is needed because a worker does not know when a pass is over.
 const IDLE: Duration = Duration::from_secs(30);
 /// On a worker, an actor with `keep` is released for other jobs after this idle time.
 const KEPT_IDLE: Duration = Duration::from_millis(5);
-/// Minimum time that local actors work before helpers are requested. If the function took longer to build, that time applies.
+/// How long local actors work alone before the task requests helpers. If building the function took longer than this,
+/// they work alone for the build time instead.
 const PATIENCE: Duration = Duration::from_millis(500);
-/// The name of an actor's task in messages.
+/// The task name that messages show for an actor.
 const NAME: &str = "an actor";
 
 /// The actors of a pass, indexed by function number. Dropping this ends them in the background.
@@ -52,8 +53,8 @@ pub(super) struct Group {
     limits: Limits,
     /// Number of threads that the job has on this machine.
     threads: AtomicUsize,
-    /// Whether the function may spread over workers, and whether it still does. It stops if helpers fail or results are
-    /// too large.
+    /// Whether the plan allows helpers on other workers to run this function. `spreads` starts with the same value, and
+    /// is cleared if helpers fail or results are too large.
     pub(super) may_have_helpers: bool,
     pub(super) spreads: AtomicBool,
     state: Mutex<State>,
@@ -62,10 +63,10 @@ pub(super) struct Group {
 
 #[derive(Default)]
 struct State {
-    /// A piece is withdrawn by dropping it.
+    /// The queue of pieces. The references are weak, so a task withdraws a piece by dropping it.
     waiting: VecDeque<Weak<Piece>>,
     offered: usize,
-    /// By actor number, for each actor that has a thread: whether it is running pieces.
+    /// Whether each actor is running pieces, by actor number. Only actors with a live thread have an entry.
     is_busy: BTreeMap<usize, bool>,
     is_ending: bool,
     /// Whether a helper has failed to build the function. No other helper on this worker then retries.
@@ -73,7 +74,7 @@ struct State {
     /// The earliest time at which helpers are requested. See [`PATIENCE`].
     spreads_from: Option<Instant>,
     reported: Reported,
-    /// A failure that was not reported as the reply for a piece.
+    /// A failure that occurred while the actor had no piece, so that no reply could carry it. `Actors::end` reports it.
     failure: Option<ReportedFailure>,
 }
 
@@ -89,11 +90,12 @@ impl Actors {
         Self(file.flags.plan.iter().flat_map(|plan| &plan.actors).enumerate().map(group).collect())
     }
 
-    /// Builds the functions that spread, so that no task waits while a helper loads a model. Returns whether that has succeeded.
+    /// Builds, in advance, the functions that helpers may run, so that no task has to wait while this helper loads a
+    /// model. Returns whether all were built.
     pub(crate) fn prepare_helper(&self, context: &Context<'_>) -> bool {
         self.set_threads(context.exec.threads());
         let build = |group: &Arc<Group>| {
-            // An actor answers an empty piece once it is built.
+            // Send an empty piece as a probe: the actor answers only after it has built the function.
             let is_built = !lock(&group.state).is_broken && group.compute(&[], context.stop).is_some();
             lock(&group.state).is_broken |= !is_built && !context.stop.load(Ordering::Relaxed);
             is_built
@@ -101,7 +103,7 @@ impl Actors {
         self.0.iter().filter(|group| group.spreads.load(Ordering::Relaxed)).all(build)
     }
 
-    /// The result of a piece that another task has offered to helpers.
+    /// Runs a piece that another task has offered to helpers, and returns the result.
     pub(crate) fn compute(&self, piece: &[u8], stop: &AtomicBool) -> Option<Vec<u8>> {
         let (function, content) = piece.split_first_chunk()?;
         self.0.get(u32::from_le_bytes(*function) as usize)?.compute(content, stop)
@@ -122,7 +124,8 @@ impl Actors {
     pub(crate) fn end(&self, context: &Context<'_>) -> Result<(), Error> {
         self.begin_to_end();
         for group in &self.0 {
-            // Even a stopped job waits for a kept actor, or the next job would build a second instance.
+            // Wait for an actor with `keep` even if the job was stopped. Otherwise the next job would not find the
+            // actor, and would build a second instance.
             let waits = || group.limits.kept.is_some() || !context.stop.load(Ordering::Relaxed);
             let runs = |state: &mut State| !state.is_busy.is_empty() && waits();
             while runs(&mut group.wait_while(LOOK, runs)) {}
@@ -149,7 +152,8 @@ impl Group {
         self.changed.wait_timeout_while(lock(&self.state), most, waits).unwrap_or_else(PoisonError::into_inner).0
     }
 
-    /// Waits up to `most` for a reply to a piece. Returns what the actors have reported.
+    /// Waits up to `most` for a reply to a piece. Returns the log lines, notes and warnings that the actors have sent
+    /// since the last call.
     pub(super) fn wait_for(&self, piece: &Piece, most: Duration) -> Reported {
         std::mem::take(&mut self.wait_while(most, |_| lock(&piece.replies).is_empty()).reported)
     }
@@ -198,7 +202,7 @@ impl Group {
         Ok(())
     }
 
-    /// Computes a piece for a helper. Its result has the form that `task/helper.rs` describes.
+    /// Runs a piece on behalf of a helper. `task/helper.rs` describes the format of the result.
     fn compute(self: &Arc<Self>, content: &[u8], stop: &AtomicBool) -> Option<Vec<u8>> {
         let piece = self.offer(content, false, Owner::Elsewhere(Mutex::default())).ok()?;
         let mut reported = Reported::default();
@@ -232,8 +236,8 @@ impl Group {
 }
 
 impl State {
-    /// Claims an actor's next piece, and returns it with its queue position. If the actor `has_others`, the piece must
-    /// be able to run concurrently with them.
+    /// Claims an actor's next piece, and returns it with its queue position. `has_others` means that the actor is
+    /// already running pieces. It then takes only a piece that may run concurrently with them.
     fn next(&mut self, actor: usize, has_others: bool, offers: &Offers) -> Option<(usize, Arc<Piece>)> {
         self.waiting.retain(|piece| piece.strong_count() > 0 && !self.is_ending);
         let pieces = self.waiting.iter().enumerate().filter_map(|(at, piece)| Some((at, piece.upgrade()?)));
@@ -265,7 +269,7 @@ struct Actor<'a> {
     is_built: bool,
 }
 
-/// The reply that fails the whole job.
+/// Builds a reply that fails the whole job.
 fn fatal(Failed { what, words }: Failed) -> Reply {
     let payload = json!({"what": what, "words": words, "done": 0}).to_string().into();
     Reply { kind: Answer::Failure, payload }
@@ -338,7 +342,7 @@ impl Actor<'_> {
     }
 
     /// Handles the frames that have arrived. Returns whether the function is closed. `scratch` limits the bytes of
-    /// outcomes that a piece may spill to disk.
+    /// outcomes that each piece may spill to disk.
     fn receive(&mut self, interpreter: &mut Interpreter, scratch: u64) -> Result<bool, Reply> {
         if !interpreter.inbox.is_empty() {
             interpreter.process().into_iter().for_each(Process::read_lines);

@@ -1,5 +1,5 @@
-//! The pieces that a task has offered to actors. On a cluster, waiting pieces are offered to helpers too, so that a
-//! class spreads over the idle workers.
+//! The pieces that a task has offered to actors. On a cluster, waiting pieces are also offered to helpers, so that idle
+//! workers can run instances of the function too.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -21,14 +21,14 @@ use crate::python::interpreter::reports::Reported;
 const BACKLOG: Duration = Duration::from_millis(10);
 /// Interval at which a waiting task polls for the results of its helpers.
 const LOOK_AT_HELPERS: Duration = Duration::from_millis(4);
-/// A function stops spreading to helpers after this many pieces have come back without a result.
+/// After this many pieces have failed on helpers, a function's pieces are no longer offered to them.
 const MAX_FAILURES: u32 = 3;
 
 pub(super) struct AtActors<'a> {
     actors: &'a Actors,
     offers: &'a Offers,
     entries: Option<Arc<Entries>>,
-    /// The offered pieces, keyed by function and piece number, each with the bytes of its replies so far.
+    /// The offered pieces, keyed by function and piece number. Each has the total size of its replies so far, in bytes.
     pieces: BTreeMap<(u32, u32), (Arc<Piece>, usize)>,
     /// The last known number of helpers, and the number of pieces on which helpers have failed.
     helpers: usize,
@@ -70,7 +70,8 @@ impl<'a> AtActors<'a> {
         Ok(())
     }
 
-    /// Updates a piece's place. Returns whether the piece was taken back from a helper that did not answer.
+    /// Advances a piece's `Place`: offers the piece to helpers if `offers` allows it, or collects a helper's result.
+    /// Returns whether the piece was taken back from an unresponsive helper.
     fn follow(&mut self, piece: &Piece, function: u32, offers: bool, reported: &mut Reported) -> Result<bool, String> {
         let (place, mut tickets) = (&mut *lock(&piece.place), VecDeque::new());
         let ticket = match *place {
@@ -100,7 +101,8 @@ impl<'a> AtActors<'a> {
         Ok(false)
     }
 
-    /// Builds the [`Answer`] that carries a piece's number and reply. It reports the interpreters, and no waiting pieces.
+    /// Builds the [`Answer`] for a piece. Its three numbers are the number of interpreters, the number of waiting
+    /// pieces (always 0), and the piece's number.
     pub(super) fn answer(
         &mut self,
         address: Address,
@@ -118,8 +120,8 @@ impl<'a> AtActors<'a> {
         if lock(&piece.replies).is_exhausted() {
             self.pieces.remove(&key);
         }
-        // Report one interpreter more than there are, so that the task keeps a piece waiting. That piece attracts the
-        // next helper.
+        // Report one more interpreter than there is, so that the task offers a spare piece. Only a waiting piece makes
+        // another helper join.
         let elsewhere = if group.wants_helpers() { self.helpers + 1 } else { 0 };
         Ok(([(group.count() + elsewhere) as u32, 0, address.piece], reply.unwrap_or(Reply::empty(Answer::Nothing))))
     }

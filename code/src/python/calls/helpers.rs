@@ -20,7 +20,7 @@ pub(super) struct AtHelpers<'h> {
 /// The pieces of one stage.
 #[derive(Default)]
 struct Offered {
-    /// The ticket and the number of each piece without a result, in the order of the input.
+    /// The tickets of the pieces that have no result yet, in input order. `numbers` has their piece numbers.
     tickets: VecDeque<u64>,
     numbers: VecDeque<u32>,
     finished: VecDeque<(u32, Reply)>,
@@ -39,7 +39,8 @@ impl<'h> AtHelpers<'h> {
         stage.numbers.push_back(address.piece);
     }
 
-    /// With a journal, collects the result of every finished piece right away, so that stopping the job cannot lose its calls.
+    /// If the task has a journal, collects and saves the results of all finished pieces right away, so that their calls
+    /// are not lost if the job is stopped.
     pub(super) fn save_finished(&mut self, reported: &mut Reported) -> Result<(), String> {
         for stage in self.stages.values_mut().filter(|_| self.entries.is_some()) {
             for at in (0..stage.tickets.len()).rev() {

@@ -1,7 +1,7 @@
 //! The format of a task's [`Journal`], and the interpreter's queries to it. `_calls/journal.py` describes the content.
 //!
-//! An entry is the length of its content (32 bits), the content's digest, and the content: a key and a value. Reading ends at
-//! the first damaged entry, so nothing needs to be synced.
+//! An entry consists of the content's length (32 bits), the content's digest, and the content itself, which is a key
+//! followed by a value. Reading stops at the first damaged entry, so writes need no fsync.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write as _};
@@ -13,17 +13,17 @@ use gristmill_engine::job::Journal;
 use gristmill_engine::mem::digest::Digest;
 use gristmill_engine::sync::lock;
 
-/// Bytes at the start of a key that identify the function. A digest of the call follows.
+/// Length in bytes of the key prefix that identifies the function. The rest of the key is a digest of the call.
 const FUNCTION: usize = 8;
 const KEY: usize = FUNCTION + 16;
 const HEAD: usize = 4 + 16;
-/// Maximum entries of a task that a later run uses.
+/// Maximum number of entries that are read from a task's journal. Later entries are ignored.
 const MAX_ENTRIES: usize = 4 << 20;
 
 /// An entry's key, and the offset and the length of its value.
 type Indexed = ([u8; KEY], u64, u32);
 
-/// The intact entries at the start of a journal, and their total length in bytes.
+/// Indexes a journal up to its first damaged entry. Returns the entries and their total length in bytes.
 pub(crate) fn index(mut journal: impl Read) -> (Vec<Indexed>, u64) {
     let (mut entries, mut end, mut content) = (Vec::new(), 0, Vec::new());
     let mut next = |at: u64| {
@@ -90,8 +90,8 @@ impl Entries {
         Self { journal, earlier: OnceLock::new() }
     }
 
-    /// The entries of earlier attempts. They are read before the first append, so that an equal record of this attempt
-    /// never reuses a call.
+    /// The entries of earlier attempts. They are indexed before the first append, so that this attempt never reuses its
+    /// own calls: if a record occurs twice, the function is called twice.
     fn earlier(&self) -> Option<&(File, Vec<Indexed>)> {
         let read = |file: File| {
             let entries = index(BufReader::new(&file)).0;
@@ -100,14 +100,15 @@ impl Entries {
         self.earlier.get_or_init(|| File::open(self.journal.earlier()).ok().map(read)).as_ref()
     }
 
-    /// Adds a key with its value.
+    /// Appends an entry. `content` is a key followed by its value.
     fn add(&self, content: &[u8]) -> Result<(), String> {
         self.earlier();
         self.journal.append(&entry(content)).map_err(|e| format!("cannot write the checkpoint: {e}"))
     }
 
-    /// Answers a query. For a function, it returns a byte that says whether the journal has any entries, then the
-    /// digest and position of each of the function's calls. For such a position, it returns the value.
+    /// Answers a query from the interpreter, which is either a function's key prefix or a position. For a prefix, the
+    /// answer is a byte that says whether the journal has any entries, then the digest and position of each saved call
+    /// of that function. For one of those positions, the answer is the saved value.
     pub(super) fn answer(&self, question: &[u8]) -> Result<Vec<u8>, String> {
         let Some((file, entries)) = self.earlier() else { return Ok(Vec::new()) };
         let position = |(_, offset, len): &Indexed| [&offset.to_le_bytes()[..], &len.to_le_bytes()].concat();

@@ -1,7 +1,8 @@
-//! Calls that other interpreters make for a task. The other side is `_calls/window.py`.
+//! Lets other interpreters call a task's functions on its behalf. `_calls/window.py` is the interpreter's side.
 //!
 //! A task offers pieces of its records, and asks for their outcomes. [`Calls`] passes the pieces to idle `helpers`, or
-//! to `actors`, which each run a single function. Whoever makes a call saves it in the task's `journal`.
+//! to `actors`, which each run a single function. The interpreter that makes a call also saves its outcome in the
+//! task's `journal`.
 
 pub(crate) mod actors;
 mod at_actors;
@@ -25,7 +26,7 @@ use replies::Reply;
 
 const INVALID: &str = "its frame about a piece is invalid";
 
-/// The pieces that a task has offered, and its questions about them.
+/// Tracks the pieces that a task has offered, and answers the task's requests for their outcomes.
 pub(crate) struct Calls<'c> {
     helpers: AtHelpers<'c>,
     actors: AtActors<'c>,
@@ -34,12 +35,13 @@ pub(crate) struct Calls<'c> {
     question: Option<(Address, u32)>,
     /// The unsent bytes of an answer.
     pub(crate) answer: VecDeque<u8>,
-    /// Whether input frames are held back. Otherwise the interpreter would have to buffer every frame that precedes an answer.
+    /// Whether input frames are held back while the interpreter waits for an answer. Otherwise it would have to buffer
+    /// all input that arrives ahead of the answer.
     pub(crate) holds_input: bool,
 }
 
 impl<'c> Calls<'c> {
-    /// `head` is the task's first frame. Each piece for helpers begins with it too.
+    /// `head` is the task's first frame. It is prepended to each piece that is offered to helpers.
     pub(crate) fn new(offers: &'c Offers, actors: &'c Actors, entries: Option<Entries>, head: Vec<u8>) -> Self {
         let entries = entries.map(Arc::new);
         let (helpers, actors) =
@@ -71,7 +73,8 @@ impl<'c> Calls<'c> {
         Ok(())
     }
 
-    /// Answers the question, if there is one. Returns what helpers and actors have reported meanwhile.
+    /// Answers the pending [`Up::Ask`], if any. Returns the messages that helpers and actors have sent since the last
+    /// call.
     pub(crate) fn advance(&mut self) -> Result<Reported, String> {
         let mut reported = Reported::default();
         self.helpers.save_finished(&mut reported)?;

@@ -1,4 +1,5 @@
-//! A piece for the actors of a function. While it waits for a local actor, it may be offered to helpers too.
+//! A piece (a run of records) that is queued for a function's actors. While it waits for a local actor, it may be
+//! offered to helpers too.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -91,7 +92,8 @@ impl Piece {
         Ok(is_last)
     }
 
-    /// The frames for a helper, if the actor has finished the piece.
+    /// The actor's collected frames, which a helper returns to the task. `None` unless the actor has finished the
+    /// piece.
     pub(super) fn frames(&self) -> Option<Vec<u8>> {
         let Owner::Elsewhere(frames) = &self.owner else { return None };
         let last = lock(&self.replies).pop().ok()??;

@@ -10,7 +10,7 @@ use gristmill_engine::sizes::Size;
 
 use crate::python::frame::Answer;
 
-/// Bytes of a piece's replies that stay in memory.
+/// Bytes of replies that are buffered in memory per piece. Further replies spill to a file.
 const IN_MEMORY: usize = 8 << 20;
 
 #[derive(Clone)]
@@ -28,7 +28,7 @@ impl Reply {
 /// A queue of replies that spills to a file. An actor must never block on a task, because the task may be waiting for that actor.
 #[derive(Default)]
 pub(super) struct Replies {
-    /// Each reply, with the offset and the length of its payload if that is in the file.
+    /// The replies. If a payload was spilled, the tuple has its offset and length in the file.
     queue: VecDeque<(Reply, Option<(u64, usize)>)>,
     in_memory: usize,
     file: Option<File>,
@@ -53,7 +53,7 @@ impl Replies {
         self.is_complete = true;
     }
 
-    /// Adds a reply that is not the last. The file is in `folder`, and has at most `most` bytes.
+    /// Adds a reply that is not the last. The spill file is created in `folder`, and may grow to `most` bytes.
     pub(super) fn push(&mut self, payload: &[u8], (folder, most): (&Path, u64)) -> io::Result<()> {
         if self.is_empty() {
             (self.file, self.end) = (None, 0);

@@ -1,4 +1,5 @@
-//! The types that `read_csv` can give a column, and the parsing of its cells. A cell that does not fit is refused, never guessed.
+//! Parses CSV cells into the column types that `read_csv` supports. A cell that does not match its column's type is an
+//! error; the parser never guesses.
 
 use std::borrow::Cow;
 
@@ -7,7 +8,8 @@ use chrono::{Datelike as _, NaiveDateTime, NaiveTime};
 use gristmill_engine::row::Value;
 use serde::Deserialize;
 
-/// Placeholders in a format for the two directives on which chrono and `strptime` differ: `%f` without a point, and `%Z`.
+/// Placeholder characters for two format directives that chrono and `strptime` treat differently, and that we parse
+/// ourselves: `%f` without a preceding point, and `%Z`.
 const FRACTION: char = '\u{1}';
 const ZONE_NAME: char = '\u{2}';
 /// Maximum absolute value of a Decimal's exponent.
@@ -28,7 +30,7 @@ pub(crate) enum Kind {
     Datetime,
 }
 
-/// How the cells of a column are written.
+/// The type of a column and the text format of its cells.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Spelling {
@@ -57,8 +59,8 @@ impl Spelling {
         })
     }
 
-    /// A sample value that gives an all-null column its type. Null for a datetime without a format: only its cells show
-    /// whether it has a zone.
+    /// A sample value of the column's type, used to give an all-null column that type. Returns null for a datetime
+    /// without a format, because only actual cells show whether it has a time zone.
     pub(crate) fn example(&self) -> Value<'static> {
         match self.kind {
             Kind::Str => Value::text(b""),
@@ -161,7 +163,7 @@ fn fields(mut text: &str, format: &str) -> Option<Parsed> {
     text.is_empty().then_some(parsed)
 }
 
-/// Fills in missing fields as `strptime` does, from the start of 1900. Two-digit years range from 1969 to 2068.
+/// Fills in missing fields as `strptime` does, from 1900-01-01 00:00:00. Two-digit years range from 1969 to 2068.
 fn with_defaults(mut parsed: Parsed) -> Option<Parsed> {
     match (parsed.year().or(parsed.isoyear()), parsed.year_mod_100()) {
         (None, None) => parsed.set_year(1900).ok()?,
@@ -179,7 +181,8 @@ fn with_defaults(mut parsed: Parsed) -> Option<Parsed> {
     Some(parsed)
 }
 
-/// Parses an integer. Accepts zeros after a point, because pandas writes them in a column with missing values.
+/// Parses an integer. Also accepts a zero fraction, as in `3.0`: pandas writes integers that way if their column has
+/// missing values.
 fn whole(text: &str) -> Option<i128> {
     let (digits, fraction) = text.split_once('.').unwrap_or((text, "0"));
     digits.parse().ok().filter(|_| !fraction.is_empty() && fraction.bytes().all(|digit| digit == b'0'))

@@ -1,5 +1,5 @@
-//! Reads Python's `marshal` format, version 2, but only the parts that jobs need: where values end, the content of
-//! dictionaries and numbers, and how lists and tuples begin.
+//! Reads Python's `marshal` format, version 2. Supports only what jobs need: finding the end of a value, reading
+//! dictionaries and numbers, and the headers of lists and tuples.
 //!
 //! Source: `Python/marshal.c` of CPython. Version 2 has no references and has not changed since Python 2.5; every
 //! Python 3 can write it.
@@ -21,7 +21,8 @@ pub(crate) mod mark {
     pub(crate) const TUPLE: u8 = b'(';
     pub(crate) const LIST: u8 = b'[';
     pub(crate) const DICT: u8 = b'{';
-    /// Our extension of marshal: laid out like bytes, and holds a packed row of a batch. It is never sent to an interpreter.
+    /// Our own extension of marshal, for a packed row of a batch. It has the same layout as `BYTES`, and is never sent
+    /// to an interpreter.
     pub(crate) const PACKED: u8 = b'K';
     /// Like `PACKED`, but holds a batch in Arrow's IPC format whose rows share one key.
     pub(crate) const BATCH: u8 = b'B';
@@ -71,8 +72,8 @@ impl<'m> Reader<'m> {
     }
 
     fn skip(&mut self) -> Option<()> {
-        // `left` counts the unread values within the innermost dictionary, and `around` those outside each open one. A
-        // dictionary has an end mark instead of a length.
+        // `left` is the number of values still to skip in the innermost open dictionary. `around` is a stack of the
+        // counts of the enclosing levels, needed because a dictionary has an end mark instead of a length.
         let (mut left, mut around) = (1usize, Vec::new());
         while left > 0 || !around.is_empty() {
             let kind = self.byte()?;
@@ -122,13 +123,13 @@ impl<'m> Reader<'m> {
     }
 }
 
-/// Appends the beginning of a list or tuple.
+/// Appends the header of a list or tuple with `n` items.
 pub(crate) fn begin(kind: u8, n: usize, out: &mut Vec<u8>) {
     out.push(kind);
     out.extend_from_slice(&(n as u32).to_le_bytes());
 }
 
-/// Reads an integer after its mark; `None` if it has more than 127 bits.
+/// Reads a `LONG` integer whose type mark was already consumed; `None` if it has more than 127 bits.
 pub(crate) fn long(from: &mut Reader<'_>) -> Option<i128> {
     let digits = from.number()?;
     let mut magnitude = from.take((digits.unsigned_abs() as usize).checked_mul(2)?)?.as_chunks().0.iter().rev();

@@ -1,4 +1,4 @@
-//! Python's values as bytes.
+//! Serialization of Python values.
 //!
 //! Plain values use Python's own format (`marshal`), to which `tags` adds dates and Decimals. Only keys are parsed:
 //! `key` encodes them as bytes that sort in the same order. `pairs` are the records between steps, and `values` the

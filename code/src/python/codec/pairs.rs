@@ -1,5 +1,5 @@
-//! The pairs between the steps of a job. Each is a record of a dataset: its key and its value in marshal's format. A
-//! value of type `bytes` is a pickled list that wraps the real value.
+//! The key-value pairs that one step of a job passes to the next. Each pair is one record of a dataset: the key, then
+//! the value, both in marshal's format. A value of type `bytes` is a pickled list that wraps the real value.
 
 use gristmill_engine::format::records;
 
@@ -8,11 +8,11 @@ use super::marshal::{Reader, mark};
 /// Error for pairs that exceed a limit.
 pub(crate) const TOO_LARGE: &str =
     "its pairs exceed a limit: 16 KiB for integers in keys, 100 levels of tuples, 1 GiB for a key with its values";
-/// Error for invalid records. Only this program writes them, so they were damaged.
+/// Error for invalid records. Only this program writes these records, so an invalid one must have been corrupted.
 pub(crate) const DAMAGED: &str = "the stored copy of its input is damaged";
 
-/// Calls `f` with each pair of a list in which keys and values alternate, and the length of its key. `None` if it is no
-/// such list.
+/// Iterates over a marshalled list of alternating keys and values. Calls `f` with the bytes of each pair and the length
+/// of its key. Returns `None` if the list is malformed.
 pub(crate) fn each(list: &[u8], mut f: impl FnMut(&[u8], usize) -> Option<()>) -> Option<()> {
     let mut reader = Reader(list.strip_prefix(&[mark::LIST])?);
     for _ in 0..reader.len()? / 2 {
@@ -22,7 +22,7 @@ pub(crate) fn each(list: &[u8], mut f: impl FnMut(&[u8], usize) -> Option<()>) -
     reader.0.is_empty().then_some(())
 }
 
-/// Appends the records of a list of pairs.
+/// Appends one record for each pair in `list`.
 pub(crate) fn write(list: &[u8], out: &mut Vec<u8>) -> Option<()> {
     each(list, |pair, _| {
         records::write(pair, out);

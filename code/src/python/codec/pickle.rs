@@ -1,5 +1,5 @@
-//! Writes rows in Python's `pickle` format, protocol 4. Unlike `marshal`, it has dates and Decimals, and all rows of a batch
-//! share the names of their fields.
+//! Writes rows in Python's `pickle` format, protocol 4. Unlike `marshal`, pickle supports dates and Decimals, and lets
+//! the rows of a batch share the strings of their field names.
 //!
 //! Source: `Lib/pickletools.py` of CPython, which documents each opcode.
 
@@ -10,7 +10,7 @@ use gristmill_engine::row::{Value, calendar, start_of};
 
 use crate::python::frame::CACHED;
 
-/// Objects that values need, by module and name. Each is imported at its first use.
+/// The Python globals that pickled values refer to, as module and name. Each is imported at its first use.
 const DATE: &str = "datetime\ndate";
 const TIME: &str = "datetime\ntime";
 const DATETIME: &str = "datetime\ndatetime";
@@ -19,7 +19,8 @@ const UTC: &str = "datetime\ntimezone.utc";
 const DECIMAL: &str = "decimal\nDecimal";
 const UUID: &str = "uuid\nUUID";
 
-/// Minimum rows in each list except the last, so that even wide rows share their field names.
+/// Minimum number of rows in each list except the last. Field names are written once per list, so very wide rows would
+/// otherwise repeat them in every row.
 const MIN_ROWS: usize = 32;
 
 /// Appends pickled lists of rows, each prefixed with its length (32 bits).
@@ -39,9 +40,10 @@ pub(crate) struct Pickler<'o> {
 }
 
 struct Memoized {
-    /// `None` for an object.
+    /// The field name, or `None` if the entry is an imported object.
     name: Option<Vec<u8>>,
-    /// Memo index of the name that followed this one last time. Rows mostly repeat that order, which saves a hash lookup.
+    /// Memo index of the field name that followed this name last time. Rows usually have the same field order, so
+    /// trying this index first saves a hash lookup.
     next: usize,
 }
 
@@ -89,7 +91,7 @@ impl<'o> Pickler<'o> {
         self.out[self.start..][..4].copy_from_slice(&(len as u32).to_le_bytes());
     }
 
-    /// The current position, for `return_to`. Take it between two items of the list.
+    /// Returns the current position, for `return_to`. Call this only between two items of the list.
     pub(crate) fn mark(&self) -> (usize, usize) {
         (self.out.len(), self.memo.len())
     }
@@ -103,7 +105,7 @@ impl<'o> Pickler<'o> {
         }
     }
 
-    /// Begins a dictionary. Its keys and values follow in turn.
+    /// Begins a dictionary. The caller then appends alternating keys and values.
     pub(crate) fn begin_dict(&mut self) {
         self.out.extend_from_slice(b"}(");
     }
@@ -112,7 +114,7 @@ impl<'o> Pickler<'o> {
         self.out.push(b'u');
     }
 
-    /// Adds the last two values to the dictionary before them, as a key and its value.
+    /// Inserts the last two values into the preceding dictionary, as a key and its value.
     pub(crate) fn set_item(&mut self) {
         self.out.push(b's');
     }
@@ -230,7 +232,8 @@ impl<'o> Pickler<'o> {
         self.out.push(b'R');
     }
 
-    /// Appends a date or a time, from a range of the fields of [`calendar`].
+    /// Appends a date or a time. `fields` selects which fields of [`calendar`] are passed to the constructor of
+    /// `class`.
     fn moment(
         &mut self,
         class: &'static str,

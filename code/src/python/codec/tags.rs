@@ -1,5 +1,6 @@
-//! Typed values in marshal's format, which lacks dates, times, Decimals and UUIDs. Each of these is a tuple of `...`, a letter as
-//! bytes, and a number or a text. The other side is `_codec/tags.py`.
+//! Reads and writes typed values in marshal's format. Marshal lacks dates, times, Decimals and UUIDs, so each is
+//! written as a tagged tuple, `(..., tag, content)`. The tag is one letter, as bytes, and the content is a number or a
+//! string. The other side is `_codec/tags.py`.
 
 use gristmill_engine::row::{MAX_DEPTH, Value};
 
@@ -8,7 +9,8 @@ use super::marshal::{Reader, begin, long, mark, number};
 /// The prefix of a tagged tuple, up to its letter.
 pub(crate) const TAGGED: &[u8] = b"(\x03\0\0\0.s\x01\0\0\0";
 
-/// Reads a value. Returns `None` if it is invalid or no row can hold it; `why` may then hold the reason.
+/// Reads a value. Returns `None` if it is invalid or cannot be stored in a row. In the latter case, `why` may be set to
+/// the reason.
 pub(crate) fn read<'m>(from: &mut Reader<'m>, depth: usize, why: &mut &'static str) -> Option<Value<'m>> {
     if depth > MAX_DEPTH {
         *why = "--output-format cannot write a record of more than 64 levels";

@@ -1,16 +1,16 @@
-//! The value of a shuffle record: a flags byte, the original key if the record's key does not restore it, the number of
-//! values, and the values.
+//! The value of a shuffle record. It consists of a flags byte, the original key (only if decoding the record's key
+//! would not restore it), the number of values, and the values.
 
 use super::marshal::Reader;
 
 const KEY: u8 = 1;
 const PICKLED: u8 = 2;
-/// Bit offset of the side in the flags byte.
+/// Bit offset of `Values::side` in the flags byte.
 const SIDE: u8 = 2;
 
 /// Values of one key that were mapped together.
 pub(crate) struct Values<'v> {
-    /// The original key, if the record's key does not restore it.
+    /// The original key, if decoding the record's key would not restore it.
     pub(crate) key: Option<&'v [u8]>,
     /// The number of the join source that the values come from; below 64.
     pub(crate) side: usize,

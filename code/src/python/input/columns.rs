@@ -1,13 +1,13 @@
 //! The frame that holds a batch column by column. An interpreter builds dictionaries from it faster than from pickled rows.
 //!
-//! It is a pickled list with an entry for each column: its name, its form, its cells, and the numbers of the rows where
-//! it is null. `_codec/columns.py` lists the forms.
+//! The frame is a pickled list with an entry for each column: its name, its form (the encoding of its cells), its
+//! cells, and the indexes of its null rows. `_codec/columns.py` lists the forms.
 
 use gristmill_engine::row::{Batch, Value, calendar};
 
 use crate::python::codec::pickle::Pickler;
 
-/// Appends the columns of a batch. Returns whether a time has lost its nanoseconds.
+/// Appends the columns of a batch. Returns whether any time value was truncated to microseconds.
 pub(super) fn write(batch: &Batch, out: &mut Vec<u8>) -> Result<bool, String> {
     out.extend_from_slice(&(batch.len() as u32).to_le_bytes());
     let (mut to, mut bytes) = (Pickler::new(out), Vec::new());
@@ -40,8 +40,9 @@ pub(super) fn write(batch: &Batch, out: &mut Vec<u8>) -> Result<bool, String> {
     Ok(to.has_lost_nanos)
 }
 
-/// Appends cells of one common type as 64-bit numbers, or as NUL-terminated texts. The first non-null cell stands in
-/// for each null. Returns the letter of this form.
+/// Appends a column whose cells all have the same type, as 64-bit numbers or as NUL-terminated strings. Each null is
+/// written as a copy of the first non-null cell. Returns the letter that identifies the form, or `None` if no compact
+/// form fits.
 fn compact(cells: &[Value<'_>], out: &mut Vec<u8>) -> Option<u8> {
     let first = cells.iter().find(|cell| !matches!(cell, Value::Null))?;
     let mut all = cells.iter().map(|cell| if matches!(cell, Value::Null) { first } else { cell });
@@ -74,7 +75,7 @@ fn compact(cells: &[Value<'_>], out: &mut Vec<u8>) -> Option<u8> {
     }
 }
 
-/// What `date.toordinal` returns, if Python has the date.
+/// The result of Python's `date.toordinal`. `None` if the date is outside of Python's range.
 fn ordinal(days: i32) -> Option<i64> {
     const EPOCH: i64 = 719_163;
     const LAST: i64 = 3_652_059;

@@ -21,9 +21,9 @@ pub(crate) struct CsvRows {
     csv: Csv,
     read: Read,
     header: Option<Header>,
-    /// Number of bad rows that may be skipped. After one more the job fails, and no further row is read.
+    /// Number of bad rows that may be skipped. One more fails the job, so reading stops there.
     skip: u64,
-    /// Bytes of the task's records so far.
+    /// Total size in bytes of the records that the task has read so far.
     before: usize,
     pub(crate) bad: Vec<Bad>,
     /// A note for the user.
@@ -33,7 +33,8 @@ pub(crate) struct CsvRows {
 /// The parsed header of a file.
 struct Header {
     table: Table,
-    /// For each column to read: its name, its index in the file, and its spelling. Empty if the file has no column names.
+    /// For each column to read: its name, its index in the file, and its type and format. Empty if the file has no
+    /// column names.
     columns: Vec<(Vec<u8>, usize, Spelling)>,
     /// The pairs of columns that have the same name.
     twins: Vec<(usize, usize)>,
@@ -48,7 +49,7 @@ impl Header {
                 format!("the file has no column {name}; its columns are {all}")
             })
         };
-        // An empty file has no header.
+        // Check the requested columns only if there is a header. An empty file has none.
         let mut numbers = Vec::from_iter(0..names.len());
         if names.iter().any(|name| !name.is_empty()) {
             read.types.keys().try_for_each(|name| number(name).map(drop))?;
@@ -83,7 +84,8 @@ impl Header {
         Ok(Value::Struct(fields))
     }
 
-    /// Builds a batch in which a column without values has its declared type. `None` if every column has a value.
+    /// Builds a batch from `rows`, in which each all-null column gets its declared type. `None` if no column is all
+    /// null.
     fn with_empty_columns<'b>(&'b self, rows: &[Value<'b>]) -> Option<Batch> {
         let is_empty =
             |n: usize| rows.iter().all(|row| row.fields().get(n).is_none_or(|(_, cell)| *cell == Value::Null));
@@ -101,7 +103,7 @@ impl CsvRows {
         Self { csv, read, header: None, skip, before: 0, bad: Vec::new(), note: None }
     }
 
-    /// Expects the header of another file.
+    /// Starts another file, whose first record is its header.
     pub(crate) fn next_input(&mut self) {
         self.header = None;
     }
@@ -119,7 +121,8 @@ impl CsvRows {
             }
             return Ok(());
         };
-        // Buffer rows, with their surplus cells, only if the router may take typed rows. Otherwise pickle them at once.
+        // If the router may accept typed rows, buffer the rows and their surplus cells. Otherwise pickle each row
+        // immediately.
         let (mut rows, mut held_further, mut cells) = (Vec::new(), Vec::new(), Vec::new());
         let (mut offsets, mut content) = (Vec::new(), Vec::new());
         let mut pickled = Pickler::new(&mut content);

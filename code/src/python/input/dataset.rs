@@ -19,7 +19,7 @@ pub(crate) struct DatasetRows {
     pairs: Vec<u8>,
     n: usize,
     packed: Unpacker,
-    /// The small batches that a grouping sort has stored. They are passed on before the packed rows.
+    /// Collects the small batches that a grouping sort has stored. They are forwarded before the rows in `packed`.
     gathered: Gathered,
 }
 
@@ -28,7 +28,8 @@ impl DatasetRows {
         Self { probe, ..Self::default() }
     }
 
-    /// Returns how many bytes were consumed. A join stops after `BATCH` bytes of frames, because a pair may have many matches.
+    /// Returns how many bytes were consumed. A join returns early once it has produced `BATCH` bytes of frames, because
+    /// a single pair may have many matches.
     pub(crate) fn push(&mut self, bytes: &[u8], to: &mut Router, out: &mut Vec<u8>) -> Result<usize, String> {
         let (mut taken, mut prepared, before) = (0, 0, to.frames.len());
         let (mut reader, mut failed) = (std::mem::take(&mut self.reader), None);
@@ -99,7 +100,7 @@ impl DatasetRows {
             .try_for_each(|batch| to.batch(batch, out))
     }
 
-    /// Passes on the last records. Fails if the dataset ends within one.
+    /// Flushes the buffered records. Fails if the dataset ends in the middle of a record.
     pub(crate) fn finish(&mut self, to: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
         self.reader.is_complete().then_some(()).ok_or(DAMAGED)?;
         self.give_pairs(to, out).and_then(|()| self.give_packed(to, out))

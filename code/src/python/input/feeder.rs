@@ -1,5 +1,5 @@
-//! Packs the input of a task into frames for the interpreter: lines, records or pairs in batches for a mapper.
-//! `groups` packs those for a reducer.
+//! Packs the input of a task into frames for the interpreter. A mapper gets batches of lines, records or pairs.
+//! `groups` builds the frames for a reducer.
 
 use std::collections::VecDeque;
 
@@ -31,7 +31,7 @@ pub(crate) struct Settings<'s> {
     pub(crate) pass: Option<&'s Pass>,
     /// Whether the task reads the pairs of a dataset, and not records of the user's files.
     pub(crate) reads_pairs: bool,
-    /// `rows`: whether the job's output is rows. `pairs`: whether it is the pairs of a dataset.
+    /// Whether the job's output consists of rows (`rows`), or of the pairs of a dataset (`pairs`).
     pub(crate) rows: bool,
     pub(crate) pairs: bool,
     /// Path of the Dataset's plan; set for resident interpreters, which may still hold an earlier plan.
@@ -46,14 +46,14 @@ pub(crate) struct Settings<'s> {
     pub(crate) isolates: bool,
     /// Whether the task streams its output to the calling program.
     pub(crate) delivers: bool,
-    /// How a Dataset reads the task's input, and what its first function takes.
+    /// How a Dataset reads the task's input. `takes` is the input format of its first function.
     pub(crate) read: Option<&'s Read>,
     pub(crate) takes: Takes,
-    /// Whether only functions may skip records, and not the parsers.
+    /// If set, a record that cannot be parsed fails the job. Only functions may then skip bad records.
     pub(crate) is_strict: bool,
 }
 
-/// What a task needs for the join of its step.
+/// The join state of a task whose step is a join.
 pub(crate) enum Joining {
     /// The lookups for a join of pairs.
     Pairs(Probe),
@@ -67,7 +67,7 @@ pub(crate) struct Feeder {
     batch: Vec<u8>,
     /// Holds the finished frames.
     pub(crate) router: Router,
-    /// Bytes of input in each frame that the interpreter has not finished.
+    /// For each frame that the interpreter has not finished yet, the number of input bytes that it covers.
     pub(crate) given: VecDeque<usize>,
     /// See [`Settings::is_strict`].
     pub(crate) is_strict: bool,
@@ -76,7 +76,7 @@ pub(crate) struct Feeder {
 enum Kind {
     Lines,
     Json(JsonRows),
-    /// Length-prefixed records. Holds the offset of the first record in the batch that was not parsed yet.
+    /// Length-prefixed records. The number is the offset in `batch` of the first record that has not been scanned yet.
     Records(usize),
     /// Length-prefixed blocks of CSV.
     Csv(CsvRows),
@@ -134,7 +134,8 @@ impl Feeder {
         Self { kind: Kind::Frames, batch: Vec::new(), router, given: VecDeque::new(), is_strict: false }
     }
 
-    /// Ends a file, and names the next. The interpreter rejects a file whose format differs from that of the first.
+    /// Ends the current file and announces the next one. The interpreter rejects a file whose format differs from the
+    /// first file's.
     pub(crate) fn next_input(&mut self, name: &str, format: Format, out: &mut Vec<u8>) -> Result<(), String> {
         match &mut self.kind {
             Kind::Csv(rows) => rows.next_input(),
@@ -178,14 +179,14 @@ impl Feeder {
         if self.batch.len() > LONGEST { Err(TOO_LONG.into()) } else { Ok(bytes.len()) }
     }
 
-    /// Length of the next batch after `from`, if it is complete. A batch ends with the first record that reaches
-    /// `BATCH` bytes, regardless of how the input arrives. So each attempt maps the same batches.
+    /// Length of the batch that starts at `from`, if it is complete. A batch ends with the record that brings it to
+    /// `BATCH` bytes, regardless of how the input was chunked, so that every attempt maps the same batches.
     fn complete_batch(&mut self, from: usize) -> Option<usize> {
         let rest = &self.batch[from..];
         match &mut self.kind {
             Kind::Lines | Kind::Json(_) => Some(BATCH + memchr::memchr(b'\n', rest.get(BATCH - 1..)?)?),
             Kind::Records(at) => {
-                // The offset of the next record is known from the last call.
+                // Resume the scan at the offset where the last call stopped.
                 while *at < BATCH {
                     *at += 4 + u32::from_le_bytes(*rest.get(*at..)?.first_chunk()?) as usize;
                 }
@@ -200,7 +201,7 @@ impl Feeder {
         }
     }
 
-    /// Adds a frame with a range of the batch.
+    /// Emits a frame for `self.batch[from..to]`.
     fn give(&mut self, from: usize, to: usize, out: &mut Vec<u8>) -> Result<(), String> {
         if from < to {
             match &mut self.kind {
@@ -214,7 +215,8 @@ impl Feeder {
         Ok(())
     }
 
-    /// Adds frames with the rest of the input, and the end. Returns false if a join has more results, and needs another call.
+    /// Emits frames for the remaining input, then the `End` frame. Returns false if a join has more results, in which
+    /// case the caller must call this again.
     ///
     /// # Errors
     /// Fails if a dataset ends within a record.
@@ -239,7 +241,7 @@ impl Feeder {
         frame::append(Down::End, &[], &mut self.router.frames);
     }
 
-    /// The answer to an [`Up::Fetch`](crate::python::frame::Up::Fetch), and a note for the user.
+    /// Returns the answer to an [`Up::Fetch`](crate::python::frame::Up::Fetch), and an optional note for the user.
     pub(crate) fn fetch(&self, payload: &[u8]) -> Result<(Vec<u8>, Option<&'static str>), String> {
         let number = payload.try_into().ok().map(u64::from_le_bytes).filter(|_| matches!(self.kind, Kind::Json(_)));
         match number.and_then(|number| self.router.held.lines(number)) {

@@ -1,7 +1,7 @@
 //! Packs the input of a reducer into frames for the interpreter: collects the sorted records of a key into a group, and
 //! splits a large group across several frames.
 //!
-//! A group of a join has a side for each source: in place of one list of values, it has a tuple of such lists.
+//! In a join, a group has one list of values per source, called a side. It is sent as a tuple of these lists.
 
 use gristmill_engine::runner::packed::Records;
 
@@ -11,7 +11,7 @@ use crate::python::codec::marshal::{begin, mark};
 use crate::python::codec::values::Values;
 use crate::python::frame::{self, CACHED, Down};
 
-/// Bytes of values beyond which a group is divided into several frames.
+/// A group with more bytes of values than this is split across several frames.
 const LARGE: usize = 4 << 20;
 
 /// Collects records into groups.
@@ -24,7 +24,7 @@ pub(super) struct Groups {
     marshalled: Vec<u8>,
     /// The values of the current group that were not sent yet.
     sides: Vec<Side>,
-    /// Whether the beginning of the current group was sent already.
+    /// Whether the current group is split across frames, and its first frame was already sent.
     large: bool,
     /// Complete groups for the next frame, and their number `n`.
     batch: Vec<u8>,
@@ -43,7 +43,8 @@ struct Side {
     runs: Vec<Run>,
 }
 
-/// Consecutive values: where their bytes end, their number, and whether they are one pickled list.
+/// A run of consecutive values: its end offset in `Side::values`, the number of values, and whether they are one
+/// pickled list.
 #[derive(Clone, Copy)]
 struct Run {
     end: usize,
@@ -58,8 +59,8 @@ impl Side {
         self.runs.push(Run { end: self.values.len(), n: before + n, pickled });
     }
 
-    /// Moves the values into `out`, as a list of runs or as one list. The latter is only for values that are not
-    /// pickled.
+    /// Moves the values into `out`: as a list of runs if `in_runs` is set, or else as one flat list. A flat list
+    /// requires that no run is pickled.
     fn take(&mut self, in_runs: bool, out: &mut Vec<u8>) {
         if in_runs || self.runs.is_empty() {
             begin(mark::LIST, self.runs.len(), out);
@@ -129,7 +130,7 @@ impl Groups {
         Some(())
     }
 
-    /// Appends a frame with the values of a large group so far. Its first frame also has the key.
+    /// Appends a frame with the buffered values of a large group. The group's first frame also has the key.
     fn give_large(&mut self, frames: &mut Vec<u8>) {
         let mut payload = Vec::new();
         if !self.large {

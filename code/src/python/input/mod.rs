@@ -1,9 +1,10 @@
 //! Turns the input of a task into frames for its interpreter.
 //!
-//! The `feeder` chooses the reader: `csv` and `json` parse rows, `dataset` reads what an earlier step has stored,
+//! The `feeder` chooses the reader: `csv` and `json` parse rows, `dataset` reads the stored results of an earlier step,
 //! `probe` joins a dataset without sorting, `groups` feeds a reducer, and `join` joins rows by column names. The
 //! `router` sends `rows` to the interpreter, and may send batches as `columns`. It bypasses the interpreter if the task
-//! has no function. With `views`, a batch stays in this program.
+//! has no function. With `views`, a batch stays in this program, and the interpreter gets only the columns that it
+//! reads.
 
 mod columns;
 mod csv;

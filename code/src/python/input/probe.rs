@@ -1,5 +1,5 @@
-//! A join whose small side is in memory. Keys are looked up here, so all interpreters share one table, and get only the
-//! pairs that the join keeps.
+//! Broadcast join of pairs: the small side is held in memory. The lookups happen in this program, so all interpreters
+//! share one table, and each receives only the pairs that the join keeps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,12 +28,13 @@ pub(crate) struct KeyTypes {
 }
 
 impl KeyTypes {
-    /// Whether a key of this source may still change the note.
+    /// Whether the key type of this source is still needed: it is unknown, and the join has had no match yet.
     pub(super) fn lacks(&self, source: usize) -> bool {
         !self.has_match && !self.first.contains_key(&source)
     }
 
-    /// Records a key of a source, in marshal's format, and whether another source has it too.
+    /// Records the type of a source's key, given in marshal's format. `is_matched` says whether another source has the
+    /// same key.
     pub(crate) fn add(&mut self, source: usize, key: &[u8], is_matched: bool) {
         if self.has_match || (!is_matched && self.first.contains_key(&source)) {
             return;
@@ -55,7 +56,7 @@ impl KeyTypes {
     }
 }
 
-/// The values in these parts of a dataset, by their keys. `None` if they are damaged.
+/// Builds the lookup table from the parts of a dataset. `None` if they are damaged.
 pub(crate) fn table(parts: &[&[u8]]) -> Option<Table> {
     let pairs = parts.iter().map(|part| records::count(part) as usize).sum();
     let mut table = Builder::with_capacity(pairs, parts.iter().map(|part| part.len()).sum());
@@ -95,8 +96,8 @@ impl Probe {
         Self { types: table.types.clone(), table, keeps_unmatched, encoded: Vec::new() }
     }
 
-    /// Prefetches the table entries for the first `AHEAD` records in `bytes`, and returns the length of these records.
-    /// A truncated or escaped key misses the prefetch, which only slows its lookup.
+    /// Prefetches the table entries for the first `AHEAD` records in `bytes`, and returns the total length of these
+    /// records. If a record is truncated or escaped, its entry is not prefetched, which only makes its lookup slower.
     pub(crate) fn look_ahead(&mut self, bytes: &[u8]) -> usize {
         let (mut len, mut ends) = (0, [0; AHEAD + 1]);
         self.encoded.clear();

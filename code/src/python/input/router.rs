@@ -1,8 +1,8 @@
 //! Routes the rows and batches of a task's input: to its interpreter, in the form that its first function takes, or
 //! straight to the [`Outlet`] if the task has no function.
 //!
-//! Records that the outlet rejects go through the interpreter, which converts them or reports the error. All later
-//! records of the task then do so too, which preserves the order.
+//! Records that the outlet rejects go through the interpreter, which converts them or reports the error. To preserve
+//! the order, all later records of the task then go through the interpreter too.
 
 use gristmill_engine::row::{Batch, Value};
 
@@ -34,7 +34,8 @@ impl Router {
         Self { takes, keeps_tables, reads, held, outlet, frames, has_fed, note }
     }
 
-    /// The frame buffer, for appending a frame with records. Later records no longer bypass the interpreter.
+    /// Returns the frame buffer, so that the caller can append a frame of records. From then on, no record may bypass
+    /// the interpreter.
     pub(crate) fn for_code(&mut self) -> &mut Vec<u8> {
         self.has_fed = true;
         &mut self.frames
@@ -70,7 +71,8 @@ impl Router {
         batch.map_or(Ok(false), |batch| self.parsed(&batch, len, out))
     }
 
-    /// Like [`Router::rows`] for a batch, if its types matter to the task.
+    /// Like [`Router::rows`], for a batch. The batch is used only if the first function takes tables, or if it can go
+    /// straight to the outlet.
     pub(crate) fn parsed(&mut self, batch: &Batch, len: usize, out: &mut Vec<u8>) -> Result<bool, String> {
         if self.takes == Takes::Tables {
             return frame(Down::Batch, Some(len), &[], self.for_code(), |out| batch.write_arrow(out)).map(|()| true);
@@ -118,7 +120,7 @@ impl Router {
         self.outlet.view(&View::read(payload, |number| self.held.get(number))?, out)
     }
 
-    /// The content of a view, and a note for the user.
+    /// Returns the rows of a view for the interpreter, and an optional note for the user.
     pub(super) fn fetch(&self, payload: &[u8]) -> Result<(Vec<u8>, Option<&'static str>), String> {
         const INVALID: &str = "its question about a batch is invalid";
         let (as_arrow, view) = payload.split_first().ok_or(INVALID)?;

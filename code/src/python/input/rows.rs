@@ -9,7 +9,8 @@ use crate::python::frame::Down;
 const LOST_NANOS: &str = "a Parquet input has times with nanoseconds, which Python's own types cut to microseconds; \
                           to keep them, use map_batch with batch_format = \"pyarrow\"";
 
-/// Appends a frame of rows that accounts for `len` bytes of input, by default for its own size. `content` appends the rows.
+/// Appends a frame of rows, whose payload is written by `content`. `len` is the number of input bytes that the frame
+/// accounts for, by default the frame's own size.
 pub(crate) fn frame<T>(
     kind: Down,
     len: Option<usize>,
@@ -40,7 +41,7 @@ pub(super) fn content(batch: &Batch, as_arrow: bool, out: &mut Vec<u8>) -> Resul
     }
 }
 
-/// Appends each row of a batch as a list of its own, so that any of them can be put into [`frame_of_rows`].
+/// Pickles each row of a batch as a separate list, so that any subset of the rows can be passed to [`frame_of_rows`].
 pub(crate) fn pickle_each_row(batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
     for row in batch.rows() {
         let mut list = Pickler::new(out);

@@ -1,8 +1,8 @@
-//! The batches that stay in this program while an interpreter filters their rows, adds columns, or maps them. For a
-//! map, blocks of JSON stay too.
+//! Holds batches in this program while an interpreter filters their rows, adds columns, or maps them. For a map, blocks
+//! of JSON lines are held in the same way.
 //!
 //! The interpreter gets only the columns that its functions read, and refers to a batch by its number in the task.
-//! `output/views.rs` reads what it returns. The other side is `_task/views.py`.
+//! `output/views.rs` parses the interpreter's results. The other side is `_task/views.py`.
 
 use std::collections::VecDeque;
 
@@ -61,7 +61,8 @@ impl Held {
         }
     }
 
-    /// Whether further input must wait. The newest batch is excluded, because the waiting input may be its own frame.
+    /// Whether further input must wait. The newest batch is not counted: its own frame may be the input that is
+    /// waiting, and holding that back would deadlock.
     pub(crate) fn is_full(&self) -> bool {
         let waiting = self.batches.iter().skip(self.processed.saturating_sub(self.first) as usize);
         waiting.rev().skip(1).map(|(_, bytes)| bytes).sum::<usize>() > WAITING
@@ -73,7 +74,8 @@ pub(crate) fn frame(batch: &Batch, read: Option<&[String]>, out: &mut Vec<u8>) -
     rows::frame(Down::View, None, &[], out, |out| describe(batch, read, false, out))
 }
 
-/// Appends a header with a batch's column names, row count and size. The cells follow: of the columns in `read`, or else of all.
+/// Appends a header with a batch's column names, row count and size. Then appends the cells of the columns in `read`,
+/// or of all columns if `read` is `None`.
 pub(crate) fn describe(
     batch: &Batch,
     read: Option<&[String]>,

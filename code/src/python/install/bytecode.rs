@@ -1,8 +1,9 @@
 //! Bytecode of our Python package, so that interpreters need not compile it at each start.
 //!
-//! Each job has its own copy of the package. The user's cache keeps the bytecode for each build and interpreter in one file: a
-//! digest of the rest, the key, and an archive of the `__pycache__` folders. All jobs share these files, so a job must not
-//! influence them except through the interpreter's name. Without the cache, interpreters just start more slowly.
+//! Each job has its own copy of the package. The user's cache has one file for each combination of build and
+//! interpreter. The file holds a digest of its remaining content, the cache key, and an archive of the `__pycache__`
+//! folders. All jobs share these files, so the only thing about a job that may influence them is its choice of
+//! interpreter. Without the cache, interpreters just start more slowly.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -13,8 +14,9 @@ use gristmill_engine::mem::digest::Digest;
 
 use super::environment::find_program;
 
-/// Compiles the package in the folder of its argument, and prints the archive. The key covers the sources, so Python need not
-/// check them (PEP 552).
+/// A Python script that compiles the package in the folder given as its argument, and writes the archive to standard
+/// output. It creates unchecked `.pyc` files (PEP 552): the cache key covers the sources, so Python need not validate
+/// them.
 pub(super) const COMPILE: &str = "
 import glob, importlib.util, io, marshal, os, sys, tarfile
 os.chdir(sys.argv[1])
@@ -31,8 +33,8 @@ pub(super) const MAX_BYTES: usize = 8 << 20;
 /// Maximum number of files in the cache. The oldest are evicted first.
 const MAX_FILES: usize = 16;
 
-/// Adds bytecode to the copy of `sources` in the folder `to`. If the cache has none for the command `python`, `compile`
-/// must return the output of [`COMPILE`].
+/// Adds bytecode to the copy of `sources` in the folder `to`. If the cache has no bytecode for the interpreter
+/// `python`, this calls `compile`, which must return the output of [`COMPILE`].
 pub(super) fn install(
     (sources, to): (&[(&str, &str)], &Path),
     python: &str,
@@ -66,13 +68,15 @@ fn key(sources: &[(&str, &str)], python: &str) -> Option<String> {
     Some(format!("{} {} {} {program:?}\n", Digest::of(&digests), about.ino(), about.ctime()))
 }
 
-/// The archive in a file of the cache. `None` if the file is damaged, or was written for another key.
+/// Extracts the archive from the content of a cache file. `None` if the file is damaged, or was written for another
+/// key.
 fn archive_in<'s>(stored: &'s [u8], key: &str) -> Option<&'s [u8]> {
     let (digest, content) = stored.split_first_chunk()?;
     content.strip_prefix(key.as_bytes()).filter(|_| Digest::of(content).0 == *digest)
 }
 
-/// Writes the entries of the archive below `to`. It comes from a sandbox, so an entry outside of a `__pycache__` is an error.
+/// Unpacks the archive into `to`. The archive was produced in the sandbox and is untrusted, so an entry outside of a
+/// `__pycache__` folder is an error.
 fn unpack(archive: &[u8], to: &Path) -> io::Result<()> {
     for entry in tar::Archive::new(archive).entries()? {
         let mut entry = entry?;
@@ -96,7 +100,7 @@ fn remove_oldest(folder: &Path) -> io::Result<()> {
     let dated = |entry: fs::DirEntry| Some((entry.metadata().ok()?.modified().ok()?, entry.path()));
     let mut files = Vec::from_iter(fs::read_dir(folder)?.flatten().filter_map(dated));
     files.sort();
-    // Another process may have removed them.
+    // Ignore errors: another process may have removed these files already.
     files.iter().rev().skip(MAX_FILES).for_each(|(_, path)| drop(fs::remove_file(path)));
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Finds out whether a virtual environment works only on one kind of processor.
+//! Detects whether a virtual environment works on only one CPU architecture.
 //!
 //! Each installed package keeps the tags of its wheel in `NAME-VERSION.dist-info/WHEEL`, as in
 //! `Tag: cp312-cp312-manylinux_2_28_aarch64`: interpreter, ABI and platform (PEP 425 and 427).
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use clap::ArgMatches;
 
-/// The processors that Gristmill runs on, as named by wheels and by Rust.
+/// The CPU architectures that Gristmill runs on. Wheels and Rust use the same names for them.
 pub const PROCESSORS: [&str; 2] = ["x86_64", "aarch64"];
 /// Maximum bytes that are read from a `WHEEL` file.
 const WHEEL_BYTES: u64 = 64 << 10;
@@ -24,7 +24,8 @@ pub struct Compiled {
     pub processor: &'static str,
 }
 
-/// The first compiled package of the virtual environment that the flags of `python` or `mrjob` name.
+/// Finds the first package with extension modules in the virtual environment that the flags of `python` or `mrjob`
+/// select.
 pub fn first(of: &ArgMatches) -> Option<Compiled> {
     first_in(&super::pack::root(of)?)
 }
@@ -39,8 +40,8 @@ fn first_in(root: &Path) -> Option<Compiled> {
     })
 }
 
-/// The processor in a `Tag:` line. Ignores a platform wheel without an ABI: like Gristmill's own, it usually holds only
-/// programs, which are not shipped.
+/// The CPU architecture in a `Tag:` line. Ignores wheels that have a platform but no ABI. Such a wheel (Gristmill's
+/// own, for example) usually holds only executables, which are not shipped.
 fn processor_of(line: &str) -> Option<&'static str> {
     let tag = line.strip_prefix("Tag:")?.trim();
     PROCESSORS.into_iter().find(|processor| tag.ends_with(processor) && !tag.contains("-none-"))

@@ -1,8 +1,10 @@
-//! Chooses the interpreter of a job: one of this machine, or one of an environment that was shipped with the job.
+//! Chooses the interpreter of a job: either one that is installed on this machine, or one from an environment that was
+//! shipped with the job.
 //!
-//! A virtual environment (PEP 405) has packages, but only a link to the interpreter that made it. So a shipped one gets
-//! a new folder, with links to its packages and to an interpreter of the same version on this machine. The shipped
-//! files are untrusted: nothing is written among them, and interpreters are tried in the sandbox.
+//! A virtual environment (PEP 405) contains packages, but only links to the interpreter that created it. To use a
+//! shipped environment, we therefore create a new one, which links to the shipped packages and to a local interpreter
+//! of the same version. The shipped files are untrusted: we never write into their folders, and we probe interpreters
+//! only in the sandbox.
 
 use std::fs;
 use std::io::{self, Read as _};
@@ -21,7 +23,7 @@ use crate::process::folder::{Files, Shipped};
 
 /// Name of the shipped file that holds the packed virtual environment of `--python`.
 pub const PACKED: &str = ".python-environment.tar.zst";
-/// A worker's cache of unpacked environments. They expire later than the interpreters that use them.
+/// A worker's cache of unpacked environments. They are kept longer than the cached interpreters that use them.
 static WARM: Cache<Unpacked> = Cache::new(Duration::from_secs(30 * 60), |_, _| true);
 /// The file that makes a folder a virtual environment.
 pub(super) const CONFIGURATION: &str = "pyvenv.cfg";
@@ -29,11 +31,12 @@ pub(super) const CONFIGURATION: &str = "pyvenv.cfg";
 const CONFIGURATION_BYTES: u64 = 64 << 10;
 /// The folders of a virtual environment that hold packages and their data.
 pub(super) const FOLDERS: [&str; 3] = ["lib", "lib64", "share"];
-/// Folders within the job's files: the content of [`PACKED`], and the new environment.
+/// Paths within the job's files: `UNPACKED` has the content of [`PACKED`], and `LINKED` is the new environment that
+/// links to it.
 const UNPACKED: &str = ".harness/unpacked-environment";
 const LINKED: &str = ".harness/linked-environment";
 
-/// A program that prints the version of its interpreter, whether that is in a virtual environment, and its real path.
+/// A Python script that prints the interpreter's version, whether it runs in a virtual environment, and its real path.
 pub(super) const PROBE: &str = "import os, sys; print('%d.%d' % sys.version_info[:2], sys.prefix != sys.base_prefix, \
     os.path.realpath(getattr(sys, '_base_executable', sys.executable)))";
 
@@ -56,7 +59,7 @@ pub(super) struct Python {
     pub(super) program: String,
     /// The command whose files the sandbox must allow: `program`, or the interpreter that it links to.
     pub(super) base: String,
-    /// The folder with the packages, if it is outside the job's files, and the handle that keeps it from being removed.
+    /// The folder with the packages, if it is outside the job's files, and a handle that keeps the folder alive.
     pub(super) packages: Option<(PathBuf, Arc<Unpacked>)>,
 }
 
@@ -83,7 +86,8 @@ pub(super) fn find_program(command: &str) -> Option<PathBuf> {
     std::env::split_paths(&folders).map(|folder| folder.join(command)).find(|path| path.is_file())
 }
 
-/// The shipped file or folder that the path `python` starts with, and that path relative to the job's files.
+/// If the path `python` starts with the name of a shipped file or folder, returns that entry, and the path relative to
+/// the job's files.
 pub(super) fn shipped_with<'s>(python: &str, shipped: &'s [Shipped]) -> Option<(&'s Shipped, PathBuf)> {
     let path: PathBuf = Path::new(python).components().filter(|part| *part != Component::CurDir).collect();
     let is_plain = python.contains('/') && path.components().all(|part| matches!(part, Component::Normal(_)));
@@ -91,7 +95,8 @@ pub(super) fn shipped_with<'s>(python: &str, shipped: &'s [Shipped]) -> Option<(
 }
 
 impl Source {
-    /// Prepares the interpreter `python` among the job's `files`. A worker caches the environment of a `user` below `parent`.
+    /// Sets up the interpreter `python` within the job's `files`. A packed environment is unpacked below `parent`, and
+    /// a worker caches it for the next job of `user`.
     pub(super) fn prepare(
         &self,
         (python, user): (&str, &str),
@@ -104,7 +109,8 @@ impl Source {
         let mut packages = None;
         let folder = match self {
             Self::Machine => return plain(python.into()),
-            // An absolute path names the worker's own environment, if it has one there.
+            // If `python` is an absolute path and the worker has a virtual environment there, prefer it to the shipped
+            // one.
             Self::Packed(..) if python.starts_with('/') && probe(python)?.split(' ').nth(1) == Some("True") => {
                 return plain(python.into());
             }
@@ -122,7 +128,8 @@ impl Source {
             },
         };
         let wrong = |e: String| Error::Usage(format!("cannot use the environment of {python}: {e}"));
-        // Links of an archive may lead to the system's files, which must not be read outside of the sandbox.
+        // The archive may link to system files. We read `pyvenv.cfg` outside of the sandbox, so make sure that it is
+        // not such a link.
         let real = files.join(folder).join(CONFIGURATION).canonicalize();
         let root = packages.as_ref().map_or(files, |(root, _)| root).canonicalize();
         if !real.is_ok_and(|real| root.is_ok_and(|root| real.starts_with(root))) {
@@ -130,7 +137,8 @@ impl Source {
         }
         let configuration = Configuration::read(&files.join(folder)).map_err(wrong)?;
         let (base, real) = match configuration.interpreter(probe)? {
-            // The environment was merely active, not named with `--python`, so the job may not need it.
+            // The environment was shipped only because it was active, not because `--python` named it. The job may not
+            // need it, so fall back to the worker's interpreter.
             Err(e) if !python.contains('/') => {
                 observer.note(&format!("a worker runs its own {python} instead of your virtual environment: {e}"));
                 return plain(python.into());
@@ -176,7 +184,8 @@ impl Configuration {
         })
     }
 
-    /// The command and the real path of an interpreter of this version, or the reason why there is none.
+    /// Finds a local interpreter of the same version. Returns its command and real path, or an error message if there
+    /// is none.
     fn interpreter(&self, probe: &Probe<'_>) -> Result<Result<(String, PathBuf), String>, Error> {
         let name = format!("python{}", self.version);
         let mut other = "none".to_string();
@@ -200,7 +209,7 @@ impl Configuration {
         fs::create_dir_all(to.join("bin"))?;
         symlink(interpreter, &program)?;
         for name in FOLDERS {
-            // Relative, so that it also works among the saved files of a failed attempt.
+            // Use a relative link, so that it still works in the saved copy of a failed attempt's files.
             symlink(Path::new("../..").join(folder).join(name), to.join(name))?;
         }
         let home = interpreter.parent().unwrap_or(interpreter).display();

@@ -1,5 +1,6 @@
-//! A job's Python file with its interpreter, packages and shipped files: the flags that name them, their copies on
-//! this machine, and commands that run the interpreter in the sandbox. `run python` and `run mrjob` share it.
+//! Installs a job's Python file, interpreter, packages and shipped files. This module defines the flags that name them,
+//! copies them into the job's folder, and builds the commands that run the interpreter in the sandbox. Both
+//! `run python` and `run mrjob` use it.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -20,18 +21,20 @@ use crate::sandbox::flags::SandboxFlags;
 
 /// The folder for packages from wheels, within the job's files.
 const WHEELS: &str = ".wheels";
-/// The folder for our own Python files. They are not beside the job's, since Python prefers files beside a program to
-/// installed modules of the same name.
+/// The folder for our own Python files. It is separate from the job's files, because Python searches a program's folder
+/// first, so the job's files could shadow installed modules that we import.
 const OURS: &str = ".harness";
 /// Maximum bytes that an interpreter may print when it is asked for its version.
 const PROBE_BYTES: usize = 8 << 10;
-/// Variables of every interpreter. With a fixed hash seed, sets have the same order on every machine, and jobs the same
-/// result.
+/// Environment variables of every interpreter. The fixed hash seed gives sets the same order on every machine, so that
+/// a job's result is reproducible.
 const VARIABLES: [(&str, &str); 3] = [("PYTHONHASHSEED", "0"), ("PYTHONDONTWRITEBYTECODE", "1"), ("PYTHONUTF8", "1")];
-/// The variable for the threads of numerical libraries. Its default is 1 here, since each core has an interpreter.
+/// The variable that sets the thread count of numerical libraries. We default it to 1, because there is already one
+/// interpreter per core.
 pub(crate) const THREADS: &str = "OMP_NUM_THREADS";
-/// Variables of every interpreter, unless this process sets them itself. The tunable makes glibc 2.35 and later use
-/// huge pages for `malloc`, which saves decoders and models most of their page faults.
+/// Default environment variables of every interpreter. A value in this process's environment overrides them. The
+/// tunable makes glibc 2.35 and later use huge pages for `malloc`, which avoids most page faults in decoders and
+/// models.
 const DEFAULTS: [(&str, &str); 2] = [(THREADS, "1"), ("GLIBC_TUNABLES", "glibc.malloc.hugetlb=1")];
 
 // A documentation comment here would replace the help of the app.
@@ -79,12 +82,13 @@ impl ScriptFlags {
     /// The user's own values of `--cmdenv`. Secrets are left out, so that a changed secret does not invalidate a checkpoint.
     pub(crate) fn variables_without_secrets(&self) -> &[String] {
         const SECRETS: &str = "GRISTMILL_SECRETS=";
-        // The worker puts the secrets first, followed by this variable.
+        // A worker prepends the secrets to `--cmdenv`, ending with this variable. The user's own values follow it.
         let own = self.cmdenv.iter().position(|variable| variable.starts_with(SECRETS)).map_or(0, |last| last + 1);
         &self.cmdenv[own..]
     }
 
-    /// Notes about environment variables that this process has and the job's file reads, but that are not passed to the job.
+    /// Returns a note for each environment variable that is set here and that the job's file seems to read, but that is
+    /// not passed to the job.
     fn notes(&self, variables: &[(String, String)]) -> Vec<String> {
         let text = std::fs::read_to_string(&self.script).unwrap_or_default();
         let lines: Vec<&str> =
@@ -107,7 +111,7 @@ impl ScriptFlags {
     }
 }
 
-/// Our own Python files, by their names. The first is the program that interpreters run.
+/// Our own Python files, as (name, source). The first is the main program of an interpreter.
 pub(crate) type Programs = &'static [(&'static str, &'static str)];
 
 /// The locations of a job's Python file, packages and interpreter, before they are installed.
@@ -116,7 +120,7 @@ pub(crate) struct Installation {
     pub(crate) name: String,
     programs: Programs,
     shipped: Vec<Shipped>,
-    /// The files that belong only to this job, if other jobs share its interpreters.
+    /// The files that belong only to this job. Non-empty only if the job shares its interpreters with other jobs.
     pub(crate) own: Vec<Shipped>,
     /// The job's user on a worker, if that is known.
     pub(crate) user: String,
@@ -172,8 +176,8 @@ impl Installation {
         Ok(Self { name: flags.name(), programs, shipped, own, user, wheels, python, source, variables, notes })
     }
 
-    /// Moves all shipped files except the user's modules to `own`. Returns a cache key of everything that the
-    /// interpreters then depend on.
+    /// Moves all shipped files except the user's modules to `own`, so that the interpreters can be shared with other
+    /// jobs. Returns a cache key that covers everything the interpreters still depend on.
     pub(crate) fn set_own_apart(&mut self) -> String {
         self.own = self.shipped.extract_if(.., |file| file.name != python_path::MODULES).collect();
         format!("{:?}", (&self.shipped, &self.wheels, &self.python, &self.source, &self.variables))
@@ -219,7 +223,8 @@ impl Installation {
         Ok((here, Launcher { python, program, script: files.join(&self.name) }))
     }
 
-    /// Runs [`bytecode::COMPILE`], without the files and variables of the job.
+    /// Runs [`bytecode::COMPILE`] without access to the job's files and variables, because other jobs will use the
+    /// result.
     fn compile(&self, python: &str, sandbox: &SandboxFlags, folder: &Path, stop: &AtomicBool) -> Option<Vec<u8>> {
         let place = Place::with_files(sandbox, sandbox.limits(1), &[], folder, stop).ok()?.0;
         let (ours, attempt) = (place.files.shipped().join(OURS), place.files.attempt().ok()?);
@@ -230,7 +235,7 @@ impl Installation {
     }
 }
 
-/// Starts our program with the job's interpreter.
+/// Builds the commands that run our Python program with the job's interpreter.
 pub(crate) struct Launcher {
     python: Python,
     program: PathBuf,
@@ -239,8 +244,8 @@ pub(crate) struct Launcher {
 }
 
 impl Launcher {
-    /// Passes the command line of our program to `build`, and returns the command. The program's first argument is the
-    /// job's file.
+    /// Builds the command that runs our Python program. `build` turns the command line into a `Command`. The program's
+    /// arguments are the job's file, then `arguments`.
     pub(crate) fn command(&self, arguments: &[String], build: impl FnOnce(Vec<String>) -> Command) -> Command {
         let [program, script] = [&self.program, &self.script].map(|path| path.display().to_string());
         let mut command = build([&[self.python.base.clone(), program, script], arguments].concat());
@@ -260,7 +265,7 @@ fn environment(folder: &Path, variables: &[(String, String)]) -> Vec<(OsString, 
     process::with_path(folder, all)
 }
 
-/// Runs a command to completion without input, and returns its output. Fails if that exceeds `most` bytes.
+/// Runs a command to completion without input, and returns its output. Fails if the output exceeds `most` bytes.
 pub(crate) fn output(command: &Command, most: usize, stop: &AtomicBool) -> Result<Vec<u8>, AttemptError> {
     let (mut process, mut out) = (Process::begin(command)?, Vec::new());
     while !stop.load(Ordering::Relaxed) {

@@ -1,8 +1,8 @@
 //! Installs a job's Python file and its interpreter (`installation`).
 //!
-//! `wheels` finds the packages that the file imports, `pack` packs a virtual environment for a cluster, and `compiled` finds the
-//! processor that it needs. `environment` chooses the interpreter, and `bytecode` speeds up its start. A worker keeps
-//! environments and interpreters `warm`.
+//! `wheels` finds the packages that the file imports, `pack` packs a virtual environment for a cluster, and `compiled`
+//! finds the CPU architecture that the environment needs. `environment` chooses the interpreter, and `bytecode` speeds
+//! up the interpreter's start. `warm` caches environments and interpreters on a worker.
 
 mod bytecode;
 pub mod compiled;

@@ -1,6 +1,6 @@
-//! Packs the virtual environment of `--python` for a cluster: its packages and its `pyvenv.cfg`, but not its programs,
-//! which work only on this machine. The same files give the same bytes, so a cluster stores them once. `environment`
-//! unpacks them on a worker. The modules of `PYTHONPATH` are packed in the same way.
+//! Packs the virtual environment of `--python` for a cluster: its packages and its `pyvenv.cfg`, but not its
+//! executables, which work only on this machine. The archive is deterministic, so a cluster stores an unchanged
+//! environment only once. `environment` unpacks it on a worker. The modules of `PYTHONPATH` are packed in the same way.
 
 use std::ffi::OsString;
 use std::fmt::Display;
@@ -23,7 +23,7 @@ use super::installation::ScriptFlags;
 use crate::process::folder::Bounded;
 use crate::process::python_path;
 
-/// Maximum depth of folders. Links can form a cycle.
+/// Maximum depth of folders. The limit stops the recursion if symlinks form a cycle.
 const DEPTH: usize = 32;
 /// Depth of a package's folder below `lib`.
 const PACKAGES_DEPTH: usize = 3;
@@ -35,14 +35,14 @@ const IMPORTED: [&str; 5] = [".py", ".so", ".dist-info", ".egg-info", ".libs"];
 pub struct Packed {
     /// The archive, to be shipped as [`PACKED`](crate::python::PACKED); `None` if the workers' own interpreter runs the job.
     pub archive: Option<NamedTempFile>,
-    /// Notes for the user about what is shipped and what is left behind.
+    /// Notes that tell the user what is shipped and what is not.
     pub notes: Vec<String>,
 }
 
 /// Packs the virtual environment that the flags of `python` or `mrjob` name, into at most `most_bytes`.
 ///
-/// # Errors
-/// Fails if the interpreter cannot be shipped and its path is relative, so that no worker can have it.
+/// # Errors Fails if the interpreter cannot be shipped and its path is relative. A worker could not find it by such a
+/// path.
 pub fn pack(of: &ArgMatches, most_bytes: u64) -> Result<Packed, String> {
     let flags = ScriptFlags::from_arg_matches(of).map_err(|e| e.to_string())?;
     let (python, path) = (&flags.python, Path::new(&flags.python));
@@ -81,7 +81,7 @@ pub fn modules(most_bytes: u64) -> Packed {
 
 /// Like [`modules`], for these entries of a `PYTHONPATH`.
 pub fn modules_in(entries: Vec<PathBuf>, most_bytes: u64) -> Packed {
-    // Ship only the entries that the sandbox of `run` lets code read.
+    // Ship only the entries that the sandbox would let code read in a local `run`.
     let readable = crate::sandbox::needed(&[], |name| match name {
         python_path::NAME => python_path::joined(&entries).into_string().ok(),
         "HOME" => std::env::var(name).ok(),
@@ -108,7 +108,8 @@ pub fn modules_in(entries: Vec<PathBuf>, most_bytes: u64) -> Packed {
 
 /// A digest of the names, sizes and times of the files that [`pack`] would pack; `None` if it would pack nothing.
 ///
-/// The first call visits every file. Later calls of a process do so again only if packages were installed or removed.
+/// The first call scans every file. Later calls in the same process repeat the full scan only if packages were
+/// installed or removed.
 pub fn stamp(of: &ArgMatches) -> Option<String> {
     static LAST: Mutex<Option<(Digest, Digest)>> = Mutex::new(None);
     let (python, root) = (ScriptFlags::from_arg_matches(of).ok()?.python, root(of)?);
@@ -137,7 +138,8 @@ pub(super) fn root(of: &ArgMatches) -> Option<PathBuf> {
 fn look_at(path: &Path, depth: usize, digester: &mut Digester) {
     let Some(meta) = fs::metadata(path).ok().filter(|_| !path.ends_with("__pycache__")) else { return };
     digester.update(path.as_os_str().as_encoded_bytes());
-    // An import changes the ctime of a package's folder, but not that of its `dist-info` folder.
+    // Ignore the ctime of package folders, because importing a package changes it. The ctime of a `dist-info` folder is
+    // stable.
     if meta.is_file() || path.extension().is_some_and(|end| end == "dist-info") {
         digester.update(&[meta.size().cast_signed(), meta.ctime(), meta.ctime_nsec()].map(i64::to_le_bytes).concat());
     }
@@ -146,7 +148,7 @@ fn look_at(path: &Path, depth: usize, digester: &mut Digester) {
     }
 }
 
-/// The virtual environment that contains `program`, as found in `PATH`.
+/// Looks up `program` in `PATH`, and returns the virtual environment that contains it.
 fn active(program: &str) -> Option<PathBuf> {
     find_program(program)?.ancestors().nth(2).filter(|root| root.join(CONFIGURATION).is_file()).map(Path::to_path_buf)
 }
@@ -181,7 +183,7 @@ fn packed(root: Option<&Path>, most_bytes: u64, add: impl Fn(&mut Packer) -> io:
 }
 
 struct Packer {
-    /// Relative links into these folders stay links. Others are followed.
+    /// Relative symlinks into these folders are archived as links. Other symlinks are followed.
     inside: Vec<PathBuf>,
     tar: tar::Builder<Encoder<Bounded>>,
     notes: Vec<String>,
@@ -209,7 +211,8 @@ impl Packer {
             header.set_size(meta.len());
             return self.tar.append_data(&mut header, name, File::open(path).map_err(failed)?.take(meta.len()));
         }
-        // Compiled modules are only valid with the modification times of their sources, which are not kept.
+        // Skip `__pycache__`: bytecode is valid only with the modification times of its sources, and the archive does
+        // not keep those.
         if !meta.is_dir() || name.ends_with("__pycache__") {
             return Ok(());
         }
@@ -228,9 +231,9 @@ impl Packer {
         self.tar.append_data(&mut header, name, io::empty())
     }
 
-    /// Adds only what Python can import from a folder, and skips any project data beside it.
+    /// Adds only the importable modules and packages of a folder, and skips any project data next to them.
     fn add_modules(&mut self, folder: &Path, name: &Path) -> io::Result<()> {
-        // Python skips a folder that it cannot read.
+        // Ignore an unreadable folder, as Python does.
         for below in names_in(folder).unwrap_or_default() {
             let (path, name, text) = (folder.join(&below), name.join(&below), below.to_string_lossy());
             let is_identifier = text.chars().all(|c| c.is_alphanumeric() || c == '_');
@@ -244,7 +247,8 @@ impl Packer {
     }
 }
 
-/// Whether a path may be a package without `__init__.py` (PEP 420). Links are left out, since they may form a cycle.
+/// Whether a path may be a namespace package, which has no `__init__.py` (PEP 420). Symlinks are excluded, since they
+/// may form a cycle.
 fn is_namespace(path: &Path) -> bool {
     fs::symlink_metadata(path).is_ok_and(|meta| meta.is_dir()) && !path.join(CONFIGURATION).exists()
 }
@@ -256,7 +260,8 @@ fn names_in(folder: &Path) -> io::Result<Vec<OsString>> {
     Ok(names)
 }
 
-/// A note if this file makes Python import from a folder outside of the environment, as `pip install -e` does.
+/// Returns a note for the user if this is a `.pth` file that adds a folder outside of the environment to Python's path,
+/// as `pip install -e` does.
 fn note_if_editable(path: &Path) -> Option<String> {
     let name = path.file_name()?.to_str().filter(|name| name.ends_with(".pth"))?;
     let names_folder = || fs::read_to_string(path).is_ok_and(|text| text.lines().any(|line| line.starts_with('/')));

@@ -1,5 +1,5 @@
-//! A worker's caches for a user's next job: unpacked environments, and interpreters that have imported their packages.
-//! Each key begins with the user's name, so users never share a value.
+//! Caches on a worker that speed up a user's next job: unpacked environments, and interpreters that have already
+//! imported their packages. Each key begins with the user's name, so users never share a value.
 
 use std::sync::{Arc, Mutex, Once};
 use std::time::{Duration, Instant};
@@ -15,7 +15,8 @@ pub(crate) struct Cache<T> {
     values: Mutex<Vec<(String, Arc<T>, Instant)>>,
     /// How long an unused value is kept.
     stay: Duration,
-    /// Adds an unused value's memory to the total of the more recently used ones, and returns whether the value may stay.
+    /// Enforces the memory limit. Called for each unused value, most recently used first. It adds the value's memory to
+    /// the running total, and returns whether the value may stay.
     fits: fn(&T, &mut u64) -> bool,
     tidies: Once,
 }
@@ -25,7 +26,7 @@ impl<T: Send + Sync> Cache<T> {
         Self { values: Mutex::new(Vec::new()), stay, fits, tidies: Once::new() }
     }
 
-    /// The cached value for a user and `depends_on`. Calls `new` on a miss.
+    /// Returns the cached value for the key (`user`, `depends_on`). Calls `new` on a miss.
     pub(crate) fn get(&'static self, user: &str, depends_on: &dyn std::fmt::Debug, new: impl FnOnce() -> T) -> Arc<T> {
         let tidy = || {
             loop {
@@ -42,7 +43,8 @@ impl<T: Send + Sync> Cache<T> {
         value
     }
 
-    /// Evicts unused values that have expired, exceed `MAX_UNUSED`, or do not fit in memory beside the more recent ones.
+    /// Evicts unused values that have expired, or that exceed `MAX_UNUSED` or the memory limit. More recently used
+    /// values have priority.
     fn evict(&self) {
         let (mut unused, mut memory) = (0, 0);
         let is_evicted = |(_, value, used): &mut (String, Arc<T>, Instant)| {
@@ -54,7 +56,7 @@ impl<T: Send + Sync> Cache<T> {
             used.elapsed() > self.stay || unused > MAX_UNUSED || !(self.fits)(value, &mut memory)
         };
         let evicted = Vec::from_iter(lock(&self.values).extract_if(.., is_evicted));
-        // Drop them outside the lock, because that ends processes and removes files.
+        // Drop the values outside the lock, because dropping them kills processes and removes files.
         drop(evicted);
     }
 }

@@ -19,7 +19,7 @@ pub(super) fn below(folder: &Path) -> Result<Vec<PathBuf>, String> {
     some(folder, entries.flatten().map(|entry| entry.path()).filter(|path| is_wheel(path)).collect())
 }
 
-/// The wheels among copies of the files of a folder.
+/// Like `below`, for a folder that was shipped from another machine. `copies` are the local copies of its files.
 pub(super) fn among(folder: &Path, copies: Vec<(String, PathBuf)>) -> Result<Vec<PathBuf>, String> {
     some(folder, copies.into_iter().filter(|(name, _)| is_wheel(Path::new(name))).map(|(_, copy)| copy).collect())
 }

@@ -1,5 +1,5 @@
-//! An interpreter without a supervisor, which exchanges its frames over a socket. It is either the interpreter of
-//! `--debug`, which owns the terminal, or the one that started the job through the Python package.
+//! An interpreter that has no supervisor, and exchanges frames over a socket. It is either the interpreter of
+//! `--debug`, which owns the terminal, or the user's own Python process, which started the job.
 
 use std::io::{self, Read as _, Write as _};
 use std::os::fd::AsRawFd as _;

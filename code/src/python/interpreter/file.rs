@@ -51,7 +51,8 @@ pub(crate) struct File {
     pub(crate) trial: Option<Arc<Trial>>,
     /// A Dataset's steps and fingerprints, from `--plan`. For a job file, the first interpreter reports them.
     planned: Option<Defined>,
-    /// With warm interpreters: the folder within their files that holds this job's plan, and the plan's path.
+    /// Set if the job uses warm interpreters: the subfolder of their files that holds this job's plan, and the plan's
+    /// path.
     own: OnceLock<(Folder, String)>,
 }
 
@@ -61,7 +62,7 @@ pub(crate) struct Interpreters {
     pub(crate) pool: Pool,
     pub(crate) kept: Kept,
     pub(crate) loaded: OnceLock<Loaded>,
-    /// Held while the file is loaded. Helpers request a load concurrently, and only the files of one load are kept.
+    /// Serializes calls of `load`. Several helpers may call it at once, and only the files of one load are kept.
     loading: Mutex<()>,
 }
 
@@ -101,7 +102,7 @@ impl File {
         })
     }
 
-    /// The path of the plan, if the interpreters may have been started with another plan.
+    /// The path of the plan. Set only for shared interpreters, which may have been started with another job's plan.
     pub(crate) fn plan_path(&self) -> Option<&str> {
         let here = self.flags.script.script.to_str().filter(|_| self.flags.resident);
         here.or(self.own.get().map(|(_, path)| path.as_str()))
@@ -112,7 +113,8 @@ impl File {
         self.planned.as_ref().or(self.interpreters.loaded.get().map(|loaded| &loaded.defined))
     }
 
-    /// Whether the job's interpreters may help each other. A check and a debugger follow one task at a time.
+    /// Whether the job's interpreters may act as helpers for each other. Not with a check or a debugger, which need
+    /// each task to run in one interpreter.
     pub(crate) fn shares(&self) -> bool {
         self.trial.is_none() && !self.flags.debug && self.flags.attach.is_none()
     }
@@ -131,7 +133,8 @@ impl File {
         let command =
             loaded.launcher.command(&[], |words| place.command(&self.flags.sandbox, words, environment, folder));
         let patience = (self.flags.timeout > 0).then(|| Duration::from_secs(self.flags.timeout));
-        // A job file may print counter updates, as scripts do. What a Dataset's function prints is plain text.
+        // A job file may report counters on standard error, as scripts do. The output of a Dataset's functions is never
+        // parsed.
         Command { patience, prefix: command.prefix.filter(|_| self.flags.plan.is_none()), ..command }
     }
 
@@ -148,7 +151,8 @@ impl File {
         Ok(Interpreter::new(Channel::Attached(attached.map_err(unstarted)?), folder))
     }
 
-    /// Loads the file once before the first task, so that an error in it is not retried for each task.
+    /// Loads the file once, before the first task, so that a load error fails the job at once instead of being retried
+    /// by each task.
     pub(crate) fn load(&self, folder: &Path, context: &Context<'_>) -> Result<&Defined, Error> {
         let Interpreters { pool, loaded: once, loading, .. } = &*self.interpreters;
         let _turn = lock(loading);
@@ -181,11 +185,14 @@ impl File {
 
 /// The checkpoint of a job, below the folder that the user has named.
 fn checkpoint_in(folder: &Path, flags: &Flags) -> Checkpoint {
-    // Plan files are numbered, so a checkpoint under their name would not be found again.
+    // Use a fixed name for Datasets. Plan files get a new number each time, so a later run would not find a checkpoint
+    // named after one.
     let name = if flags.plan.is_some() { "dataset".into() } else { flags.script.name() };
-    // Jobs skip a folder whose name begins with '_' and has no '=', so a checkpoint may lie among their inputs.
+    // Input listing skips folders whose names begin with '_' and contain no '='. With such a name, the checkpoint can
+    // safely be inside an input folder.
     let hidden = folder.join(format!("_{}", name.replace('=', "-")));
-    // Checkpoints of format 3 lack the '_'. The job reports which of their tasks are out of date, and replaces them.
+    // A checkpoint of format 3 has no '_' in its name. Keep using its folder: the job reports which of its tasks are
+    // out of date, and replaces them.
     let is_earlier = flags.plan.is_none() && !hidden.exists() && folder.join(&name).is_dir();
     let checkpoint = Checkpoint::new(if is_earlier { folder.join(name) } else { hidden });
     if flags.plan.as_ref().is_some_and(|plan| plan.shows_tasks) { checkpoint.with_usual_tasks() } else { checkpoint }

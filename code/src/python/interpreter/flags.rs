@@ -1,5 +1,5 @@
-//! The flags of `run python`. The hidden ones are for the Python package. Those whose ids begin with `job.` are not sent to
-//! a cluster.
+//! The flags of `run python`. The hidden flags are set by the Python package. Flags whose ids begin with `job.` are not
+//! sent to a cluster.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -7,7 +7,7 @@ use gristmill_engine::sync::lock;
 use super::pool::{Interpreter, Pool};
 use crate::python::plan::Instance;
 
-/// Maximum number of instances that outlive their action, each with all of its actors.
+/// Maximum number of instances that are kept between jobs. An instance counts once, however many actors it has.
 const MAX_INSTANCES: usize = 8;
 
 /// The idle actors of each instance, indexed by actor number. The most recently used instance comes first.
@@ -15,8 +15,8 @@ const MAX_INSTANCES: usize = 8;
 pub(crate) struct Kept(Mutex<Vec<(Instance, Vec<Pool>)>>);
 
 impl Kept {
-    /// Takes an idle actor. Ends the actors of the class's other instances unless they are `needed`: two models may not
-    /// fit on a GPU.
+    /// Takes an idle actor. Also ends the actors of other instances of the same class, unless they are in `needed`,
+    /// because two models may not fit on one GPU.
     pub(crate) fn take(&self, instance: &Instance, number: usize, needed: &[&Instance]) -> Option<Interpreter> {
         let mut all = lock(&self.0);
         all.retain(|(other, _)| other.class != instance.class || needed.contains(&other));

@@ -1,8 +1,9 @@
 //! The interpreters of a job.
 //!
-//! `file` starts them according to the job's `flags`, with a copy of our `package`. They wait for tasks in a `pool`.
-//! The sandbox restricts them and `process` runs them, unless they are `attached`. `reports` holds what they send
-//! besides their output. Actors may be `kept` for later jobs.
+//! `file` starts interpreters according to the job's `flags`, and `package` embeds the Python code that they run.
+//! `pool` holds idle interpreters. An interpreter normally runs as a supervised process in the sandbox; `attached`
+//! handles the exceptions. `reports` defines the messages that interpreters send besides their output. `kept` keeps
+//! actors alive for later jobs.
 
 mod attached;
 pub(crate) mod file;

@@ -3,7 +3,8 @@
 use crate::process::python_path;
 use crate::python::install::installation::Programs;
 
-/// Processes that `multiprocessing` spawns import this file again, under another name.
+/// The main script of an interpreter. It needs the `__main__` guard because processes that `multiprocessing` spawns
+/// import it again.
 const HARNESS: &str =
     "import sys\nfrom gristmill._worker.main import main\nif __name__ == '__main__': main(sys.argv[1])\n";
 
@@ -20,7 +21,7 @@ macro_rules! package {
     };
 }
 
-/// The program that interpreters run, and the package.
+/// The main script of an interpreter, followed by the files of the package.
 pub(super) const PROGRAMS: Programs = package!(
     "": "__init__";
     "_calls/": "__init__" "actor" "actors" "attempts" "awaiting" "concurrent" "copies" "function" "helpers" "journal"

@@ -17,7 +17,7 @@ use crate::python::frame::{Up, first};
 pub(crate) struct Interpreter {
     pub(crate) channel: Channel,
     pub(crate) folder: Folder,
-    /// Output that is not a whole frame yet.
+    /// Received bytes that do not form a complete frame yet.
     pub(crate) inbox: Vec<u8>,
 }
 
@@ -48,7 +48,7 @@ impl Interpreter {
         self.process().into_iter().flat_map(Process::take_lines).for_each(|line| observer.log(task, &line));
     }
 
-    /// Builds the failure that the code has reported, and adds the lines that the code has printed.
+    /// Builds the error for a failure that the code has reported, including the last lines that the code printed.
     pub(crate) fn failed(&mut self, what: String, words: Vec<String>) -> Failed {
         match self.process() {
             Some(process) => process.failed(what, words),
@@ -56,7 +56,7 @@ impl Interpreter {
         }
     }
 
-    /// Waits for the functions to be loaded, or for `stop`. Returns what the file defines.
+    /// Waits until the interpreter has loaded the job's file, or `stop` is set. Returns the file's definitions.
     pub(crate) fn loaded(&mut self, observer: &dyn Observer, stop: &AtomicBool) -> Result<Defined, Failed> {
         loop {
             if stop.load(Ordering::Relaxed) {
@@ -96,7 +96,8 @@ impl Interpreter {
         if let Channel::Supervised(process) = channel {
             process.drain(inbox);
         }
-        // A frame with the code's error explains more than the exit status, whichever was noticed first.
+        // If the interpreter sent a `Failed` frame before it exited, let the caller report that. It explains more than
+        // the exit status.
         let mut at = 0;
         while let Ok(Some(frame)) = first(&inbox[at..]) {
             if frame.kind == Up::Failed {
@@ -109,11 +110,12 @@ impl Interpreter {
     }
 }
 
-/// Interpreters that wait for tasks. Each uses memory, so all jobs of this process together keep at most one per core.
+/// A pool of idle interpreters. Each uses memory, so all jobs of this process together keep at most one per core.
 #[derive(Default)]
 pub(crate) struct Pool {
     waiting: Mutex<Vec<Interpreter>>,
-    /// Whether the interpreters stay between jobs. `IDLE` excludes them, or they would use up the allowance of other jobs.
+    /// Whether the interpreters stay alive between jobs. They are not counted in `IDLE`, or they would permanently use
+    /// up the limit for other jobs.
     is_resident: bool,
 }
 
@@ -138,14 +140,15 @@ impl Pool {
         }
     }
 
-    /// Like [`Pool::put`], but ignores the limit. For a helper's interpreter, which gets its next piece at once.
+    /// Like [`Pool::put`], but ignores the limit. Used for a helper's interpreter, which will get its next piece right
+    /// away.
     pub(crate) fn keep(&self, interpreter: Interpreter) {
         IDLE.fetch_add((!self.is_resident).into(), Ordering::Relaxed);
         lock(&self.waiting).push(interpreter);
     }
 
-    /// Adds the memory of each idle interpreter to `used`, and ends any that would raise it above `most`. Returns
-    /// whether an interpreter is left.
+    /// Adds the memory of each idle interpreter to `used`, and kills any interpreter that would raise it above `most`.
+    /// Returns whether any interpreter is left.
     pub(crate) fn shrink(&self, used: &mut u64, most: u64) -> bool {
         let mut waiting = lock(&self.waiting);
         waiting.retain_mut(|interpreter| {

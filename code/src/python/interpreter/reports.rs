@@ -1,4 +1,4 @@
-//! What interpreters report besides their output: the functions of a file, notes, warnings and failures.
+//! Messages that interpreters send besides their output: the functions of a file, notes, warnings and failures.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::python::plan::Plan;
 use crate::trial::Function;
 
-/// What a job's file defines. An interpreter reports it after loading the file.
+/// The definitions in a job's file. An interpreter reports them after loading the file.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Defined {
@@ -23,7 +23,8 @@ pub(crate) struct Defined {
     pub(crate) graph: Option<Graph>,
     /// Whether the file takes Arrow batches.
     pub(crate) arrow: bool,
-    /// For a checkpoint, the digests of its functions: `STEP/SOURCE` for the map of a source, and `STEP/reduce`.
+    /// For a checkpoint, a digest of each function. The key is `STEP/SOURCE` for the map function of a source, or
+    /// `STEP/reduce`.
     pub(crate) fingerprints: BTreeMap<String, String>,
     /// For a checkpoint, a digest of each dependency of the functions, keyed by the name that the user sees.
     pub(crate) dependencies: BTreeMap<String, String>,
@@ -55,7 +56,7 @@ impl Notes {
         self.add_warning(&format!("GristmillWarning: {}\n{data}", text.replace('\n', " ")), observer);
     }
 
-    /// Like [`Notes::add`] for a warning: a line of text, and after it the data.
+    /// Like [`Notes::add`], for a warning. `warning` is a line of text followed by JSON data.
     pub(crate) fn add_warning(&self, warning: &str, observer: &dyn Observer) {
         if let Some((text, data)) = warning.split_once('\n')
             && lock(&self.0).insert(warning.into())
@@ -69,9 +70,10 @@ impl Notes {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Precaution {
-    /// Use no helpers, because a function returns different results in a helper.
+    /// Use no helpers, because a function would return different results in a helper.
     NoHelpers,
-    /// Run functions with options in actors, which survive a crash and hold back the results of a call until it has succeeded.
+    /// Run all functions that have options in actors. The task then survives a crash, and sees a call's results only
+    /// after the call has succeeded.
     Actors,
 }
 
@@ -83,7 +85,7 @@ pub(crate) struct ReportedFailure {
     pub(crate) words: Vec<String>,
     /// Bytes of input processed before the failure.
     pub(crate) done: u64,
-    /// The exception for the Python program that has started the job.
+    /// The serialized exception, which the Python program that started the job raises again.
     pub(crate) exception: Option<String>,
     /// The precaution that would have avoided the failure.
     pub(crate) precaution: Option<Precaution>,
@@ -102,7 +104,7 @@ pub(crate) fn failed(what: impl Into<String>) -> Failed {
     Failed { what: what.into(), words: Vec::new() }
 }
 
-/// What the interpreter of a helper or an actor has reported, for the task that it helps.
+/// Counters and messages from a helper or an actor, to be passed to the task that it works for.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Reported {
     pub(crate) counters: Counters,

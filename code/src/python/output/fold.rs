@@ -1,7 +1,8 @@
-//! Folds the numbers of each key within a task: the sums, minima and maxima of Datasets. A reducer then gets few values.
+//! Pre-aggregates the numbers of each key within a task, for the sums, minima and maxima of Datasets, so that a reducer
+//! gets only a few values per key.
 //!
-//! Sums are exact: an integer that would overflow the sum, and the rounding error of floats, are emitted as extra values
-//! of the key. The reducer adds them. Tuples of numbers are added item by item.
+//! Sums are exact. An integer that would overflow the sum is emitted as an extra value of the key, and so is the
+//! rounding error of a float sum. The reducer adds these values up. Tuples of numbers are added item by item.
 
 use std::hash::BuildHasher as _;
 use std::ops::Range;
@@ -12,10 +13,10 @@ use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
 use crate::python::codec::marshal::{self, Reader, begin, mark};
 use crate::python::codec::{pairs, tags};
 
-/// Bytes of keys and entries at which the table is flushed.
+/// The table is flushed once its keys and entries take this many bytes.
 const MAX_BYTES: usize = 16 << 20;
 
-/// Receives a pair in marshal's format, and the length of its key.
+/// Callback that receives a pair in marshal's format, and the length of its key.
 pub(crate) type Emit<'e> = dyn FnMut(&[u8], usize) -> Option<()> + 'e;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -25,7 +26,7 @@ enum Number {
     Float(f64, f64),
 }
 
-/// The numbers of each key so far, in the order of the keys' first appearance. Integers and floats have separate entries.
+/// The running aggregate of each key, in order of first appearance. A key's integers and floats have separate entries.
 #[derive(Default)]
 pub(crate) struct Fold {
     keys: Vec<u8>,
@@ -84,10 +85,10 @@ impl Fold {
     }
 }
 
-/// The sums of tuples so far, in the order of their keys' first appearance.
+/// The running sums of tuple values, in order of their keys' first appearance.
 #[derive(Default)]
 struct Tuples {
-    /// The number of each entry, by its key and the types of its items.
+    /// The index of each entry, keyed by the record's key and the types of the tuple's items.
     numbers: HashMap<Vec<u8>, usize>,
     entries: Vec<(Vec<u8>, Vec<Number>)>,
     bytes: usize,
@@ -96,7 +97,7 @@ struct Tuples {
 }
 
 impl Tuples {
-    /// Adds a tuple of numbers. Emits any other value as it is.
+    /// Adds a tuple of numbers to its key's sum. Any other value is emitted unchanged.
     #[inline(never)]
     fn add(&mut self, (key, value): (&[u8], &[u8]), emit: &mut Emit<'_>) -> Option<()> {
         if self.read(value).is_none() {
@@ -159,7 +160,7 @@ fn emit_pair(key: &[u8], number: Number, pair: &mut Vec<u8>, emit: &mut Emit<'_>
 }
 
 impl Number {
-    /// `None` for other types, huge integers, infinities and NaN.
+    /// Parses a marshalled number. `None` for other types, integers beyond 64 bits, infinities and NaN.
     fn read(value: &[u8]) -> Option<Self> {
         let mut reader = Reader(value);
         match reader.byte()? {
@@ -183,7 +184,8 @@ impl Number {
         Self::Float(x, 0.0)
     }
 
-    /// Folds `other` into this number. Returns `other` after an overflow, or a rounding error that is too small to keep.
+    /// Folds `other` into this number. Returns any part that cannot be absorbed: all of `other` if the sum would
+    /// overflow, or else the residue that is too small for the error term.
     fn fold(&mut self, operation: u8, other: Self) -> Option<Self> {
         match (operation, &mut *self, other) {
             (b'<', Self::Int(held), Self::Int(n)) => *held = n.min(*held),

@@ -1,13 +1,13 @@
-//! Gathers the batches of a task, so that the rows with one key can be sorted as one record. After the sort, it
-//! concatenates such records again.
+//! Buffers the batches of a task, so that all rows with the same key can be sorted as a single record. After the sort,
+//! the same buffer concatenates these records into larger batches.
 
 use gristmill_engine::row::Batch;
 
 /// Bytes of batches that a task gathers before it groups their rows by key.
 pub(super) const GATHERED: usize = 16 << 20;
-/// Target bytes of a record with rows of one key.
+/// Target size in bytes of a record that holds the rows of one key.
 pub(crate) const RECORD: usize = 1 << 20;
-/// Minimum average number of rows per key for grouping. Below it, one record per row is smaller.
+/// Rows are grouped only if there are at least this many per key on average. With fewer, one record per row is smaller.
 const MIN_ROWS: usize = 16;
 
 #[derive(Default)]
@@ -24,7 +24,8 @@ pub(super) enum Piece {
 }
 
 impl Gathered {
-    /// Whether to flush before adding `batch`: the batches have reached `bytes`, or have other columns or dictionaries.
+    /// Whether the buffer must be flushed before adding `batch`: it has reached `bytes`, or `batch` has different
+    /// columns or dictionaries.
     pub(crate) fn refuses(&self, batch: &Batch, bytes: usize) -> bool {
         self.bytes >= bytes || self.batches.first().is_some_and(|first| !first.is_like(batch))
     }

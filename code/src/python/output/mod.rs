@@ -1,4 +1,4 @@
-//! Turns what an interpreter returns into the output of its task.
+//! Turns the frames that an interpreter sends into the output of its task.
 //!
 //! `packer` builds the records of a shuffle, and `fold` aggregates numbers before that. Everything else goes to the `outlet`,
 //! including the `rows` of an output format and the `views` of batches. For a grouping sort, batches are `gathered` first.

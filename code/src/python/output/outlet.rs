@@ -1,4 +1,4 @@
-//! The end of a task: turns its rows, batches and pairs into the records that the next pass or the caller reads.
+//! The last stage of a task: turns its rows, batches and pairs into the records that the next pass or the caller reads.
 
 use gristmill_engine::convert::Encoder;
 use gristmill_engine::format::records;
@@ -13,9 +13,9 @@ use crate::python::codec::marshal::{Reader, begin, mark};
 use crate::python::codec::{pairs, tags};
 use crate::python::plan::End;
 
-/// A frame of [`End::Stream`] begins at a multiple of this many bytes, and so does its content, as Arrow recommends.
+/// Alignment in bytes of each [`End::Stream`] frame and of its content, as Arrow recommends.
 const ALIGNMENT: usize = 64;
-/// The bytes that a row of a batch takes in the table of a join, besides its cells.
+/// Overhead in bytes of each row of a batch in a join's lookup table, in addition to its cells.
 const ROW_BYTES: usize = 48;
 
 #[derive(Default)]
@@ -26,7 +26,7 @@ pub(crate) struct Outlet {
     /// The number of records for [`End::Count`], the state of the random generator for [`End::Shuffle`], or the [extra
     /// bytes](Join::MORE_BYTES) for [`End::Side`].
     number: u64,
-    /// For [`End::Groups`].
+    /// Buffered batches, for [`End::Groups`].
     gathered: Gathered,
     /// The last metadata-only batch in its stored form, kept to skip duplicates.
     metadata: Vec<u8>,
@@ -60,7 +60,7 @@ impl Outlet {
             || self.encoder.as_ref().is_some_and(|own| !own.shows_missing_fields())
     }
 
-    /// Whether [`Outlet::batch`] takes a batch.
+    /// Whether [`Outlet::batch`] can write this batch.
     pub(crate) fn accepts(&self, batch: &Batch) -> bool {
         (self.needed().is_empty() || batch.select(self.needed()).is_some()) && (!self.packs() || batch.can_be_packed())
     }
@@ -115,7 +115,7 @@ impl Outlet {
         batch.only_metadata().map_or(Ok(()), |only| self.metadata(&only, out))
     }
 
-    /// Appends the records of the gathered batches. They come before any later row.
+    /// Writes the buffered batches as records. Must be called before writing any other row, to preserve the order.
     fn give_gathered(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
         let End::Groups(names) = self.end.clone() else { return Ok(()) };
         for piece in self.gathered.take(&names) {
@@ -173,7 +173,8 @@ impl Outlet {
         self.pairs(&list, out)
     }
 
-    /// Appends a pair for each row of a batch. `key` must reset `record` to the key of the given row.
+    /// Appends a pair for each row of a batch. The callback `key` must overwrite `self.record` with the key of the
+    /// given row.
     fn pack(&mut self, batch: &Batch, key: impl Fn(&mut Self, usize), out: &mut Vec<u8>) -> Result<(), String> {
         self.keep_metadata(batch, out)?;
         let mut row = 0;
@@ -192,7 +193,8 @@ impl Outlet {
         })
     }
 
-    /// Resets `record` to the next key: `cells` if the output has key columns, random bytes for a shuffle, or else `None`.
+    /// Starts a new pair in `self.record` by writing its key: `cells` if the output has key columns, random bytes for a
+    /// shuffle, or else `None`.
     fn begin_pair<'c>(&mut self, cells: impl ExactSizeIterator<Item = &'c Value<'c>>) {
         self.record.clear();
         match self.end {
@@ -276,7 +278,7 @@ impl Outlet {
         records::write(&self.record, out);
     }
 
-    /// Takes an interpreter's list of pairs.
+    /// Writes a list of pairs from the interpreter.
     pub(crate) fn pairs(&mut self, list: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
         self.give_gathered(out)?;
         let written = match self.end {
@@ -293,7 +295,7 @@ impl Outlet {
         written.ok_or_else(|| "its pairs are invalid".into())
     }
 
-    /// Takes an interpreter's frame of rows.
+    /// Writes a frame of rows from the interpreter.
     pub(crate) fn rows(&mut self, frame: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
         self.encoder.as_mut().ok_or(INVALID)?.rows(&rows_of_frame(frame)?, out)
     }
@@ -325,7 +327,8 @@ fn streamed<T>(kind: u8, out: &mut Vec<u8>, content: impl FnOnce(&mut Vec<u8>) -
     done
 }
 
-/// The output function of SplitMix64 (Steele, Lea and Flood, OOPSLA 2014). Never change it: a seed must reproduce its order.
+/// The output function of SplitMix64 (Steele, Lea and Flood, OOPSLA 2014). Never change it: the same seed must always
+/// give the same shuffled order.
 fn mixed(state: u64) -> u64 {
     let z = (state ^ state >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let z = (z ^ z >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);

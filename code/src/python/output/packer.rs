@@ -21,8 +21,8 @@ pub(crate) struct Packer {
 const LONGEST: usize = 1 << 30;
 
 impl Packer {
-    /// Appends a record for one of `parts` parts: for `part` if it is set, or else by the key's hash. `None` if the key
-    /// or the record is too large.
+    /// Appends a record for part `part`, or for the part that the key hashes to if `part` is `None`. `parts` is the
+    /// number of parts. Returns `None` if the key or the record is too large.
     pub(crate) fn pack(
         &mut self,
         (part, parts): (Option<u32>, u32),
@@ -58,7 +58,7 @@ impl Packer {
 
 /// The map task of a pass without a map function.
 pub(crate) struct Unmapped {
-    /// The index of the dataset that the task reads, among those of the pass.
+    /// The index of the task's input among the datasets that the pass reads.
     side: usize,
     parts: u32,
     reader: records::Reader,

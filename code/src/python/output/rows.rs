@@ -18,7 +18,7 @@ pub(crate) fn rows_of_frame(frame: &[u8]) -> Result<Vec<Value<'_>>, &'static str
 }
 
 fn read_run<'m>(from: &mut Reader<'m>, rows: &mut Vec<Value<'m>>, why: &mut &'static str) -> Option<()> {
-    /// Maximum rows of a run. A limit in bytes would not bound rows without cells.
+    /// Maximum number of rows in a run. The frame's size limit is not enough, because rows without cells take no bytes.
     const MAX_ROWS: usize = 1 << 16;
     let len = |from: &mut Reader<'_>, kind| from.byte().filter(|own| *own == kind).and_then(|_| from.len());
     len(from, mark::TUPLE)?;

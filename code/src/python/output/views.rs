@@ -1,4 +1,5 @@
-//! Reads a view: some rows and columns of a batch, with the columns that functions have added. `_task/views.py` writes it.
+//! Parses a view: a selection of a batch's rows and columns, plus the columns that functions have added.
+//! `_task/views.py` writes it.
 //!
 //! ```text
 //! view:    (rows, number of columns, source, numbers of its rows) | (name, column)* | perhaps a list with a key for each row
@@ -50,7 +51,7 @@ fn of_numbers(rows: usize, parts: &[Value<'_>]) -> Option<Batch> {
 }
 
 impl<'v> View<'v> {
-    /// `held` finds a batch by its number.
+    /// Parses a view. `held` looks up a held batch by its number.
     pub(crate) fn read<'h>(bytes: &'v [u8], held: impl Fn(u64) -> Option<&'h Batch>) -> Result<Self, &'static str> {
         let mut why = INVALID;
         Self::parse(Reader(bytes), held, &mut why).ok_or(why)
@@ -69,7 +70,8 @@ impl<'v> View<'v> {
             number => Some(held(count(number)? as u64)?.clone()),
         };
         let (source, chosen) = match source {
-            // The interpreter requests such a batch only to report an error, and only one row of it.
+            // Some columns of this batch were not decoded. The interpreter fetches such a batch only to show the
+            // failing row in an error, so decode just that row.
             Some(batch) if batch.has_unread_columns() => {
                 let row = numbers(chosen).map_or(Some(0), |chosen| chosen.first().copied())?;
                 *why = UNREADABLE;
@@ -84,7 +86,7 @@ impl<'v> View<'v> {
             given.push((str::from_utf8(from.sized()?).ok()?, tags::read(&mut from, 0, why)?));
         }
         *why = INVALID;
-        // Select the columns first, so that only these are filtered by row.
+        // Select the columns before the rows, so that unused columns are not filtered.
         let kept = given.iter().filter_map(|(name, column)| Some((*name, source.as_ref()?, count(column)?)));
         let kept = Batch::of_columns(source.as_ref().map_or(rows, Batch::len), &Vec::from_iter(kept)).ok()?;
         let kept = chosen.map_or(Ok(kept.clone()), |chosen| kept.only(&chosen)).ok()?;
@@ -148,7 +150,8 @@ impl<'v> Column<'v> {
 mod tests {
     use super::*;
 
-    /// The rows 0 and 2 of batch 7, with its column, with new cells, with arrays of `f4`, and with keys.
+    /// A view of rows 0 and 2 of batch 7. It has the batch's own column, a column of new cells, a column of `f4`
+    /// arrays, and keys.
     fn view() -> Vec<u8> {
         let bytes = |numbers: &[u32]| Value::Bytes(numbers.iter().flat_map(|n| n.to_ne_bytes()).collect());
         let head = Value::Tuple(vec![Value::Int(2), Value::Int(3), Value::Int(7), bytes(&[0, 2])]);

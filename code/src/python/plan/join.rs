@@ -1,4 +1,5 @@
-//! A join of rows by the names of their columns. `JoinRows` in `_operators/joins.py` makes the same columns for dictionaries.
+//! Joins rows on named columns. `JoinRows` in `_operators/joins.py` produces the same columns for rows that are
+//! dictionaries.
 
 use gristmill_engine::row::Batch;
 use serde::Deserialize;

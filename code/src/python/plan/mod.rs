@@ -1,5 +1,6 @@
-//! The plan of a Dataset of the Python package: its steps, and how their passes differ from those of a job file. The functions
-//! are in the job's script, which only interpreters unpickle. `_plan/planner.py` writes both the plan and the script.
+//! The plan of a Dataset of the Python package: its steps, and the settings in which their passes differ from a job
+//! file's. The Dataset's functions are not in the plan. They are pickled in the job's script, which only interpreters
+//! read. `_plan/planner.py` writes both the plan and the script.
 
 mod join;
 mod route;
@@ -26,7 +27,7 @@ pub(crate) struct Plan {
     pub(crate) graph: Graph,
     /// How each of the graph's inputs is read.
     reads: Vec<Read>,
-    /// The routes of tasks, by the names of their functions.
+    /// The route of each kind of task, keyed by `function_name`.
     #[serde(default)]
     routes: BTreeMap<String, Route>,
     /// The direction of each sorting step, by step number.
@@ -43,18 +44,18 @@ pub(crate) struct Plan {
     /// The number of parts, for each concatenating step that specifies one.
     #[serde(default)]
     parts: BTreeMap<usize, u32>,
-    /// Whether small files share tasks.
+    /// Whether one task may read several small files.
     #[serde(default)]
     joins_files: bool,
     /// The functions that run in actors.
     #[serde(default)]
     pub(crate) actors: Vec<Limits>,
-    /// Whether the job may skip only records on which its functions fail, and no unreadable ones.
+    /// If set, an unreadable record fails the job. Only records on which a function fails may be skipped.
     #[serde(default)]
     pub(crate) is_strict: bool,
     /// With a local checkpoint, the folder of the saved calls; `None` if `saves_by_number` is set.
     pub(crate) calls: Option<PathBuf>,
-    /// Whether calls are saved under their task number alone, as in checkpoint format 4.
+    /// Whether a task's journal is named by the task number alone, without its input offset, as in checkpoint format 4.
     #[serde(default, rename = "has_journal")]
     pub(crate) saves_by_number: bool,
     /// Whether the result depends on how the input is split into tasks.
@@ -78,7 +79,7 @@ pub(crate) struct Limits {
     pub(crate) is_concurrent: bool,
     /// Set if the actors stay alive for later jobs.
     pub(crate) kept: Option<Instance>,
-    /// The names of the tasks whose helpers may run the function too.
+    /// The kinds of tasks, by `function_name`, whose helpers may also run this function.
     #[serde(default)]
     pub(crate) spreads_in: Vec<String>,
 }
@@ -107,7 +108,7 @@ impl std::str::FromStr for Plan {
 }
 
 impl Plan {
-    /// How a pass reads, if it reads an input of the job.
+    /// How a pass reads its input. `None` unless that is one of the job's own inputs.
     pub(crate) fn read(&self, pass: &Pass) -> Option<&Read> {
         self.reads.get(self.input(pass)?)
     }
@@ -140,14 +141,15 @@ impl Plan {
         self.joins.get(&pass.step).filter(|_| matches!(pass.work, Work::Probe | Work::Reduce))
     }
 
-    /// Whether a pass maps the result of a step whose parts must not be cut.
+    /// Whether a pass maps the result of a step whose parts must not be split across tasks.
     fn maps_whole_parts(&self, pass: &Pass) -> bool {
         let source = self.graph.steps.get(pass.step).and_then(|step| step.sources.get(pass.source));
         let step = source.and_then(|source| self.graph.steps.iter().position(|step| step.name == source.name));
         pass.work.maps() && step.is_some_and(|step| self.parts.contains_key(&step) || self.groups.contains(&step))
     }
 
-    /// The number of records after which the last tasks of a pass may stop, and the stage of these tasks.
+    /// For `take`: the number of records after which the tasks that write the output may stop, and the stage of those
+    /// tasks.
     pub(crate) fn limit(&self, pass: &Pass) -> Option<(u64, Stage)> {
         self.take.zip(last_stage(pass))
     }
@@ -157,7 +159,8 @@ impl Plan {
         (job.division, job.has_even_tasks, job.parts_by_size) = (Division::default(), true, true);
         job.division.least = self.maps_whole_parts(pass).then_some(u64::MAX);
         if let Some(read) = self.read(pass) {
-            // Only Parquet is read without a format. For other formats, the parser selects the columns.
+            // Parquet is the only input that has no `format`. Its reader selects the columns; for other formats, our
+            // parser does.
             let is_parquet = self.input(pass).is_some_and(|n| self.graph.inputs[n].format.is_none());
             (job.reads_records, job.columns) =
                 (read.is_stored, if is_parquet { read.columns.clone() } else { Vec::new() });
@@ -171,7 +174,8 @@ impl Plan {
                 (read.filter().unwrap_or_default(), takes == Takes::Nothing && end == End::Count);
             let batch_rows = if read.has_no_rows { Some(0) } else { batch_rows };
             job.scan = Scan { filter, only_counts, batch_rows, keeps_empty };
-            // `keeps_empty` is false if a map makes new rows. Only the columns that functions read can then affect the output.
+            // `keeps_empty` is false if a map builds new rows. The output then depends only on the columns that
+            // functions read, so decode only those.
             job.decoded = reads.filter(|_| !keeps_empty);
             job.encoding = read.encoding.as_ref().and_then(|name| name.parse().ok());
         }
@@ -183,7 +187,7 @@ pub(crate) fn last_stage(pass: &Pass) -> Option<Stage> {
     (pass.writes == Writes::Output).then_some(if pass.work.shuffles() { Stage::Reduce } else { Stage::Map })
 }
 
-/// How plans and checkpoints name the functions that a task runs: `STEP/SOURCE` or `STEP/reduce`.
+/// The name by which plans and checkpoints refer to a task's functions: `STEP/SOURCE` or `STEP/reduce`.
 pub(crate) fn function_name(pass: Option<&Pass>, stage: Stage) -> String {
     let (step, source, work) = pass.map_or((0, 0, Work::MapReduce), |pass| (pass.step, pass.source, pass.work));
     if stage == Stage::Map && work != Work::Probe { format!("{step}/{source}") } else { format!("{step}/reduce") }

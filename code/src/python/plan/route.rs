@@ -18,18 +18,19 @@ pub(crate) struct Route {
     /// See [`Scan`](gristmill_engine::row::Scan).
     pub(super) batch_rows: Option<u64>,
     pub(crate) keeps_empty: bool,
-    /// Whether the task itself calls a function that is retried or skipped after a crash.
+    /// Whether the task calls, in its own interpreter, a function whose records must be retried or skipped after a
+    /// crash. After a crash, the task then restarts with that function in actors.
     pub(crate) may_need_actors: bool,
 }
 
-/// What the first function of a task takes.
+/// The input format of a task's first function.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Takes {
     #[default]
     Rows,
     Tables,
-    /// Views of batches, and other records as rows.
+    /// Batches arrive as views. All other records arrive as rows.
     Views,
     /// The task has no function.
     Nothing,
@@ -39,18 +40,19 @@ pub(crate) enum Takes {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum End {
-    /// Pairs or lines, with no table among them.
+    /// Pairs or lines. The output contains no batches.
     #[default]
     Pairs,
     /// A dataset, in which a batch is one record.
     Batches,
-    /// Like `Batches`, for one side of a join on these columns. Rows outside of a batch get these columns as their keys.
+    /// Like `Batches`, for one side of a join on these columns. A row that is not in a batch is written with these
+    /// columns as its key.
     Side(Vec<String>),
-    /// A dataset with a record for each row, so that it can be cut anywhere.
+    /// A dataset with one record per row, so that it can be split at any row.
     Rows,
     /// Like `Rows`, with these columns as the keys.
     Keys(Vec<String>),
-    /// Like `Keys`, for a sort whose order the user sees.
+    /// Like `Keys`, for a sort whose order is visible in the result (`sort_by`).
     Order(Vec<String>),
     /// Like `Keys`, but many rows with one key may share a record.
     Groups(Vec<String>),
@@ -80,11 +82,11 @@ impl End {
 pub(crate) struct Read {
     /// Whether the input is a cache or a list, stored as a dataset.
     pub(crate) is_stored: bool,
-    /// Whether the input is the output of a job, whose folders add no columns.
+    /// Whether the input is the output of another job. If so, the names of its folders are not turned into columns.
     pub(crate) is_output: bool,
-    /// Whether each file is a record with exactly its bytes.
+    /// Whether each whole file is one record of raw bytes.
     pub(crate) is_raw: bool,
-    /// Whether functions receive each such file as an open file.
+    /// Whether functions receive each of these files as an open file object instead of as bytes.
     pub(crate) opens_files: bool,
     /// Whether to read only the schema of Parquet files, and no rows.
     pub(super) has_no_rows: bool,

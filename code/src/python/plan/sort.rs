@@ -22,7 +22,8 @@ pub(super) enum Descends {
 impl Descends {
     /// Appends the sort bytes of a key. `tuple` is a scratch buffer.
     fn encode(&self, plain: &[u8], tuple: &mut Vec<u8>, out: &mut Vec<u8>) -> Option<()> {
-        // The encoding of a tuple has an end mark, so its complement sorts in reverse.
+        // Encode the item as a 1-tuple. The tuple's end mark makes the encoding prefix-free, so inverting its bytes
+        // reverses the order.
         let mut alone = |item: &[u8], descends: bool| {
             let start = out.len();
             tuple.clear();
@@ -43,8 +44,8 @@ impl Descends {
     }
 }
 
-/// The sort job. A pair keeps its key only if the key has a class: `Sorted` in `_operators/each.py` checks that class's
-/// own order.
+/// The sort job. It drops the keys from its output, except for keys that are instances of a class: `Sorted` in
+/// `_operators/each.py` needs those to check the result against the class's own ordering.
 pub(super) struct Sort {
     pub(super) descends: Descends,
     /// Whether only the first pair of each key is written.

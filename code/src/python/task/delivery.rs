@@ -1,7 +1,7 @@
 //! Delivers the output of a job's last tasks to the calling program while they run. The other side is `_client/stream.py`.
 //!
-//! A task writes its chunks to a folder as files named `TASK-NUMBER`, and ends with an empty one. The caller reads them
-//! in that order, and removes them. Tasks pause while too many chunks are unread.
+//! A task writes its chunks to a folder as files named `TASK-NUMBER`, and marks its end with an empty file. The caller
+//! reads them in that order, and removes them. Tasks pause while too many chunks are unread.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -12,18 +12,19 @@ use std::time::{Duration, Instant};
 use gristmill_engine::runner::{Attempt, Stage};
 use gristmill_engine::sync::lock;
 
-/// A chunk ends at this many bytes, or after this time.
+/// A chunk is written once it has `CHUNK` bytes, or once `PERIOD` has passed since the previous chunk.
 const CHUNK: usize = 1 << 20;
 const PERIOD: Duration = Duration::from_millis(10);
-/// Maximum bytes of unread chunks. Above it, a task continues only while fewer than `NEXT` bytes precede its next chunk.
+/// Maximum total bytes of unread chunks. Above this limit, a task continues only if the caller will need its output
+/// soon: at most `NEXT` unread bytes may come before its next chunk.
 const WAITING: usize = 256 << 20;
 const NEXT: usize = 8 << 20;
-/// A smaller chunk counts as this many bytes, which bounds the number of files.
+/// Minimum size at which a chunk is accounted against the limit. This bounds the number of files.
 const SMALLEST: usize = 64 << 10;
 
 pub(crate) struct Delivery {
     folder: PathBuf,
-    /// The stage whose tasks deliver.
+    /// The stage whose tasks stream their output.
     pub(crate) stage: Stage,
     state: Mutex<State>,
 }
@@ -61,7 +62,7 @@ impl Delivery {
 /// The output of one task.
 pub(crate) struct Chunks<'c> {
     delivery: &'c Delivery,
-    /// The task and the number of the next chunk, and its bytes so far.
+    /// The task number and chunk number of the next chunk. `bytes` is that chunk's content so far.
     next: (u32, u64),
     bytes: Vec<u8>,
     due: Instant,
@@ -79,7 +80,7 @@ impl Chunks<'_> {
         let mut before = state.waiting.range(..self.next).map(|(_, bytes)| bytes);
         let pauses = state.bytes > WAITING
             && before.try_fold(NEXT, |room, bytes| room.checked_sub(*bytes)).is_none()
-            // An earlier task that has not begun may need this thread.
+            // Never pause while an earlier task has not started: it may be waiting for this thread.
             && state.begun.range(..task).count() == task as usize;
         drop(state);
         if pauses {
@@ -88,7 +89,8 @@ impl Chunks<'_> {
         pauses
     }
 
-    /// Takes all of `out`, which must end with a whole record.
+    /// Moves all of `out` into the current chunk, and writes the chunk if it is due. `out` must end at a record
+    /// boundary.
     pub(super) fn take(&mut self, out: &mut Vec<u8>, is_last: bool) -> Result<(), String> {
         self.bytes.append(out);
         if !self.bytes.is_empty() && (is_last || self.bytes.len() >= CHUNK || Instant::now() >= self.due) {

@@ -1,7 +1,8 @@
 //! A helper: an idle interpreter that computes a piece of another task. `calls/helpers.rs` is that task's side.
 //!
-//! A piece begins with its [`Site`](frame::Site). The frames of a small task follow, or else the number of a function and a piece
-//! for its actors. The result is a line of JSON with everything that was reported, then the `Save` and `Outcomes` frames.
+//! A piece begins with its [`Site`](frame::Site). For `Helpers`, the frames of a small task follow. For `Actors`, the
+//! number of a function follows, and then the piece for that function's actors. The result is a line of JSON with the
+//! counters and messages, followed by the `Save` and `Outcomes` frames.
 
 use std::path::Path;
 use std::sync::Mutex;
@@ -51,7 +52,7 @@ impl File {
 
     pub(crate) fn compute(&self, piece: &[u8], context: &Context<'_>) -> Option<Vec<u8>> {
         let (pool, notes, recorder) = (&self.interpreters.pool, Notes::default(), Recorder::default());
-        // The piece names the plan by its path on the owner's machine.
+        // The piece has the plan's path on the task's own machine, so send the local path first.
         let mut frames = Vec::new();
         self.plan_path().iter().for_each(|path| frame::append(Down::Plan, &[path.as_bytes()], &mut frames));
         frames.extend_from_slice(piece);

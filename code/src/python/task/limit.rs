@@ -8,7 +8,7 @@ use gristmill_engine::sync::lock;
 
 pub(crate) struct Limit {
     most: u64,
-    /// The stage whose tasks count their records.
+    /// The stage to which the limit applies.
     pub(crate) stage: Stage,
     /// By task number: the records taken so far, and whether the task has ended.
     taken: Mutex<BTreeMap<u32, (u64, bool)>>,
@@ -19,7 +19,7 @@ pub(crate) struct Limit {
 pub(crate) struct Limited<'l> {
     limit: &'l Limit,
     task: u32,
-    /// Records that the task needed when it started, and records that it still needs.
+    /// The number of records that the task needed when it started. `left` is how many it still needs.
     pub(crate) room: u64,
     pub(super) left: u64,
     /// Whether all earlier tasks had ended when this one started. Otherwise `room` is only an upper bound.

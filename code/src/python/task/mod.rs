@@ -30,11 +30,11 @@ use delivery::Chunks;
 use limit::Limited;
 use precautions::Guard;
 
-/// Maximum bytes of frames that wait for the interpreter to read them.
+/// Maximum bytes of frames that are buffered for the interpreter.
 const WAITING: usize = 2 << 20;
-/// Once a write has this many bytes, no further frame is added to it.
+/// Target size in bytes of one write to the interpreter. The write ends with the frame that crosses this size.
 const SENT_AT_ONCE: usize = 1 << 20;
-/// The part number that means: partition by the key's hash.
+/// A special part number, which selects the part by the key's hash.
 const BY_HASH: u32 = u32::MAX;
 
 /// A running task.
@@ -42,13 +42,14 @@ pub(crate) struct Task<'t> {
     pool: &'t Pool,
     /// The job's notes, and the observer of all its attempts.
     notes: (&'t Notes, &'t dyn Observer),
-    /// Returned to the pool if the task succeeds, else ended.
+    /// Returned to the pool if the task succeeds, and killed otherwise.
     interpreter: Option<Interpreter>,
     feeder: Feeder,
-    /// Bytes of the feeder's frames that were sent, and bytes that remain of the partly sent frame.
+    /// Bytes of the feeder's frames that were already sent. `unsent` is the number of bytes left in a partly sent
+    /// frame.
     sent: usize,
     unsent: usize,
-    /// Name and format of each file that has begun since the last call with input.
+    /// Name and format of each input file that was announced but not yet passed to the feeder.
     next_inputs: Vec<(String, Format)>,
     /// `None` for the task of a helper.
     calls: Option<Calls<'t>>,
@@ -59,7 +60,8 @@ pub(crate) struct Task<'t> {
     /// Number of earlier attempts on this machine.
     earlier: u32,
     observer: &'t dyn Observer,
-    /// Whether a traceback is logged too: the error of a cluster's task keeps only its last line.
+    /// Whether to also log the traceback. Needed on a cluster, where a task's error keeps only the traceback's last
+    /// line.
     logs_traceback: bool,
     /// Number of parts in the job.
     parts: u32,
@@ -141,7 +143,8 @@ impl<'t> Task<'t> {
         }
     }
 
-    /// Answers the interpreter's question about its pieces, and forwards what helpers and actors have reported.
+    /// Answers the interpreter's pending request for outcomes, and forwards the messages and counters of helpers and
+    /// actors.
     fn answer(&mut self) -> Result<(), Failed> {
         let Some(reported) = self.calls.as_mut().map(Calls::advance).transpose().map_err(failed)? else {
             return Ok(());
@@ -181,8 +184,8 @@ impl<'t> Task<'t> {
             self.unsent += HEAD + input[self.unsent..].first_chunk().map_or(0, |len| u32::from_le_bytes(*len) as usize);
         }
         (self.sent, self.unsent) = (self.sent + given, self.unsent - given);
-        // A slow interpreter never empties the buffer. Compact it once half is sent, so the move costs no more than the
-        // sending did.
+        // With a slow interpreter the buffer never becomes empty. Compact it once half of it is sent, so that no more
+        // bytes are moved than were sent.
         if 2 * self.sent >= frames.len() {
             frames.drain(..std::mem::take(&mut self.sent));
         }
@@ -202,7 +205,7 @@ impl<'t> Task<'t> {
             .map_err(failed)
     }
 
-    /// Fails on a record that cannot be parsed, if the job may skip only records on which its functions fail.
+    /// In strict mode, fails the task if the feeder has found a record that it cannot parse.
     fn refuse_unreadable(&mut self) -> Result<(), Failed> {
         let bad = if self.feeder.is_strict { self.feeder.bad_records() } else { Vec::new() };
         let Some(Bad { at, reason, .. }) = bad.first() else { return Ok(()) };
@@ -210,7 +213,8 @@ impl<'t> Task<'t> {
         Err(failed(format!("a record cannot be read: {reason}; --skip-bad-records N allows skipping it")))
     }
 
-    /// With a delivery, moves `out` into it. Call this before returning to the engine, which would otherwise store `out`.
+    /// If the task streams its output, moves `out` into the stream. Call this before returning to the engine, which
+    /// would otherwise store `out`.
     fn deliver(&mut self, out: &mut Vec<u8>) -> Result<(), Failed> {
         self.chunks.as_mut().map_or(Ok(()), |chunks| chunks.take(out, self.counters.is_some()).map_err(failed))
     }
@@ -345,7 +349,7 @@ impl<'t> Task<'t> {
         }
     }
 
-    /// Calls `step` with the fold, and with the function that converts its pairs into records.
+    /// Calls `step` with the fold and an `Emit` callback that writes the fold's pairs to `out` as records.
     fn fold(
         &mut self,
         out: &mut Vec<u8>,
@@ -384,7 +388,7 @@ impl Session for Task<'_> {
         let taken = self.feeder.push(&input[..input.len().min(self.room())], out).map_err(failed)?;
         self.taken += taken as u64;
         self.refuse_unreadable()?;
-        // Without a full frame to send, there is no reason to wait for the interpreter.
+        // Wait for the interpreter only if there is a frame to send, or if it must release held batches first.
         if is_full || !self.feeder.router.frames.is_empty() {
             self.step(out)?;
         }
@@ -453,7 +457,8 @@ impl Session for Task<'_> {
     }
 
     fn bad_records(&mut self) -> Vec<Bad> {
-        // The feeder is ahead of the interpreter, so its bad records may lie beyond the limit.
+        // Once the record limit is reached, ignore the feeder's bad records. The feeder reads ahead of the interpreter,
+        // so they may come after the limit.
         if !self.has_enough() {
             self.bad.append(&mut self.feeder.bad_records());
         }

@@ -1,4 +1,5 @@
-//! Precautions cost time, so the tasks of a pass take one only after a task has failed without it.
+//! Tracks which precautions (slower but safer ways to run a task) a pass needs. They cost time, so a precaution is
+//! enabled only after a task has failed without it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -18,12 +19,12 @@ fn key_of(attempt: &Attempt<'_>) -> TaskKey {
 #[derive(Default)]
 pub(crate) struct Precautions {
     taken: Mutex<BTreeSet<Precaution>>,
-    /// The attempts that have just failed because they lacked a precaution.
+    /// The tasks whose last attempt failed for lack of a precaution, with that precaution.
     lacked: Mutex<BTreeMap<TaskKey, Precaution>>,
 }
 
 impl Precautions {
-    /// The precautions of an attempt that begins now.
+    /// Returns the precautions that are currently enabled, for a new attempt.
     pub(crate) fn guard(&self, attempt: &Attempt<'_>, may_need_actors: bool) -> Guard<'_> {
         Guard { all: self, task: key_of(attempt), taken: lock(&self.taken).clone(), may_need_actors }
     }

@@ -1,12 +1,12 @@
-//! Encodes keys of Python as bytes that sort in the order of the keys: None, numbers, bytes, str, tuples; within a type
-//! in Python's order.
+//! Encodes Python keys as bytes whose byte order is the order of the keys. Types sort as None, numbers, bytes, str,
+//! tuples. Keys of one type sort as in Python.
 //!
-//! Numbers that Python considers equal (1, 1.0, True) are one key. The encoding does not preserve their type. If
-//! decoding would return another type, `encode` reports it, and the value carries the original key.
+//! Numbers that Python considers equal (1, 1.0, True) have the same encoding, so their type is lost. If decoding would
+//! return a different type, `encode` reports this, and the original key is stored in the record's value.
 //!
 //! A number is encoded as its integer part, truncated towards zero (two bytes for sign and length, then its bytes), and
-//! its fraction. Keys of other types are tuples that begin with `...` or `StopIteration`: `typed` makes them for values with a
-//! tag, and `_codec/keys.py` for all others.
+//! its fraction. A key of any other type is first converted to a tuple that begins with `...` or `StopIteration`.
+//! `typed` does this for tagged values (dates, times, Decimals and UUIDs), and `_codec/keys.py` for all others.
 
 mod typed;
 
@@ -21,18 +21,22 @@ const NAN: u8 = 0x22;
 const BYTES: u8 = 0x30;
 const STR: u8 = 0x40;
 const TUPLE: u8 = 0x50;
-/// Begins the tuple of a typed key, so that such keys sort after all others.
+/// Encodes the `...` that starts the tuple of a typed key. It is the highest type byte, so typed keys sort after all
+/// others.
 const TYPED: u8 = 0x60;
-/// Marks a Decimal that lies between the preceding number and the next one. The Decimal's fraction follows.
+/// Follows an encoded number to mark a Decimal that is slightly above it: greater than that number, but less than the
+/// next integer or float. The Decimal's fractional digits follow.
 const ABOVE: u8 = 0xf0;
-/// Prefix of an annotated tuple. Its second item is the key, and its third the pickled original or the fraction of a Decimal.
+/// Marshalled prefix of an annotated key, `(StopIteration, key, extra)`. `extra` is the pickled original key, or the
+/// fractional digits of a Decimal.
 const ANNOTATED: &[u8] = b"(\x03\0\0\0S";
-/// Prefix of a typed key's tuple. Its second item names the type, and its third orders the keys of that type.
+/// Marshalled prefix of a typed key, `(..., type name, sort key)`.
 const OF_TYPE: &[u8] = b"(\x03\0\0\0.";
 /// The end of a tuple. It sorts before anything that may follow in a longer tuple.
 const END: u8 = 0;
 
-/// Sign and length of zero.
+/// The two bytes of sign and length for zero. Other integers add their length to it, or subtract it if they are
+/// negative.
 const ZERO: u16 = 0x8000;
 /// Maximum bytes of an integer part.
 const LONGEST: usize = 0x4000;
@@ -55,7 +59,8 @@ pub(crate) fn without_original(key: &[u8]) -> &[u8] {
     items.value().filter(|_| items.0.starts_with(&[mark::BYTES])).unwrap_or(key)
 }
 
-/// The type of a key for a message, as in `tuple(str, number)`. `None` if it is or contains None, which any column may have.
+/// Names the type of a key for messages, such as `tuple(str, number)`. Returns `None` if the key is or contains
+/// Python's None, which can occur in a column of any type.
 pub(crate) fn type_name(key: &[u8]) -> Option<String> {
     fn of(key: &mut Reader<'_>, depth: usize) -> Option<String> {
         let value = key.value().filter(|_| depth < DEEPEST)?;
@@ -152,7 +157,7 @@ fn trimmed(bytes: &[u8]) -> &[u8] {
     &bytes[bytes.iter().take_while(|byte| **byte == 0).count()..]
 }
 
-/// Converts digits of 15 bits, the least significant first, into the bytes of a magnitude.
+/// Converts Python's 15-bit digits, least significant first, into a big-endian magnitude.
 fn from_digits(digits: &[u8]) -> Option<Vec<u8>> {
     if digits.len() > LONGEST {
         return None;
@@ -226,7 +231,7 @@ pub(crate) fn decode(bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
     reader.0.is_empty().then_some(())
 }
 
-/// The key in the form that a line of the output has: text unchanged, tuples as JSON.
+/// Formats an encoded key as it appears in an output line: text unchanged, tuples as JSON.
 pub(crate) fn written(bytes: &[u8]) -> Vec<u8> {
     let (mut marshalled, mut out) = (Vec::new(), Vec::new());
     let text = decode(bytes, &mut marshalled).and_then(|()| write(&mut Reader(&marshalled), &mut out, 0));
@@ -306,7 +311,7 @@ fn again(bytes: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<()> 
                 let fraction: [u8; 8] = *bytes.take(8)?.first_chunk()?;
                 let minus = kind < WHOLE;
                 let fraction = f64::from_be_bytes(if minus { fraction.map(|byte| !byte) } else { fraction });
-                // A number with a fraction has at most 53 bits before it.
+                // A float with a fraction has an integer part of at most 53 bits, so this conversion is exact.
                 let of = magnitude.iter().fold(0u64, |n, byte| n << 8 | u64::from(*byte)) as f64 + fraction;
                 float(if minus { -of } else { of }, out);
             }

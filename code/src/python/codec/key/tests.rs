@@ -83,7 +83,7 @@ fn keys_sort_as_in_python() {
         let mut back = Vec::new();
         decode(&bytes, &mut back).unwrap();
         assert!(!same || back == *key, "{key:?} was decoded as {back:?}");
-        // Only floats without a fraction are not restored.
+        // Among these keys, only whole floats fail to round-trip: they decode as integers.
         assert!(same || key[0] == mark::FLOAT, "{key:?}");
     }
 }

@@ -1,5 +1,5 @@
-//! Converts dates, times, Decimals and UUIDs to plain keys with the same order. `_codec/keys.py` builds equal keys for
-//! such values when they have no tag, as with an instance of a subclass.
+//! Converts dates, times, Decimals and UUIDs to plain keys that sort in the same order. If such a value cannot be
+//! tagged, for example an instance of a subclass, `_codec/keys.py` builds the same key instead.
 
 use std::cmp::Ordering;
 
@@ -78,7 +78,7 @@ fn of_decimal(digits: &str) -> Option<Vec<u8>> {
     Some(tuple(ANNOTATED, [below, Value::text(format!("{rest:0places$}").as_bytes())]))
 }
 
-/// Like [`of_decimal`] for numbers beyond 128 bits. It computes digit by digit.
+/// Like [`of_decimal`], but works digit by digit, for numbers that do not fit in 128 bits.
 fn of_wide_decimal(digits: &str) -> Option<Vec<u8>> {
     let (is_negative, magnitude) = digits.strip_prefix('-').map_or((false, digits), |rest| (true, rest));
     let (whole, fraction) = magnitude.split_once('.').unwrap_or((magnitude, ""));
@@ -115,8 +115,9 @@ fn of_wide_decimal(digits: &str) -> Option<Vec<u8>> {
     Some(if rest.is_empty() { below } else { tuple(&[ANNOTATED, &below].concat(), [Value::text(&rest)]) })
 }
 
-/// Compares a float below 2^53 with the fraction that it is nearest to. Both products may wrap, but they differ by at most
-/// half of the denominator, so their difference is exact.
+/// Compares `nearest` exactly with `numerator / denominator`. `nearest` must be the float closest to that fraction, and
+/// below 2^53. The two cross products may overflow and wrap, but they differ by at most half of the denominator, so
+/// their wrapping difference is exact.
 fn compare(nearest: f64, numerator: i128, denominator: i128) -> Ordering {
     let bits = nearest.to_bits();
     let (mantissa, shift) = (i128::from(bits & ((1 << 52) - 1) | 1 << 52), 1075 - (bits >> 52 & 0x7ff) as i32);

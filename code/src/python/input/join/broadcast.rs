@@ -1,4 +1,4 @@
-//! A join whose small side is in memory. The batches of the other side are never split into rows.
+//! Broadcast join: the small side is held in memory. The batches of the large side are never split into rows.
 
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ impl Table {
         Some(Self { side, rows: table.finish(), templates, types })
     }
 
-    /// A window that knows the columns of this side.
+    /// Creates a window that already has the schemas of this side.
     pub(super) fn window(&self, join: &ByName) -> Window {
         let mut window = Window::new(join);
         (window.templates[self.side], window.types) = (self.templates.clone(), self.types.clone());
@@ -45,14 +45,15 @@ impl Table {
     }
 }
 
-/// Looks up the rows of the other side.
+/// Looks up each row of the large side in the `Table`.
 pub(super) struct Probe {
     table: Arc<Table>,
     side: usize,
     names: Vec<String>,
     keeps_unmatched: bool,
     reader: records::Reader,
-    /// The rows of the last record, the index of the next row, and how many of its matches are in the window already.
+    /// The rows of the current record. `next` is the index of the next row to join, and `given` is how many of that
+    /// row's matches are already in the window.
     rows: Rows,
     next: usize,
     given: usize,

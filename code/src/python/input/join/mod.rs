@@ -1,8 +1,9 @@
 //! Joins rows by the names of their columns. Rows of tables bypass the interpreter, and keep their types.
 //!
-//! Each side is a dataset of batches, with pairs for all other rows. `side` reads its rows with their keys. If one side
-//! is small, `broadcast` looks up the other side's keys in it. Otherwise both sides are shuffled, and `sorted` merges
-//! them. Both strategies pass matching rows to a `window`, which builds batches from them.
+//! Each side is a stored dataset, which holds rows of tables as batches and all other rows as pairs. `side` reads these
+//! rows and their keys. If one side is small, `broadcast` looks up the other side's keys in it. Otherwise both sides
+//! are shuffled, and `sorted` merges them. Both strategies pass matching rows to a `window`, which builds batches from
+//! them.
 
 mod broadcast;
 mod side;
@@ -21,7 +22,7 @@ use super::router::Router;
 use crate::python::plan::ByName;
 use window::Window;
 
-/// A way to find matching rows.
+/// A join algorithm: broadcast or sort-merge.
 trait Strategy {
     /// Consumes input up to the end of a record, and returns the number of bytes. Called only after `resume` has returned `true`.
     fn take(&mut self, bytes: &[u8], window: &mut Window) -> Result<usize, String>;
@@ -29,7 +30,7 @@ trait Strategy {
     /// Ends the input.
     fn end(&mut self) -> Result<(), String>;
 
-    /// Adds the results of the input so far to the window. Returns false if the window must be emptied first.
+    /// Adds the matches for the input consumed so far to the window. Returns false if the window must be emptied first.
     fn resume(&mut self, window: &mut Window) -> Result<bool, String>;
 }
 
@@ -41,13 +42,13 @@ pub(crate) struct Joiner {
 }
 
 impl Joiner {
-    /// For a task that reads one side, and has the other in a table.
+    /// Creates a broadcast join: the task reads one side, and looks up its keys in `table`, which holds the other side.
     pub(crate) fn probing(join: &ByName, table: Arc<Table>) -> Self {
         let window = table.window(join);
         Self { strategy: Box::new(broadcast::Probe::new(join, table)), window, has_ended: false }
     }
 
-    /// For a reducer. It may create files in `scratch`.
+    /// Creates a sort-merge join for a reducer. It may spill to files in `scratch`.
     pub(crate) fn merging(join: &ByName, scratch: PathBuf) -> Self {
         Self { strategy: Box::new(sorted::Merge::new(join, scratch)), window: Window::new(join), has_ended: false }
     }

@@ -1,7 +1,8 @@
 //! Reads the records of one side of a join: its rows, their keys, and their columns.
 //!
-//! A key is encoded as in any shuffle, so that 1 and 1.0 match. A row with a missing value in its key has no match.
-//! A row of a batch is [`mark::PACKED`], the id of its template, and its cells. Any other row is a value in marshal's format.
+//! A key is encoded as in any shuffle, so that 1 and 1.0 match. A row with a missing value in its key has no match. A
+//! row of a batch is serialized as [`mark::PACKED`], the id of its template (its schema), and its cells. Any other row
+//! is serialized as a value in marshal's format.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +13,7 @@ use crate::python::codec::marshal::{Reader, begin, mark};
 use crate::python::codec::pairs::{self, DAMAGED, TOO_LARGE};
 use crate::python::codec::{key, tags};
 
-/// The schemas of a side. Each template is an empty batch, identified by the hash of its bytes.
+/// The schemas of a side. Each schema is stored as a template: an empty batch, identified by the hash of its bytes.
 #[derive(Clone, Default)]
 pub(super) struct Templates {
     pub(super) all: Vec<Batch>,
@@ -47,7 +48,7 @@ pub(super) struct Rows {
     /// The encoded keys, and the end offset of each. A row that cannot match has an empty key.
     keys: Vec<u8>,
     ends: Vec<usize>,
-    /// The first of the keys in marshal's format, for a message.
+    /// The first key, in marshal's format. Used to name the key's type in a message.
     pub(super) example: Vec<u8>,
     /// The record's batch with the id of its template. Without a batch, `value` holds the record's only row.
     pub(super) batch: Option<(Batch, u64)>,
@@ -65,7 +66,7 @@ impl Rows {
         &self.keys[row.checked_sub(1).map_or(0, |before| self.ends[before])..self.ends[row]]
     }
 
-    /// Replaces the rows by those of a record. `names` are the key columns.
+    /// Parses a record, replacing the current rows. `names` are the key columns.
     pub(super) fn read(&mut self, record: &[u8], names: &[String], templates: &mut Templates) -> Result<(), String> {
         [&mut self.keys, &mut self.example, &mut self.value].into_iter().for_each(Vec::clear);
         self.ends.clear();

@@ -1,7 +1,9 @@
-//! A join whose sides are both shuffled. The right rows of a key come first and wait in a [`Spool`]; the left rows are streamed.
+//! Sort-merge join: both sides are shuffled. For each key, the right rows arrive first and are buffered in a [`Spool`].
+//! The left rows are then streamed past them.
 //!
-//! A record's key is its row's key, then a byte for its side. Each map task also sends its templates to every part, under a key
-//! that sorts first. So a row names its template only by an id, and every reducer knows all columns of both sides.
+//! A record's key is its row's key followed by a byte for its side. Each map task also sends its templates (schemas) to
+//! every part, under a key that sorts first. A row can therefore refer to its template by id, and every reducer knows
+//! all columns of both sides.
 
 use std::path::PathBuf;
 
@@ -17,8 +19,8 @@ use crate::python::codec::key;
 use crate::python::codec::pairs::DAMAGED;
 use crate::python::plan::{ByName, LEFT, RIGHT};
 
-/// Key prefixes that no row's key has. A row that cannot match gets `UNMATCHED`, its side and a counter, which spreads
-/// such rows over all parts.
+/// Reserved key prefixes, which no encoded key starts with. A row that cannot match gets the key `UNMATCHED`, its side
+/// and a counter. The counter spreads such rows over all parts.
 const TEMPLATE: u8 = 0;
 const UNMATCHED: u8 = 1;
 const END: u8 = 2;
@@ -33,7 +35,7 @@ pub(crate) fn written_key(bytes: &[u8]) -> Vec<u8> {
     key::written(&bytes[..bytes.len().saturating_sub(1)])
 }
 
-/// The map task of one side.
+/// The map side of the join: sends the rows of one source to the shuffle.
 pub(crate) struct Shuffling {
     side: usize,
     names: Vec<String>,
@@ -101,7 +103,7 @@ impl Session for Shuffling {
     }
 }
 
-/// The reducer.
+/// The reduce side of the join: merges the sorted rows of both sources.
 pub(super) struct Merge {
     keeps: [bool; 2],
     /// The bytes of the next record that have arrived so far.
@@ -110,7 +112,7 @@ pub(super) struct Merge {
     key: Vec<u8>,
     rights: Spool,
     are_joined: bool,
-    /// The left row that is being joined with `rights`. An empty one stands for a blank row.
+    /// The left row that is being joined with `rights`. Empty bytes mean a blank row, for right rows without a match.
     left: Option<Vec<u8>>,
 }
 
@@ -131,7 +133,8 @@ impl Merge {
         Self { keeps: join.keeps, record, key, rights: Spool::new(scratch), are_joined, left }
     }
 
-    /// Handles the complete record. Returns `false` if it must be handled again, after the unmatched right rows are emitted.
+    /// Handles the complete record in `self.record`. Returns `false` if the previous key's unmatched right rows must be
+    /// emitted first. The caller then calls this again for the same record.
     fn handle(&mut self, window: &mut Window) -> Result<bool, String> {
         let mut parts = None;
         packed::each(&self.record, |key, row| {

@@ -30,7 +30,7 @@ pub(super) enum Row<'r> {
     Current(u32, usize),
 }
 
-/// The origin of a row. Rows of the same kind form one batch.
+/// How a row is represented. Rows of the same kind can be combined into one batch.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
     Blank,
@@ -43,7 +43,7 @@ enum Kind {
 #[derive(Default)]
 struct Rows {
     bytes: Vec<u8>,
-    /// The end offset of each row in `bytes`, or its index in the current batch.
+    /// The end offset of each row in `bytes`. For `Kind::Current`, each row's index in the current batch instead.
     ends: Vec<usize>,
 }
 
@@ -161,7 +161,8 @@ impl Window {
         }))
     }
 
-    /// Passes on the last pairs. A result without rows still has its columns and its metadata.
+    /// Emits the last pairs. If the join has no results, emits an empty batch, so that the output still has its
+    /// columns. Also forwards the metadata of both sides.
     pub(super) fn finish(&mut self, to: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
         self.give(to, out)?;
         let all = || self.templates.iter().flat_map(|own| &own.all);
@@ -173,7 +174,7 @@ impl Window {
     }
 }
 
-/// Appends frames in which each left row has one match.
+/// Sends the pairs to the interpreter as `Matches` frames, in which each left row has exactly one match.
 fn give_values(lefts: &Rows, rights: &Rows, to: &mut Router) {
     let (mut pairs, mut items) = (lefts.values().zip(rights.values()).peekable(), Vec::new());
     while pairs.peek().is_some() {

@@ -1,8 +1,9 @@
-//! Parses JSON Lines for a mapper, straight into the `pickle` format, which an interpreter loads faster than JSON, or
-//! into typed rows (`sinks`).
+//! Parses JSON Lines for a mapper. The parser writes either typed rows, or the `pickle` format, which an interpreter
+//! loads faster than JSON (see `sinks`).
 //!
-//! The values are those of Python's `json.loads`. That also reads `NaN`, `Infinity`, very long integers and halves of
-//! surrogate pairs, which the JSON crates refuse or round. Source: `Lib/json/decoder.py` and `scanner.py` of CPython.
+//! It produces the same values as Python's `json.loads`. That function also accepts `NaN`, `Infinity`, very long
+//! integers and unpaired surrogates, which the JSON crates reject or round. Source: `Lib/json/decoder.py` and
+//! `scanner.py` of CPython.
 
 mod sinks;
 
@@ -18,7 +19,7 @@ use crate::python::frame::Down;
 use crate::python::plan::Takes;
 use sinks::{Rows, Sink};
 
-/// Deepest nesting of a value: the default limit of Python's own recursion.
+/// Maximum nesting depth of a value. It equals Python's default recursion limit.
 const MAX_DEPTH: usize = 1000;
 /// Maximum digits of an integer: the default of `sys.get_int_max_str_digits`.
 const MAX_DIGITS: usize = 4300;
@@ -26,9 +27,9 @@ const MAX_DIGITS: usize = 4300;
 /// Turns the blocks of a task's lines into frames.
 #[derive(Default)]
 pub(crate) struct JsonRows {
-    /// Number of bad lines that may be skipped. After one more the job fails, and no further line is read.
+    /// Number of bad lines that may be skipped. One more fails the job, so reading stops there.
     skip: u64,
-    /// Bytes of the blocks so far.
+    /// Total size in bytes of the blocks read so far.
     before: usize,
     pub(crate) bad: Vec<Bad>,
     content: Vec<u8>,
@@ -71,7 +72,8 @@ impl JsonRows {
         Ok(())
     }
 
-    /// The answer to an interpreter that asks for all fields of a block's rows.
+    /// Parses a block again with all fields, for an interpreter that has received only some fields and asks for whole
+    /// rows.
     pub(super) fn whole(block: &[u8]) -> Vec<u8> {
         let (mut own, mut answer) = (Self::new(u64::MAX, Vec::new()), Vec::new());
         views::begin_rows(
@@ -82,7 +84,7 @@ impl JsonRows {
         [answer, own.content].concat()
     }
 
-    /// Calls `parse` with each line and its offset, and collects the bad ones.
+    /// Calls `parse` with each line and its offset, and records the lines that fail in `self.bad`.
     fn each_line<'b>(&mut self, block: &'b [u8], mut parse: impl FnMut(&'b [u8], usize) -> Result<(), String>) {
         let mut start = 0;
         for end in memchr::memchr2_iter(b'\n', b'\r', block).chain([block.len()]) {
@@ -122,7 +124,7 @@ impl JsonRows {
     }
 }
 
-/// The fields that are taken from the object of a line.
+/// Which fields to extract from each line's object.
 #[derive(Clone, Copy)]
 enum Fields<'n> {
     All,
@@ -321,7 +323,7 @@ impl<'t> Parser<'t> {
 
 /// Strings.
 impl<'t> Parser<'t> {
-    /// The content of a string.
+    /// Parses a string, and returns its content.
     #[inline(always)]
     fn string(&mut self) -> Parsed<Cow<'t, [u8]>> {
         self.at += 1;
@@ -334,7 +336,7 @@ impl<'t> Parser<'t> {
         Ok(rest[..len].into())
     }
 
-    /// The rest of a string that may have escapes.
+    /// Slow path of `string`: parses the content, and resolves its escapes.
     fn unescaped(&mut self) -> Parsed<Vec<u8>> {
         let mut unescaped = Vec::new();
         loop {
@@ -354,7 +356,8 @@ impl<'t> Parser<'t> {
         }
     }
 
-    /// Appends the character of an escape, in UTF-8 that may have surrogates.
+    /// Parses an escape, and appends its character as UTF-8. An unpaired surrogate is encoded like any other code
+    /// point.
     fn escape(&mut self, out: &mut Vec<u8>) -> Option<()> {
         let rest = &self.text[self.at..];
         if let Some(n) = b"\"\\/bfnrt".iter().position(|letter| rest.get(1) == Some(letter)) {
@@ -386,7 +389,8 @@ fn plain_len(text: &[u8]) -> usize {
     const ONES: u64 = u64::MAX / 255;
     let (words, rest) = text.as_chunks::<8>();
     for (n, word) in words.iter().map(|word| u64::from_le_bytes(*word)).enumerate() {
-        // Marks bytes below `limit` by their top bit. A borrow can mark later bytes too, so only the first mark is exact.
+        // Sets the top bit of each byte that is less than `limit`. A borrow can set it in later bytes too, so only the
+        // first set bit is reliable.
         let below = |word: u64, limit: u64| word.wrapping_sub(ONES * limit) & !word & (ONES << 7);
         let found = below(word ^ (ONES * 0x22), 1) | below(word ^ (ONES * 0x5c), 1) | below(word, 0x20);
         if found != 0 {

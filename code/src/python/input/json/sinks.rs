@@ -6,7 +6,7 @@ use gristmill_engine::row::{MAX_DEPTH, Text, Value};
 
 use crate::python::codec::pickle::Pickler;
 
-/// Receives the tokens of values in text order. The default methods discard them.
+/// Receives the parser's tokens in the order of the text. The default methods discard them.
 pub(super) trait Sink<'t> {
     /// `Null`, a boolean, a 64-bit integer, or a float.
     fn scalar(&mut self, _: Value<'static>) {}
@@ -61,7 +61,8 @@ pub(super) struct Rows<'t> {
     around: Vec<(Text<'t>, Items<'t>)>,
     /// The number of fields that the last row had.
     width: usize,
-    /// Whether some value has no typed form that equals the Python value.
+    /// Whether some value cannot be represented exactly in a typed row, such as a huge integer or an object with a
+    /// repeated name.
     is_odd: bool,
 }
 
@@ -71,7 +72,7 @@ impl<'t> Rows<'t> {
         self.items.push((std::mem::take(&mut self.name), value));
     }
 
-    /// The current position, for `return_to`. Take it between two rows.
+    /// Returns the current position, for `return_to`. Call this only between two rows.
     pub(super) fn mark(&self) -> usize {
         self.items.len()
     }
