@@ -22,7 +22,7 @@ from gristmill._task.writer import Record, UserFunction
 if TYPE_CHECKING:
     from gristmill._calls.concurrent import Concurrent, Ended
 
-# Saves an outcome in the journal under a key.
+# A callback that saves an outcome in the journal under a key.
 Save = Callable[[bytes, Outcome], None]
 # Actors that earlier jobs left running in this interpreter, by class name.
 KEPT: dict[str, Actor] = {}
@@ -31,7 +31,7 @@ KEPT: dict[str, Actor] = {}
 def actor_of(function: Function, seeds: Mapping[str, int], number: int, count: int, instance: str | None) -> Actor:
     """Reuses the actor that an earlier job kept for this `instance`, or builds a new one."""
     kept = KEPT.pop(function.call.__qualname__, None) if instance else None
-    # An edited module is imported again, so its classes are new objects and fail the `is` test.
+    # Compare the classes too: an edited module is imported again, so its classes are new objects and the kept actor is stale.
     if kept and kept.instance == instance and kept.function.call is function.call:
         kept.function, kept.seeds, kept.has_changed = function, seeds, False
         if kept.concurrent:
@@ -46,9 +46,9 @@ def actor_of(function: Function, seeds: Mapping[str, int], number: int, count: i
 
 class Actor:
     def __init__(self, function: Function, seeds: Mapping[str, int], number: int, count: int, instance: str | None) -> None:
-        """This is actor `number` of the function's `count` actors on this machine. `Staff` explains `instance`."""
+        """`number` is this actor's index among the function's `count` actors on this machine. For `instance`, see `Staff.instances`."""
         self.function, self.seeds, self.instance = function, seeds, instance
-        # The number of finished calls, and whether one has changed an object that several records share.
+        # The number of finished calls, and whether any call has mutated an object that several records share.
         self.ended, self.has_changed = 0, False
         self.concurrent: Concurrent | None = None
         if function.is_concurrent:
@@ -85,7 +85,10 @@ class Actor:
                 self.concurrent.stop()
 
     def begin(self, piece: Piece, save: Save, done: Callable[[Iterator[tuple[Reply, bool]]], None]) -> None:
-        """Passes `done` an iterator of (reply, is_last) for a piece. Without concurrency, iterating makes the calls."""
+        """Starts the calls of a piece, and passes `done` an iterator of (reply, is_last).
+
+        If the function is not concurrent, the calls are made lazily, as that iterator is consumed.
+        """
         if not self.concurrent:
             return done(self.replies(len(piece.items), (outcome for item in piece.items for outcome in self.serially(item, save))))
 
@@ -99,7 +102,10 @@ class Actor:
         self.concurrent.begin(self.call, piece, ended, lambda all_: done(self.replies(len(all_), (one for own in all_ for one in own))))
 
     def begin_here(self, piece: Piece, save: Save) -> Callable[[bool], Reply | None]:
-        """Like `begin`, for a task in this interpreter. The returned function polls for the next reply, or blocks if passed True."""
+        """Like `begin`, for a task in this interpreter.
+
+        Returns a function that polls for the next reply, or waits for it if passed True.
+        """
         found: list[Iterator[tuple[Reply, bool]]] = []
         is_done = threading.Event()
         self.begin(piece, save, lambda replies: found.append(replies) or is_done.set())  # type: ignore[func-returns-value]
@@ -141,7 +147,7 @@ class Actor:
             yield outcome
 
     def replies(self, calls: int, outcomes: Iterator[Outcome]) -> Iterator[tuple[Reply, bool]]:
-        """Groups the outcomes of this many calls into replies. Stops after a failure."""
+        """Groups outcomes into replies, until `calls` calls have finished or one has failed."""
         group, size, started = [], 0, perf_counter()
         for outcome in outcomes:
             group.append(outcome)

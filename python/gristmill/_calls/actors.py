@@ -1,6 +1,6 @@
 """Sends a task's records to the actors of a function. The window is bounded, so a slow function applies backpressure to reading.
 
-After a crash, the task resends the records one at a time to find the one that caused it.
+After a crash, the task resends the records one at a time to find the record that caused it.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ from gristmill._task.writer import Record, Records, Writer
 if TYPE_CHECKING:
     from gristmill._calls.actor import Actor
 
-# Window size: pieces per actor, or with `concurrency`, records per call in flight. While one call retries, later calls continue until the
-# window is full.
+# Window size: `PIECES` pieces per actor or, with `concurrency`, `RECORDS` records per concurrent call. The window is larger than the
+# concurrency so that later calls can continue while one call retries.
 PIECES, RECORDS = 4, 64
 # Maximum bytes of the window's records and expected results. A single piece may exceed it.
 MAX_BYTES = 64 << 20
@@ -40,9 +40,10 @@ class Staff(NamedTuple):
 
     functions: list[Function]
     seeds: Mapping[str, int]
-    # Maximum running tasks on a cluster whose leader assigns no shares. These tasks split each `concurrency` evenly.
+    # The assumed maximum number of running tasks, used if the cluster's leader does not assign shares of `concurrency`. Each task then gets
+    # an equal share.
     most_tasks: int
-    # With `in_process`: the one actor of each function, built at its first record. Otherwise None.
+    # With `in_process`: the single actor of each function, built when its first record arrives. Otherwise None.
     here: dict[int, Actor] | None
     # Digest of the class and arguments of each function with `keep`, by function number.
     instances: Mapping[int, str]
@@ -63,7 +64,7 @@ class Actors(Window):
         self.limit = (function.concurrency or 0) * own // (units or 1) * function.is_concurrent
         # Counts of records added so far, records in the window, and actors.
         self.added, self.records, self.actors = 0, 0, 1
-        # Recent seconds and result bytes per record. The bytes are None until the first reply.
+        # Recent estimates of the seconds and the result bytes per record. `result_bytes` is None until the first reply.
         self.seconds, self.begun = PIECE, 0.0
         self.result_bytes: float | None = None
         # With `in_process`: the poll functions from `Actor.begin_here`, by piece number.
@@ -181,7 +182,7 @@ class Actors(Window):
             yield from self.results(outcome)
 
     def alone(self, item: Item) -> Records:
-        """Makes a call in an actor that runs no other, so that a crash can be blamed on this record."""
+        """Runs one call alone in an actor, so that a crash can be blamed on this record."""
         for _ in range(self.called.retries + 1):
             pending = Pending(next(self.numbers))
             pending.items.append(item)

@@ -31,19 +31,20 @@ from gristmill._task.position import Position
 from gristmill._task.tracebacks import reason_of
 from gristmill._task.writer import Record, Records, UserFunction
 
-# Seconds before the first retry, and their maximum. They double with each retry, and jitter takes off up to half.
+# The delay before the first retry, and the maximum delay, in seconds. The delay doubles with each retry, and jitter shortens it by up to
+# half.
 BACKOFF, MAX_BACKOFF = 0.1, 30.0
 JITTER = random.Random()
 # Seconds that a call may run beyond its time limit before its interpreter exits.
 GRACE = 2.0
-# Maximum compressed bytes of a skipped record. A larger one is listed without its content.
+# Maximum compressed size in bytes of a skipped record. A larger record is still reported, but its content is not stored.
 MAX_SKIPPED = 256 << 10
 # Prefix of the skip reason when a function failed. It distinguishes these records from those that a parser rejected.
 BY_FUNCTION = "a function failed: "
 
 
 class Expired(BaseException):
-    """Interrupts a call at its time limit. The function's own `except Exception` does not catch it."""
+    """Raised to interrupt a call at its time limit. It is a BaseException, so that the function's own `except Exception` misses it."""
 
 
 def is_of_record(error: BaseException) -> bool:
@@ -60,7 +61,10 @@ def timed_out(function: Function) -> TimeoutError:
 
 
 def skip_of(function: Function, reason: str, file: str | None, record: Record) -> Skip:
-    """Builds the skip entry for a record, a one-record batch or a group: its text, a NUL, and a pickle for `_operators/skipped.py`."""
+    """Builds the skip entry for a record, a one-record batch or a group.
+
+    The entry's content is the record's text, a NUL, and a pickle that `_operators/skipped.py` reads.
+    """
     record = formatted(record, "list") if function.is_batched else record
     record, kept = record[0] if function.is_divisible else record, b""
     with contextlib.suppress(Exception):
@@ -73,15 +77,18 @@ def skip_of(function: Function, reason: str, file: str | None, record: Record) -
 
 class Attempts:
     def __init__(self, function: Function, call: UserFunction, scope: Scope, may_restart: bool) -> None:
-        """`call` is the function or its instance. With `may_restart`, large results are streamed, and a late error restarts the task."""
+        """`call` is the function, or the instance of its class.
+
+        With `may_restart`, large results are streamed before the call ends. If the call then fails, the task restarts.
+        """
         self.function, self.call, self.scope, self.may_restart = function, call, scope, may_restart
         self.results_of, self.is_flat = function.results_of, function.method in FLAT
         self.may_fail = bool(function.retries or function.skips)
 
     def apply(self, records: Records, position: Position | None = None) -> Iterator[Record]:
-        """The results for the records. Only the counters of a successful attempt count.
+        """Calls the function on each record, and yields the results. The counters of failed attempts are discarded.
 
-        Pass `position` if no function has seen the records. A retry then decodes its record again, and needs no snapshot.
+        Pass `position` if the records come straight from the input. A retry then decodes its record again, so no snapshot is needed.
         """
         records = iter(records)
         for first in records:
@@ -126,7 +133,10 @@ class Attempts:
         return results if type(results) in (list, tuple) else self.held(iter(results), self.may_fail or bool(self.function.timeout))
 
     def held(self, results: Iterator[Record], must_end: bool) -> Records:
-        """Buffers results until the call returns, to match a call replayed from the journal. Only large results may be streamed."""
+        """Buffers a generator's results until it ends, so that a live call behaves like one replayed from the journal.
+
+        Results that exceed the buffer are streamed instead, if `may_restart` is set or `must_end` is not.
+        """
         held = Held()
         for result in results:
             held.add(result)
@@ -135,7 +145,7 @@ class Attempts:
         return held
 
     def rest(self, results: Records) -> Iterator[Record]:
-        """The remaining results of a call that can no longer be retried here, because its first results were passed on."""
+        """Yields the remaining results of a streamed call. Its first results are already written, so an error restarts the task."""
         try:
             yield from results
         except BaseException as error:

@@ -11,7 +11,7 @@ from gristmill._program.values import IMMUTABLE
 if TYPE_CHECKING:
     import asyncio
 
-# Types that are known not to be awaitable. Loops test this before they call `awaited`.
+# A cache of types that are known not to be awaitable. Hot loops check it to avoid calling `awaited`.
 READY: set[type] = {*IMMUTABLE, dict, list, tuple}
 MAX_READY = 1000
 
@@ -42,7 +42,10 @@ def items_of(generator: AsyncIterator[Any]) -> Iterator[Any]:
 
 @functools.lru_cache(maxsize=1)
 def event_loop() -> asyncio.AbstractEventLoop:
-    """All calls share one loop, because clients bind their connections to it. asyncio is imported lazily, so other jobs start faster."""
+    """The event loop that all calls share, because async clients tie their connections to one loop.
+
+    asyncio is imported lazily, so that jobs without async code start faster.
+    """
     import asyncio
     import atexit
 
@@ -62,7 +65,7 @@ def result_of(awaitable: Awaitable[Any]) -> Any:
     try:
         if not asyncio._get_running_loop():
             return event_loop().run_until_complete(task)
-        # Jupyter's own loop runs in this thread.
+        # Another event loop, such as Jupyter's, is already running in this thread, so run ours in a separate thread.
         with ThreadPoolExecutor(1) as thread:
             return thread.submit(event_loop().run_until_complete, task).result()
     finally:

@@ -32,7 +32,7 @@ from gristmill._task.tracebacks import reason_of
 from gristmill._task.writer import Record, Records, UserFunction
 
 T = TypeVar("T")
-# Spare threads for calls that keep running after their timeout.
+# Extra threads in the pool, for calls that have timed out but whose threads are still running.
 MAX_ABANDONED = 500
 # Maximum threads for calls on a cluster. The sandbox of a worker allows 512 processes and threads in all.
 MAX_THREADS = 480
@@ -43,14 +43,14 @@ TICK = 0.1
 class Ended(NamedTuple):
     """The final result of a call, after all its attempts."""
 
-    # Packed results: a list if they are small and no error follows them, otherwise a lazy iterable.
+    # The packed results: a list if they are small and the call has succeeded, otherwise a lazy iterable, which may raise.
     results: Iterable[bytes]
     scope: Scope
     has_changed: bool = False
 
 
 class Lane:
-    """Bounds the calls in flight. A retry goes first, so that it does not wait behind all later records."""
+    """A semaphore that limits the calls in flight. Retries jump the queue, so that they do not wait behind all later records."""
 
     def __init__(self, free: int, threads: Lane | None = None) -> None:
         """Each call also needs a slot in `threads`, which several lanes share."""
@@ -78,7 +78,10 @@ class Lane:
 
 
 class Deadline:
-    """Cancels a task at its time limit. The limit grows while the event loop is blocked, by at most one timeout per call in flight."""
+    """Cancels an asyncio task at its time limit.
+
+    Time during which the event loop is blocked extends the limit, by at most one timeout per concurrent call.
+    """
 
     def __init__(self, owner: Concurrent, seconds: float, calls: int) -> None:
         self.owner, self.task, self.blocked = owner, asyncio.current_task(), owner.blocked
@@ -91,7 +94,7 @@ class Deadline:
         self.spare -= more
         if self.task and more < TICK / 2:
             if self.cancels > 1 and process.is_supervised:
-                # The function ignores its cancellation.
+                # The function has ignored two cancellations, so only exiting can stop it.
                 os._exit(1)
             self.task.cancel()
             self.cancels, more = self.cancels + 1, GRACE
@@ -122,7 +125,7 @@ class Concurrent:
         self.use(function)
         self.threads = ThreadPoolExecutor((function.concurrency or 0) + MAX_ABANDONED)
         self.tasks: set[asyncio.Task[Ended]] = set()
-        # The number of pieces in the event loop, and the time up to which they were added to the profile.
+        # The number of pieces in progress, and the time up to which their duration has been added to the profile.
         self.pieces, self.since = 0, 0.0
         # Total seconds for which the event loop was blocked, and the time of the last check.
         self.blocked, self.looked = 0.0, perf_counter()
@@ -139,7 +142,8 @@ class Concurrent:
 
     def serve(self) -> None:
         while not self.is_stopped:
-            # A function may stop the loop, or call sys.exit in a task of its own. The call that awaits that task then fails.
+            # Keep the loop running even if a function stops it, or calls sys.exit in an asyncio task of its own. In the latter case, only
+            # the call that awaits that task fails.
             with contextlib.suppress(SystemExit, KeyboardInterrupt):
                 self.loop.run_forever()
 
@@ -158,7 +162,7 @@ class Concurrent:
         return made
 
     def cancel(self) -> None:
-        """Cancels the calls in flight, which remain if a job has failed."""
+        """Cancels any calls that are still in flight. There are some only if the job has failed."""
 
         async def wait() -> None:
             self.is_cancelled = True
@@ -183,10 +187,10 @@ class Concurrent:
         return self.blocked
 
     def tick(self, timeout: float) -> None:
-        """Watchdog that runs while pieces are pending. Exits the interpreter if a call blocks the loop far beyond its timeout."""
+        """A watchdog that runs while pieces are pending. Exits the interpreter if a call blocks the loop far beyond its timeout."""
         self.blocked_by_now()
         if process.is_supervised and self.pieces:
-            # Several calls may block in the same loop iteration.
+            # Allow more time if several calls are in flight, since they may all block in the same loop iteration.
             faulthandler.dump_traceback_later(timeout * (1 + 3 * (len(self.tasks) > 1)) + GRACE, exit=True, file=self.nowhere)
         elif process.is_supervised:
             faulthandler.cancel_dump_traceback_later()
@@ -195,12 +199,15 @@ class Concurrent:
             self.loop.call_later(TICK, self.tick, timeout)
 
     def begin(self, call: UserFunction, piece: Piece, ended: Callable[[Item, Ended], T], done: Callable[[list[T]], None]) -> None:
-        """Calls `ended` as each call ends, and finally `done` with the values of `ended`, in the order of the records."""
+        """Starts the calls of a piece.
+
+        `ended` is called as each call ends. At the end, `done` is called with the values that `ended` returned, in record order.
+        """
         self.loop.call_soon_threadsafe(self.queue, call, piece, Calls(len(piece.items), ended, done))
 
     def queue(self, call: UserFunction, piece: Piece, calls: Calls[T]) -> None:
         if piece.lane not in self.lanes:
-            # Only the tasks of a cluster have lanes of their own.
+            # A piece has a lane only on a cluster, where the sandbox limits the number of threads.
             threads = self.all_threads if piece.lane and not self.function.is_async else None
             self.lanes[piece.lane] = Lane(piece.limit // self.count + (self.number < piece.limit % self.count), threads)
         lane = self.lanes[piece.lane]
@@ -214,7 +221,7 @@ class Concurrent:
             if self.is_cancelled:
                 return
             lane.advance(1)
-            # A function may cancel all asyncio tasks, including those that have not started.
+            # The task may have been cancelled before it started, because a user function can cancel all asyncio tasks.
             if calls.add(n, item, Ended(failing(asyncio.CancelledError()), Scope(None)) if task.cancelled() else task.result()):
                 before, self.since, self.pieces = self.since, perf_counter(), self.pieces - 1
                 profile.add(profile.name_of(call), "", self.since - before)
@@ -268,7 +275,8 @@ class Concurrent:
         finally:
             deadline.timer.cancel()
             for _ in range(deadline.cancels):
-                # From Python 3.11 on, the function's own `asyncio.timeout` counts the cancellations of its task.
+                # Undo our cancellations. Since Python 3.11, a task counts them, and a stale count would confuse `asyncio.timeout` in the
+                # function.
                 getattr(deadline.task, "uncancel", int)()
 
     async def attempt(self, function: UserFunction, record: Record) -> Iterable[bytes]:
@@ -295,7 +303,10 @@ class Concurrent:
         return listed(results)
 
     def in_thread(self, function: UserFunction, record: Record) -> tuple[Any, Iterable[bytes] | None, BaseException | None]:
-        """Returns an awaitable, the results, or the exception. It never raises, because a future cannot hold a StopIteration."""
+        """Calls a sync function, and returns (its return value, its packed results, its exception).
+
+        The results are None if the return value must still be awaited. This never raises, because a future cannot hold a StopIteration.
+        """
         try:
             made = function(self.function.argument_of(record))
             is_ready = not is_awaitable(made) and type(made) is not AsyncGeneratorType

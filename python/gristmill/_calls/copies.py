@@ -1,4 +1,4 @@
-"""Copies of records and results: for other interpreters, for the journal, and for a second attempt."""
+"""Copies records and results, to send them to other interpreters, to save them in the journal, or to retry a call."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ from gristmill._task.writer import Record
 # Prefixes that mark an Arrow stream and a pickle from `NamingPickler`. No plain pickle starts with either.
 ARROW, WITH_NAMES = b"A", b"N"
 PICKLED_NAN = b"G" + struct.pack(">d", math.nan)
-# Maximum bytes of results in memory, and the estimated bytes of a small value.
+# Maximum bytes of results that are buffered in memory, and the estimated size in bytes of a small value.
 HELD_BYTES, SMALL = 4 << 20, 200
-# Maximum items of a record that are searched for shared objects.
+# Maximum number of a record's items that are checked for objects shared with other records.
 MAX_PARTS = 64
 
 
@@ -39,7 +39,7 @@ def equals_only_itself(cls: Any) -> bool:
 
 
 class Pickler(classes.Pickler):
-    # Whether to refuse objects that compare by identity, because another function would notice the copy.
+    # Whether to refuse objects that compare by identity. A copy would not equal its original, which another function could notice.
     is_strict = False
 
     def reducer_override(self, value: Any) -> Any:
@@ -69,7 +69,7 @@ def pickled(value: object, pickler_class: type[Pickler], is_strict: bool = False
 
 
 def packed(value: Record, is_batch: bool = False) -> bytes:
-    """Raises `Wrong` for a value that cannot be pickled."""
+    """Serialises a record or a batch. Raises `Wrong` if it cannot be pickled."""
     try:
         if is_batch and type(value) is not list:
             # Pickling a slice would include the whole underlying batch.
@@ -110,13 +110,16 @@ class Packed(bytes):
 
 
 class Copied(NamedTuple):
-    """The snapshot of a record with an open file, which cannot be pickled. The copy has its own position in the file."""
+    """A deep-copied snapshot, for a record that holds an open file and so cannot be pickled. The copy has its own file position."""
 
     value: Record
 
 
 def snapshot(value: Record, is_strict: bool = False) -> Record:
-    """Copies a value for `restored`, isolated from later mutation. A value that cannot be pickled is returned uncopied."""
+    """Takes a snapshot of a value, which later mutation does not affect. `restored` returns a copy of it.
+
+    A value that cannot be pickled is returned as it is.
+    """
     kind = type(value)
     if kind is dict and IMMUTABLE.issuperset(map(type, value.values())):
         return value.copy()
@@ -142,7 +145,7 @@ class Held:
     def __init__(self) -> None:
         self.results: list[Record] = []
         self.room = HELD_BYTES
-        # Pickled lists of results, and the bytes of each.
+        # The spill file, which holds pickled lists of results, and the size in bytes of each list.
         self.file: IO[bytes] | None = None
         self.sizes: list[int] = []
 
@@ -166,16 +169,16 @@ class Held:
 
 
 def parts_of(record: Record) -> list[object]:
-    """The mutable objects among a record and its items."""
+    """The record itself and its first items, leaving out immutable values."""
     items = record.values() if isinstance(record, dict) else record if isinstance(record, (list, tuple)) else ()
     return [part for part in (record, *islice(items, MAX_PARTS)) if type(part) not in IMMUTABLE and type(part) is not tuple]
 
 
 class Aliases:
-    """Finds objects that a record shares with recent records. A function that mutates one would behave differently on a copy."""
+    """Detects objects that a record shares with recent records. Copying breaks that sharing, which matters if a function mutates them."""
 
     def __init__(self) -> None:
-        # The references keep Python from reusing these ids.
+        # Recent objects by `id`. Holding the references keeps Python from reusing the ids.
         self.recent: dict[int, object] = {}
         self.room = HELD_BYTES
 
@@ -192,7 +195,7 @@ class Aliases:
 
 
 class Changes:
-    """Truthy once any of the given parts of the record has been mutated since construction."""
+    """Watches some parts of a record. It becomes truthy once any of them has been mutated."""
 
     def __init__(self, record: Record, positions: Sequence[int]) -> None:
         parts = parts_of(record) if positions else []

@@ -21,14 +21,14 @@ ResultsOf = Callable[[Record, Any], Records]
 class Function(NamedTuple):
     """A user function with its options. Plans store this tuple, so a new field must come last and have a default."""
 
-    # The method of the Dataset, and for `map_batches` the format.
+    # The name of the Dataset method that calls the function. `format` is the batch format, for `map_batches`.
     method: str
     call: UserFunction
     format: str = "list"
-    # For a class, the positional and the named arguments.
+    # For a class, the positional and keyword arguments of its constructor.
     arguments: tuple[tuple[Any, ...], dict[str, Any]] | None = None
     is_async: bool = False
-    # Whether it runs in actors from the start.
+    # Whether the function always runs in actors, and not just after a crash.
     needs_actors: bool = False
     concurrency: int | None = None
     # Whether the user set `concurrency` explicitly. The limit then applies to the whole cluster.
@@ -40,7 +40,7 @@ class Function(NamedTuple):
     version: str | None = None
     # For `with_column`: the name of the column that receives the results.
     column: str | None = None
-    # Whether its instance is reused by later jobs.
+    # Whether later jobs reuse the instance of the class (the option `keep`).
     is_kept: bool = False
 
     @property
@@ -49,12 +49,12 @@ class Function(NamedTuple):
 
     @property
     def is_divisible(self) -> bool:
-        """Whether a batch that fails is tried again in halves."""
+        """Whether a failed batch is split in half and retried."""
         return self.method == "map_batches"
 
     @property
     def is_concurrent(self) -> bool:
-        """Whether an actor calls it from an event loop. Otherwise the thread that built it makes the calls sequentially."""
+        """Whether an actor calls the function from an event loop. Otherwise the thread that built it makes one call at a time."""
         return self.is_async or (self.concurrency or 0) > (self.interpreters or 1)
 
     @property
@@ -95,6 +95,6 @@ FLAT = ("flat_map", "map_batches", "map_groups")
 
 
 def halves(batch: Record, first: int = 0) -> Iterator[tuple[Record, int]]:
-    """The halves of a batch, each with the number of its first record. Halving finds the records that fail on their own."""
+    """The two halves of a batch, each with the index of its first record. Repeated halving isolates the records that fail."""
     half = len(batch) // 2
     return iter(((batch[:half], first), (batch[half:], first + half)) if half else ())

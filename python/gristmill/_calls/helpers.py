@@ -1,7 +1,7 @@
 """Calls functions within their task, and offloads records of slow functions to idle interpreters, called helpers.
 
 A helper stops at the first record whose results cannot be pickled, or on which a function without options raises. The task then repeats
-that call. With a checkpoint, both tasks and helpers save slow calls in the journal.
+that call itself. With a checkpoint, both tasks and helpers save slow calls in the journal.
 """
 
 from __future__ import annotations
@@ -27,21 +27,27 @@ from gristmill._task.position import Place
 from gristmill._task.task import Task
 from gristmill._task.writer import Record, Records, UserFunction, Writer
 
-# The cost of sharing in seconds: per record, per result, and per byte of both. Only slower functions are shared.
+# The estimated overhead of sending work to a helper, in seconds: per record, per result, and per byte of either. Records are shared only if
+# a call takes longer than this overhead.
 PER_RECORD, PER_RESULT, PER_BYTE = 1e-4, 5e-6, 2e-9
-# In multiples of the time to pickle a sample: the minimum duration of a call worth sharing, and the pause before the next sample.
+# Two multiples of the time that pickling a sample takes. A call must take `PER_PACKING` times as long to be worth sharing. After pickling a
+# sample, the task waits `PAUSE_PER_PACKING` times as long before the next trial.
 PER_PACKING, PAUSE_PER_PACKING = 4, 50
-# Target seconds and maximum records of a stretch, the run of records between two decisions on whether to share.
+# The task decides whether to share after each stretch of records. These are a stretch's target seconds and maximum records.
 STRETCH, MAX_STRETCH = 0.005, 2048
-# A trial times the functions. Maximum records and results per trial, and maximum seconds between trials.
+# A trial is a stretch in which the functions are timed. These are the maximum records and results of a trial, and the maximum seconds
+# between trials.
 TRIAL_RECORDS, TRIAL_RESULTS, MAX_PAUSE = 64, 1000, 0.25
-# A single trial longer than this many seconds proves a function slow. A shorter first call may have spent its time on imports.
+# If a single trial takes more than this many seconds, the function is considered slow. A shorter time needs a second trial, because the
+# first call may have spent it on imports.
 CERTAIN = 0.5
 # Maximum pending pieces per helper, and maximum bytes of all their records.
 MAX_PIECES, MAX_BYTES = 16, 32 << 20
-# After this many pieces without any result, sharing pauses for this many seconds. Each further pause is twice as long.
+# Once helpers have returned `MAX_REFUSALS` pieces without any result, sharing pauses for `REST` seconds. Each further pause is twice as
+# long.
 MAX_REFUSALS, REST = 3, 2.0
-# The cost of saving a call in seconds: fixed, and per byte. A call of a function without options is saved only if it is slower.
+# The estimated cost of saving a call in the journal, in seconds: a fixed part, and a part per byte. For a function without options, a call
+# is saved only if it took longer than that.
 KEPT, KEPT_PER_BYTE = 1e-3, 2e-8
 
 
@@ -52,11 +58,13 @@ class Stage(NamedTuple):
     # The functions of the stage, and of the whole task.
     functions: Sequence[UserFunction]
     all_functions: Sequence[UserFunction]
-    # Whether the stage's function has options, so that each call may cost money, and whether any function of the task has options.
+    # Whether the stage's function has options, which suggests that each call may cost money. `is_task_paid` says whether any function of
+    # the task has options.
     is_paid: bool
     is_task_paid: bool
     is_batched: bool
-    # Whether no function runs before the stage, and whether none runs after it. Only such a function could notice a copy.
+    # Whether the stage is the task's first, and whether it is the last. A function before or after the stage could notice that a record or
+    # a result was copied, so the other stages need stricter pickling.
     is_first: bool
     is_last: bool
 
@@ -70,13 +78,13 @@ class Helpers(Window):
         self.slow_seconds, self.slow_trials = 0.0, 0
         # Recent averages per record: seconds of the call, pickled bytes, and seconds of pickling.
         self.seconds = self.bytes = self.packing = 0.0
-        # The last record and the last result of a trial, and its results per record.
+        # A sample from the last trial: its last record, its last result, and the average number of results per record.
         self.sample: tuple[Record, Record, float] | None = None
         # The number of helpers (0 unless the task is sharing), and the number of offered pieces that no helper has taken.
         self.helpers = self.waiting = 0
         # Minimum seconds that a call must take to be worth saving, estimated from the size of the last call.
         self.worth = 0.0 if stage.is_paid else KEPT
-        # The state of the functions when they were first watched.
+        # The last summary of the variables that the functions can mutate, to detect a function that keeps state between calls.
         self.state: Summary | None = None
         # Whether the task has made a call since it last reused one from the journal.
         self.has_called = False
@@ -101,10 +109,13 @@ class Helpers(Window):
                     self.begin()
                 self.stretch = min(int(self.stretch * min(4, STRETCH / (perf_counter() - started + 1e-9))) + 1, MAX_STRETCH)
 
-    # Calling.
+    # Making calls.
 
     def here(self, records: Records) -> Records:
-        """Runs the stage in this task. Saves its calls in the journal, unless a trial has found them quick."""
+        """Runs the stage in this task.
+
+        Saves its calls in the journal, unless a trial has shown that they are too fast to be worth saving.
+        """
         self.has_called = True
         if not self.journal or (self.worth and self.seconds and self.seconds < self.worth):
             return self.stage.apply(records)
@@ -122,7 +133,7 @@ class Helpers(Window):
     def replay(self, own: journal.Journal, record: Record) -> bool:
         """Writes a record's results from the journal, and returns whether it found an entry.
 
-        Resets the stretch, so that the next record is looked up too.
+        Also resets the stretch to one record, so that the next record is looked up in the journal too.
         """
         self.stretch, data = 1, packed_if_exact(record, False, self.stage.is_batched)
         key = data and self.key(data)
@@ -136,13 +147,14 @@ class Helpers(Window):
         return bool(outcome)
 
     def call(self, record: Record, item: Item, state: Summary) -> tuple[Outcome, str | None]:
-        """Makes a call and saves it. Returns the outcome, and a message fragment if the call mutated state or shared objects.
+        """Makes a call and saves it. Returns the outcome, and part of a warning message if the call mutated state or shared objects.
 
         `state` is the state of the functions in the task that owns the record.
         """
         if not (item.key or item.shared):
             return self.outcome_of(record, item.file), None
-        # A later run skips a saved call. So the call of a function without options is saved only if it has changed no state.
+        # A later run replays a saved call without running it, so any side effects would be lost. For a function without options, save the
+        # call only if it changed no state.
         is_checked = bool(item.key) and not self.stage.is_paid
         shared, any_part = Changes(record, item.shared), Changes(record, range(MAX_PARTS + 1) if is_checked and self.aliases else ())
         self.state = self.watch.summary() if self.state is None and is_checked else self.state
@@ -163,7 +175,7 @@ class Helpers(Window):
         """Runs the stage for one record. Its counters and skipped records go into the outcome, not to the task."""
         scope, is_strict, rest, failure = self.task.scope, not self.stage.is_last, None, None
         results: list[bytes] = []
-        # Mutable results and their positions, by identity.
+        # Each mutable result and its index in `results`, keyed by `id`.
         seen: dict[int, tuple[Record, int]] = {}
         kept: list[Record] = []
 
@@ -194,7 +206,7 @@ class Helpers(Window):
     def compute(self, piece: Piece, places: Mapping[int, Place]) -> Reply:
         """Makes the calls of a piece, until one fails or the reply is full."""
         outcomes: list[Outcome] = []
-        # Most functions have no state to watch.
+        # Skip the summary if the functions have no state, as is usual.
         before = self.watch.summary() if piece.state else None
         doubt, size, at, started = None, 0, self.task.position.at, perf_counter()
         for item in piece.items:
@@ -217,16 +229,17 @@ class Helpers(Window):
             reply = self.compute(piece_of(piece), {})
         except Restart:
             reply = Reply([], 0.0, [])
-        # A function may fail only in the helper, for example if it loads a second model onto one GPU.
+        # Drop the last outcome, so that the task repeats that call. A function may fail only in the helper, for example because its model
+        # does not fit on the GPU a second time.
         if reply.outcomes and (reply.outcomes[-1].rest or (reply.outcomes[-1].failure and not self.stage.is_paid)):
             reply.outcomes.pop()
             note("repeats a call in its task: it has failed in a helper, or its results are too large or cannot be copied")
         self.task.streams.write(Up.OUTCOMES, TICKET.pack(0), b"\1", reply.packed())
 
-    # Deciding.
+    # Deciding whether to share.
 
     def trial(self, records: Records) -> Iterator[Record]:
-        """Runs the stage, and measures its time without that of later operators."""
+        """Runs the stage and times it, excluding the time spent in later operators."""
         seconds, n, results, result = 0.0, 0, 0, None
         for record in records:
             n, started = n + 1, perf_counter()
@@ -290,21 +303,24 @@ class Helpers(Window):
         self.slow_seconds, self.next_trial = 0.0, max(self.next_trial, perf_counter() + self.pause)
 
     def doubt(self, doubt: str) -> None:
-        """Handles a sign that shared results may be wrong. Restarts the task without helpers, or only warns if calls cost money."""
+        """Handles evidence that helpers may have changed the results.
+
+        Restarts the task without helpers. If calls may cost money, it only warns, to avoid repeating them.
+        """
         self.may_share, self.has_doubted = False, True
         if not self.stage.is_task_paid:
             self.abandon()
             raise Restart("no_helpers", f"{self.name()} {doubt}")
         warn(f"{self.name()} {doubt}, but other interpreters have made some of its calls; if that matters, run it with gm.local(threads=1)")
 
-    # Sharing.
+    # Sharing records with helpers.
 
     def share(self, record: Record) -> None:
         if (data := packed_if_exact(record, not self.stage.is_first, self.stage.is_batched)) is None:
             self.end()
             return self.out.write(self.stage.apply((record,)))
         self.add(record, data)
-        # Each piece costs the task some time, so pieces grow with the number of helpers.
+        # Each piece costs the task some overhead, so use larger pieces when there are many helpers.
         n, seconds = len(self.current.items), PIECE * max(1, self.helpers / 8)
         if n * self.seconds < seconds and max(self.current.bytes, n * self.bytes) < PIECE_BYTES:
             return
@@ -327,7 +343,10 @@ class Helpers(Window):
             self.pass_on()
 
     def take(self, least: int) -> bool:
-        """Receives a helper's reply, or else takes a piece back if at least `least` pieces wait. Returns whether it did either."""
+        """Receives a helper's reply. If there is none and at least `least` pieces are waiting, takes one back to run in this task.
+
+        Returns whether it did either.
+        """
         answer = self.ask(Site.HELPERS, 0, least)
         self.helpers, self.waiting = answer.interpreters, answer.waiting
         pending = next((pending for pending in self.pending if pending.number == answer.piece), None)
@@ -359,10 +378,10 @@ class Helpers(Window):
         return self.results(pending.outcomes.popleft()) if pending.outcomes else self.in_order(item, item is pending.items[-1])
 
     def in_order(self, item: Item, is_last: bool) -> Iterator[Record]:
-        """Makes a call that the helpers left undone. They may already have made later calls."""
+        """Makes a call that no helper has completed. Helpers may already have made the calls for later records."""
         changes, state = Changes(record := unpacked(item.data), item.shared), self.state
         yield from self.here((record,))
-        # Saving a call replaces the state summary, so check now: a later check would miss this call's changes.
+        # Saving a call replaces `self.state`, so check for changes now. A later check would miss the changes that this call made.
         doubt = SHARED if changes else (is_last or self.state is not state) and self.change_since(state)
         if doubt and not self.has_doubted:
             self.doubt(doubt)

@@ -1,7 +1,8 @@
 """Saves the outcomes of calls in a checkpoint, so that an interruption loses only the calls in flight.
 
 The program stores each task's entries (code/src/python/calls/journal.rs). A key is a digest of the function and the record, so an entry is
-never used for a different call. Equal records get one entry each. Keys and values are a persistent format.
+never used for a different call. If a record occurs several times, each occurrence gets its own entry. Keys and values are stored in
+checkpoints, so their format must stay compatible.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from gristmill._task.streams import Streams
 
 # An item of a function's index: the digest of a call, and the position of its entry.
 INDEXED = struct.Struct("16s12s")
-# A value begins with its version. In version 0, the result for a batch was not a `Whole`.
+# Each saved value begins with this format version. In version 0, the result for a batch was not wrapped in `Whole`.
 VERSION = 1
 REUSING = "reusing the results of calls from the checkpoint"
 UNUSED = (
@@ -29,10 +30,13 @@ UNUSED = (
 
 
 class Journal:
-    """The calls of one function in a task."""
+    """The saved calls of one function in one task."""
 
     def __init__(self, streams: Streams, function: str, is_batched: bool, name: str | None) -> None:
-        """`function` is the fingerprint. With a `name`, a note tells the user if the journal has only calls of other functions."""
+        """`function` is the function's fingerprint.
+
+        If `name` is given and the journal has only calls with other fingerprints, the user gets a note that names the function.
+        """
         self.streams, self.function = streams, hashlib.blake2b(function.encode(), digest_size=8).digest()
         self.is_batched, self.name, self.has_told = is_batched, name, False
 
@@ -48,7 +52,7 @@ class Journal:
         return found
 
     def key(self, known: str | None, record: bytes) -> bytes:
-        """`known` holds the call's other inputs: the record's file name and the random seed."""
+        """The journal key of a call. `known` holds the call's inputs other than the record: the file name and the random seed."""
         digest = hashlib.blake2b(marshal.dumps(known, 2), digest_size=16)
         digest.update(record)
         return self.function + digest.digest()

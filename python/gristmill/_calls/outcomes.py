@@ -14,20 +14,21 @@ from gristmill._program.failures import Failure
 from gristmill._program.state import Summary
 from gristmill._task.writer import Record
 
-# Bytes of results at which a reply is full. An actor then starts another, and a helper leaves the remaining records to the task.
+# Bytes of results at which a reply is full. An actor then starts another reply, whereas a helper stops and leaves the remaining records to
+# the task.
 REPLY_BYTES = 2 << 20
-# Maximum bytes of one call's results, for a helper and for the journal.
+# Maximum bytes of one call's results that a helper returns or the journal saves.
 MAX_RESULT_BYTES = 32 << 20
 
 
 class Item(NamedTuple):
-    """A record for a call."""
+    """A packed record, as the input of one call."""
 
     data: bytes
     file: str | None
-    # Its key in the journal, or empty.
+    # The call's key in the journal, or empty if there is no journal.
     key: bytes
-    # The positions of the objects that it shares with other records (`copies.Aliases`).
+    # The indexes in `copies.parts_of(record)` of the objects that the record shares with other records.
     shared: Sequence[int] = ()
     # The task and the record's index, which seed the call's random numbers.
     position: str = ""
@@ -41,7 +42,7 @@ class Outcome(NamedTuple):
     # The error of a failed call. Only a `Failure` is sent to another interpreter.
     failure: Failure | BaseException | None = None
     is_last: bool = True
-    # The results that were not packed. They are never sent.
+    # An iterator over any results that were not packed. It is never sent to another interpreter.
     rest: Iterator[Record] | None = None
 
 
@@ -49,10 +50,10 @@ class Reply(NamedTuple):
     """The next outcomes of a piece."""
 
     outcomes: list[Outcome]
-    # The seconds that their calls took, and the times for the profile.
+    # The total seconds of these calls, and the timings for the profile.
     seconds: float
     times: list[tuple[str, str, float]]
-    # Why the results might differ from those of a plain loop.
+    # If set, the reason why the results might differ from calling the function on each record in order.
     doubt: str | None = None
 
     def packed(self) -> bytes:
@@ -68,9 +69,9 @@ class Piece(NamedTuple):
     """Consecutive records of a task."""
 
     items: list[Item]
-    # For helpers, the state of the function in the task.
+    # For helpers: a summary of the function's state in the task, to compare with the helper's own.
     state: Summary = {}
-    # For actors: all pieces of a lane together have at most `limit` calls in flight.
+    # For actors: the id of a concurrency lane. All pieces of one lane together have at most `limit` calls in flight.
     lane: tuple[int, ...] = ()
     limit: int = 0
 
@@ -84,7 +85,7 @@ def piece_of(data: bytes | memoryview) -> Piece:
 
 
 def gather(results: Iterator[Record], pack: Callable[[Record], bytes | None], most: int, into: list[bytes]) -> Iterator[Record] | None:
-    """Packs each result immediately, because the function may mutate and reuse it.
+    """Packs results and appends them to `into`. Each is packed immediately, because the function may mutate and reuse it.
 
     Returns the remaining results if one cannot be packed or if they exceed `most` bytes.
     """

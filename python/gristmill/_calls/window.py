@@ -21,7 +21,7 @@ from gristmill._task.position import Place, Progress
 from gristmill._task.task import Task
 from gristmill._task.writer import Record, Records, Writer
 
-# Target seconds and bytes of a piece.
+# Target duration in seconds, and target size in bytes, of a piece.
 PIECE, PIECE_BYTES = 0.02, 256 << 10
 SHARED = "changes an object that several of its records share"
 
@@ -32,14 +32,14 @@ class Pending:
     def __init__(self, number: int) -> None:
         self.number, self.bytes = number, 0
         self.items: list[Item] = []
-        # The offset of each record in the task's input, and the progress at the first.
+        # The offset of each record in the task's input, and the task's progress at the first record.
         self.offsets: list[int] = []
         self.progress: Progress = 0, 0.0
         # With a cursor: the table row of each record, by `id` of its item.
         self.places: dict[int, Place] = {}
-        # Actions between its records, such as the end of a frame, each with the index of the record that follows.
+        # Callbacks to run between records, such as at the end of a frame. Each is stored with the index of the record that follows it.
         self.events: list[tuple[int, Callable[[], None]]] = []
-        # Outcomes from the journal, by the index of their record, and the received outcomes of the other records.
+        # The outcomes found in the journal, by record index. `outcomes` holds the outcomes received for the other records.
         self.saved: dict[int, Outcome] = {}
         self.outcomes: deque[Outcome] | None = None
 
@@ -69,7 +69,7 @@ class Window(Writer):
             self.cursor.windows.insert(0, self)
 
     def advance(self) -> None:
-        """Waits briefly for the oldest piece, and passes its results on if it has them."""
+        """Waits briefly for the oldest piece, and writes its results if they have arrived."""
         raise NotImplementedError
 
     def offer(self, pending: Pending) -> None:
@@ -77,7 +77,7 @@ class Window(Writer):
         raise NotImplementedError
 
     def computed(self, pending: Pending, item: Item) -> Records:
-        """The results of the next record that was sent."""
+        """Returns the results for `item`, the next record of `pending` that was not found in the journal."""
         raise NotImplementedError
 
     def help(self, piece: bytes) -> None:
@@ -104,7 +104,10 @@ class Window(Writer):
         return self.journal.key(f"{position} {file}" if position else file, data) if self.journal else b""
 
     def tally(self, at: int) -> list[tuple[int, Callable[[], None]]]:
-        """With a limit, defers the counters and skipped records so far to record `at`. The task may end before that record."""
+        """If the task has a record limit, takes the counters and skipped records so far, and returns an event that adds them back.
+
+        The event runs just before record `at` is written. If the task reaches its limit earlier, they are never reported.
+        """
         scope = self.task.scope
         return [(at, functools.partial(scope.add, scope.take()))] if self.task.limit and (scope.counts or scope.skips) else []
 
@@ -189,6 +192,6 @@ class Window(Writer):
             (self.pending[0] if self.pending else self.current).events[:0] = self.tally(0)
 
     def abandon(self) -> None:
-        """Drops all pieces after an error, so that the error of a later record cannot replace it."""
+        """Drops all pieces after an error, so that an error for a later record cannot hide the first error."""
         self.pending.clear()
         self.current = Pending(next(self.numbers))

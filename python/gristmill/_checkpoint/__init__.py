@@ -1,1 +1,1 @@
-"""Finds what functions depend on, so that a checkpoint can tell which saved work is stale."""
+"""Finds the dependencies of functions, so that a checkpoint can tell which saved work is stale."""

@@ -3,7 +3,7 @@
 A walk follows a function's code, ignoring line numbers, to everything that it references. When in doubt, it adds dependencies:
 - Library code outside `TRANSPARENT` makes the walk *opaque*. The function then also depends on the environment, all installed packages, all
   source files that it could import, and the data and classes of the job's main module.
-- A name in `REFLECTION`, or an object that cannot be inspected, also makes it depend on the functions of that module.
+- A name in `REFLECTION`, or an object that cannot be inspected, additionally makes the function depend on all functions of the main module.
 """
 
 from __future__ import annotations
@@ -26,14 +26,15 @@ from gristmill._program.bytecode import all_code, cells_of, is_imported, operand
 from gristmill._program.context import params
 from gristmill._program.modules import is_installed, is_own
 
-# Modules whose functions depend only on their arguments, on `settings`, and on the clock and files, which checkpoints never track.
+# Modules that add no dependencies. Their functions depend only on their arguments, on `settings`, and on the clock and files, which
+# checkpoints never track.
 TRANSPARENT = set(
     """abc array base64 binascii bisect builtins bz2 calendar cmath codecs collections contextlib copy copyreg csv dataclasses
     datetime decimal difflib enum fractions functools future__ gristmill gzip hashlib heapq hmac html io ipaddress itertools json
     lzma math numbers operator random re reprlib statistics string struct textwrap thread time types typing
     unicodedata urllib.parse uuid warnings zlib""".split()
 )
-# Names by which code can reach globals or modules without naming them.
+# Names that let code access globals or modules dynamically, which a walk cannot follow.
 REFLECTION = set(
     """__builtins__ __dict__ __doc__ __globals__ __import__ __main__ __subclasses__ _getframe currentframe eval exec f_globals
     get_type_hints getmembers globals import_module modules vars""".split()
@@ -49,10 +50,10 @@ MAX_STRINGS = 100_000
 
 
 class Main(NamedTuple):
-    """The job's file, or the script of a Dataset."""
+    """Describes the main module: the job's file, or the script of a Dataset."""
 
     path: str | None
-    # The globals that the job's functions can reach. None means the globals that any of the functions references.
+    # The globals that the job's functions can reach. If None, all globals that any of the functions references are used.
     namespace: dict[str, Any] | None
     # The folder of the shipped files.
     shipped: str | None = None
@@ -63,12 +64,12 @@ class Main(NamedTuple):
 
 
 def is_function(value: Any) -> bool:
-    """Modules count as functions, because they only give access to other objects."""
+    """Whether a value is a function or a module. Modules are included because they only give access to other objects."""
     return isinstance(getattr(value, "__wrapped__", value), (types.FunctionType, types.ModuleType))
 
 
 class Walk:
-    """Finds the dependencies of values. Each dependency is a part: a user-facing name and a digest."""
+    """Finds the dependencies of values. Each dependency, called a part, has a user-facing name and a digest."""
 
     def __init__(self, main: Main) -> None:
         self.main = main
@@ -83,11 +84,12 @@ class Walk:
         # The subset of `modules` that the user wrote.
         self.own: set[str] = set()
         self.is_opaque = self.reflects = False
-        # Whether the walk found code that a later step may call, because a record may be an instance of a class or hold a function.
+        # Whether the walk found functions or classes that a later step may call: a record can hold a function, or be an instance of a
+        # class.
         self.has_definitions = False
         self.hash = hashlib.blake2b(digest_size=16)
-        # Sequence number of each object by `id`: within the current part, and across all parts. `objects` holds references, so that Python
-        # does not reuse the ids.
+        # The sequence number of each visited object, by `id`. `seen` numbers objects within the current part, and `objects` across all
+        # parts. `objects` also holds references, so that Python does not reuse the ids.
         self.seen: dict[int, int] = {}
         self.objects: dict[int, tuple[int, object]] = {}
         # The numbers from `objects` in visiting order. They show whether two variables refer to the same object.
@@ -125,7 +127,7 @@ class Walk:
         if is_imported(namespace):
             name = f"{namespace['__name__']}.{name}"
         else:
-            # Functions that `exec` has made have globals of their own.
+            # Functions created by `exec` have their own globals, so one name may have several values. Give each value a unique name.
             while self.globals.setdefault(name, value) is not value:
                 name += "'"
         self.depend(name, value)
@@ -152,7 +154,7 @@ class Walk:
             for name, path in files:
                 if not (self.main.path and os.path.realpath(path) == os.path.realpath(self.main.path)):
                     self.depend(f"the file {name}", source_files.source_of(path).digest)
-                    # A dynamically imported module may have read a file.
+                    # A module that is named in a string may be imported dynamically, and may read data files on import.
                     if self.reflects and (top := name.partition(os.sep)[0].rpartition(".py")[0] or name.partition(os.sep)[0]) in words:
                         self.add_module(top)
             self.run()
@@ -224,7 +226,8 @@ class Walk:
         elif isinstance(value, DESCRIPTORS):
             self.add(value.__qualname__)
         elif value is os.environ or generators.name_of(value):
-            # The job has its own environment and shared generators, so hash only the type.
+            # The job's interpreters have their own environment and global random generators, so the state here is irrelevant. Hash only the
+            # type.
             self.add(type(value))
         else:
             self.add_instance(value)
@@ -247,7 +250,8 @@ class Walk:
         attributes = [item for item in vars(cls).items() if item[0] not in IGNORED]
         if is_imported(getattr(sys.modules.get(cls.__module__), "__dict__", {})):
             self.add_module(cls.__module__)
-            # Dunder attributes that libraries generate for the class may contain memory addresses.
+            # Skip dunder attributes other than functions. Libraries generate them, and they may contain memory addresses, which differ
+            # between runs.
             attributes = [(name, value) for name, value in attributes if not name.startswith("__") or is_function(value)]
         self.add(type(cls), cls.__bases__, tuple(attributes))
 
@@ -266,7 +270,7 @@ class Walk:
         else:
             self.add(*parts[:3], *(tuple(items or ()) for items in parts[3:5]))
         if isinstance(value, enum.Enum) or not is_installed(type(value).__module__):
-            # A pickle may omit attributes.
+            # Also hash `__dict__`, because the pickled state may omit attributes.
             self.add(type(value), getattr(value, "__dict__", None))
 
     def add_function(self, function: types.FunctionType) -> None:
@@ -297,7 +301,7 @@ class Walk:
             self.depend("the parameters", dict(params))
 
     def add_module(self, name: str) -> None:
-        """A user module adds all files of its package as dependencies, and everything that they import."""
+        """Adds a module as a dependency. For a user module, this adds all files of its package, and everything that they import."""
         top = name.partition(".")[0]
         if top in self.modules or (
             (name in TRANSPARENT or top.lstrip("_") in TRANSPARENT) and (top not in sys.modules or is_installed(top))
@@ -309,7 +313,7 @@ class Walk:
         except (ImportError, ValueError):
             spec = None
         paths = list(spec.submodule_search_locations or [spec.origin or "built-in"]) if spec else ["missing"]
-        # A library, a module in an archive, or one that is missing and might be installed later.
+        # The walk becomes opaque for a library, a module in an archive, or a missing module, which might be installed later.
         self.is_opaque |= not all(is_own(path + os.sep) and os.path.exists(path) for path in paths)
         self.reflects |= not spec and top in sys.modules
         for path in [path for path in paths if is_own(path + os.sep)]:
@@ -327,7 +331,7 @@ class Walk:
         if not is_loaded:
             self.has_definitions = True
             self.reflects |= not REFLECTION.isdisjoint(source.names)
-            # The module is not loaded, so its variables cannot be inspected. Depend on the files that it may read them from.
+            # The module is not loaded, so its variables cannot be inspected. Instead, depend on any files that it may read on import.
             for text in sorted(source.paths):
                 for file in filter(os.path.isfile, (text, os.path.join(os.path.dirname(path), text))):
                     self.depend(f"the file {text}", source_files.source_of(file).digest)
@@ -341,14 +345,14 @@ class Function(NamedTuple):
     # The user-facing name.
     name: str
     code: Any
-    # The upstream functions whose records it receives.
+    # The upstream functions from which this function receives records.
     sources: Sequence[str] = ()
-    # Whether its records may be of classes that the job does not name.
+    # Whether its input records may be instances of classes that the job's code never mentions.
     is_opaque: bool = False
 
 
 def of_values(*values: object, pickled: Callable[[Any], bytes] = lambda _: b"") -> str:
-    """Hashes values and everything that they reference, ignoring what library code might read. `Main` explains `pickled`."""
+    """Hashes values and everything that they reference, ignoring what library code might read. For `pickled`, see `Main.pickled`."""
     walk = Walk(Main(None, {}, pickled=pickled))
     walk.depend("", values)
     walk.run()
@@ -356,7 +360,7 @@ def of_values(*values: object, pickled: Callable[[Any], bytes] = lambda _: b"") 
 
 
 def of_functions(functions: Mapping[str, Function], common: Mapping[str, Any], main: Main) -> dict[str, dict[str, str]]:
-    """The fields `fingerprints` and `dependencies` of `Defined` in reports.rs. All functions depend on the `common` values."""
+    """Computes the fields `fingerprints` and `dependencies` of `Defined` in reports.rs. All functions depend on the `common` values."""
     zone = [os.environ.get(name) for name in ("TZ", "LANG", "LC_ALL", "LC_CTYPE")]
     common = {"the version of Python": sys.version, "the time zone and language": zone, **settings.changed(), **common}
     walks = {key: Walk(main) for key in (*functions, "")}
@@ -368,14 +372,14 @@ def of_functions(functions: Mapping[str, Function], common: Mapping[str, Any], m
     named = {name: value for walk in walks.values() for name, value in walk.globals.items()}
     installed = functools.lru_cache(maxsize=1)(lambda: source_files.installed(main.shipped))
     digests: dict[str, str] = {}
-    # For each function, digests of the code that its records may carry to later functions.
+    # For each function, digests of the code that its output records may carry to later functions, such as the methods of their classes.
     brought: dict[str, set[str]] = {}
     for key, walk in walks.items():
         walk.widen(named if main.namespace is None else main.namespace, installed)
         earlier = set().union(*(brought[source] for source in functions[key].sources)) if key else set()
         digests[key] = source_files.digest(ascii((sorted(walk.parts.items()), walk.order, sorted(earlier))).encode())
         brought[key] = {digests[key]} if walk.has_definitions or walk.is_opaque or walk.reflects else earlier
-    # These digests are stored and may cover secrets, so truncate them to reveal little.
+    # These digests are stored on disk and may be hashes of secrets. Truncate them, so that they reveal little about a secret.
     dependencies = {name: digest[:4] for walk in walks.values() for name, digest in walk.parts.items()}
     return {
         "fingerprints": {key: source_files.digest((digests[""] + digests[key]).encode()) for key in functions},

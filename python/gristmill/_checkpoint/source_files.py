@@ -15,8 +15,9 @@ from gristmill._program.modules import STANDARD, is_own
 
 # Maximum source files examined in the folders of `sys.path`.
 MAX_FILES = 10_000
-# Variables of terminals, logins, schedulers, pods and CI, which differ between runs. They are dependencies only if the code names them.
-# Variables that assign a job its share of the work, such as SLURM_ARRAY_TASK_ID, are always dependencies.
+# Environment variables of terminals, logins, schedulers, pods and CI. They differ between runs, so they are dependencies only if the code
+# mentions them. Variables that assign a job its share of the work, such as SLURM_ARRAY_TASK_ID, do not match, and so are always
+# dependencies.
 SESSION = re.compile(
     r"_|(OLD)?PWD|SHLVL|COLUMNS|LINES|DISPLAY|STY|WINDOW(ID)?|INVOCATION_ID|JOURNAL_STREAM|GPG_TTY|SYSTEMD_EXEC_PID"
     r"|(SSH|TMUX|TERM_SESSION|XDG_SESSION|DBUS|VSCODE|JPY|ITERM|KITTY|GNOME_TERMINAL|WT)(_.*)?"
@@ -105,7 +106,7 @@ def importable(words: Container[str]) -> Iterator[tuple[str, str]]:
 
     A folder without `__init__.py` may be a namespace package or hold data. It is searched if it was imported or is named in `words`.
     """
-    # The finders of `pip install -e`.
+    # Packages installed with `pip install -e` are found by import hooks, and may not be on `sys.path`. Get their folders from the hooks.
     editable = [getattr(module, "MAPPING", {}) for name, module in list(sys.modules.items()) if name.startswith("__editable__")]
     for root in [*map(os.path.abspath, sys.path), *(path for paths in editable for path in paths.values())]:
         if os.path.isfile(root) and is_own(root):

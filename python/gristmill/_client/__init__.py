@@ -1,1 +1,1 @@
-"""Starts jobs through the program `gristmill`, on this machine or on a cluster, and reads what they report."""
+"""Starts jobs through the program `gristmill`, on this machine or on a cluster, and reads their reports."""

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     import pandas as pd
     import pyarrow as pa
 
-# A frame's header (length and kind) and its alignment in bytes, as in code/src/python/output/outlet.rs.
+# The header of a frame (length and kind), and the alignment of frames in bytes. See code/src/python/output/outlet.rs.
 HEAD, ALIGNMENT = struct.Struct("<Qc"), 64
 OF_COLUMN = b"gristmill.column"
 UNFIT = "a column has types that do not fit together; convert its values to one type, or use collect"
@@ -32,7 +32,7 @@ class Results:
         self.metadata: dict[bytes, bytes | None] = {}
 
     def pieces(self) -> Iterator[pa.RecordBatch | list[Any]]:
-        """Batches, and lists of rows."""
+        """Yields the result piece by piece. Each piece is an Arrow batch or a list of rows."""
         import pyarrow
 
         for path in self.stored.files():
@@ -81,7 +81,7 @@ class Results:
         return pyarrow.Table.from_batches([as_arrow(whole)]) if whole else pyarrow.table({name: [] for name in self.columns})
 
     def frame(self) -> pd.DataFrame:
-        """Builds the data frame from rows if unifying the Arrow types would change values, because a frame can hold any value."""
+        """The result as a pandas frame. If unifying the Arrow types would change values, it is built from rows instead."""
         pieces = list(filter(len, self.pieces()))
         if not are_alike(pieces):
             return as_frame([row for piece in pieces for row in formatted(piece, "list")], self.columns or None)
@@ -114,7 +114,7 @@ class Results:
         """Yields batches in a single pass. Each has all columns seen so far, with types widened to hold all values so far."""
         schema = None
         for kind, run in groupby(filter(len, self.pieces()), type):
-            # List boundaries depend on timing. Regroup the rows, so that the inferred types do not.
+            # The sizes of the lists depend on timing. Regroup the rows into lists of `size`, so that the inferred types are deterministic.
             batches: Any = (as_arrow(rows, stacks) for rows in lists_of(chain.from_iterable(run), size)) if kind is list else run
             for batch in batches:
                 for own in [batch] if schema is None else widened(batch, schema):
@@ -138,7 +138,7 @@ def widened(batch: pa.RecordBatch, schema: pa.Schema) -> Iterable[pa.RecordBatch
 
 
 def are_alike(pieces: list[Any]) -> bool:
-    """Whether unifying the types of these pieces preserves their values. It can add fields to nested values, and digits to decimals."""
+    """Whether unifying the types of these pieces preserves their values. Unifying can add fields to structs, and digits to decimals."""
     types: dict[str, set[str]] = {}
     batches = [piece for piece in pieces if type(piece) is not list]
     for field in (field for batch in batches for field in batch.schema if arrow.name_of(field.type) != "null"):

@@ -35,7 +35,7 @@ def attached(connection: socket.socket) -> Iterator[tuple[Server, str]]:
     except Closed:
         pass
     except Restart as restart:
-        # The program then connects again.
+        # Report the failure. The program then reconnects, and restarts the task.
         server.streams.write(Up.FAILED, as_json(server.describe(restart, "")))
     except Forwarded as error:
         forwarded = failure({"error": error.failure["what"], "kind": "task", "code": 3, "exception": error.failure["exception"]})
@@ -45,7 +45,8 @@ def attached(connection: socket.socket) -> Iterator[tuple[Server, str]]:
         failed._caused_by = error.caused_by
         raise failed from error.__cause__
     except BaseException as error:
-        # A closed connection means that the job has ended. If ours is still open, the error came from a function's own connection.
+        # Ignore a ConnectionError if our socket is closed: the job has just ended. If it is still open, the error came from a connection of
+        # the user's function.
         if isinstance(error, ConnectionError) and not is_open(connection):
             return
         input_ = server.input
@@ -63,7 +64,7 @@ def is_open(connection: socket.socket) -> bool:
 
 def of_plan(plan: Plan) -> Serve:
     def run(connection: socket.socket) -> None:
-        # Tasks seed the generators of this interpreter.
+        # Tasks seed this interpreter's global random generators, so restore their state afterwards.
         with attached(connection) as (server, _), generators.restored(plan.staff.seeds):
             server.streams.write(Up.LOADED, b"{}")
             try:
@@ -91,9 +92,9 @@ def of_file(path: str, params: Mapping[str, str], variables: Mapping[str, str], 
 
 @contextlib.contextmanager
 def surroundings(folder: str, beside: str, params: Mapping[str, str], variables: Mapping[str, str]) -> Iterator[None]:
-    """Temporarily sets the folder, `sys.path`, parameters and environment of a job file.
+    """Temporarily sets the working directory, `sys.path`, parameters and environment for a job file.
 
-    Modules `beside` it shadow their shipped copies.
+    Modules in `beside`, the job file's own folder, take precedence over their shipped copies.
     """
     before: Any = os.getcwd(), sys.path[:], dict(context.params), {name: os.environ.get(name) for name in variables}
     change(folder, [beside, folder, *sys.path], params, variables)

@@ -1,4 +1,4 @@
-"""The folder layout of a checkpoint. An action finds its folder by what it computes, regardless of which actions ran before it.
+"""The folder layout of a checkpoint. An action's folder is chosen by what the action computes, not by which actions ran before it.
 
 `_tasks/N` holds the finished tasks of one job. `_calls/NAME` holds the saved calls of all jobs whose main function has that name. A folder
 only narrows the search: the fingerprints of tasks and calls decide what is reused.
@@ -18,7 +18,7 @@ from gristmill._client.errors import JobError
 
 # The file in a task folder that stores its job's `Identity`.
 JOB = "job"
-# Task folders of the jobs that this process has completed. A different job does not reuse them.
+# Task folders of the jobs that this process has completed. They are never handed to a different job.
 completed: set[str] = set()
 # How many times this process has completed each Dataset's job.
 completed_jobs: Counter[str] = Counter()
@@ -41,7 +41,7 @@ class Checkpoint:
         self.jobs: dict[int, Identity] = {}
 
     def next_numbered(self) -> str | None:
-        """The numbered folder in which a release with plan version 5 saved the next job, or None. The job resumes in that folder."""
+        """The next job's folder in the old numbered layout (plan version 5), or None if it does not exist. The job then resumes there."""
         folder = os.path.join(self.folder, str(next(self.numbers)))
         if not self.cluster:
             return folder if os.path.isdir(folder) else None
@@ -53,7 +53,11 @@ class Checkpoint:
         return os.path.join(self.folder, "_calls", digest(function))
 
     def tasks(self, job: Identity) -> str:
-        """Picks a task folder: that of the identical job, else the first with the same outline (a likely earlier edit), else a new one."""
+        """Picks the task folder for a job.
+
+        Prefers the folder of an identical job. Next is the first folder with the same outline, which probably belongs to an earlier edit of
+        this job. Otherwise a new folder is created.
+        """
         while os.path.isdir(path := self.path(number := len(self.jobs) + 1)):
             self.jobs[number] = Identity("", "")
             with contextlib.suppress(OSError, TypeError, ValueError), open(os.path.join(path, JOB)) as file:
@@ -62,7 +66,7 @@ class Checkpoint:
         similar = (n for n, other in self.jobs.items() if other.outline in (job.outline, "") and self.path(n) not in completed)
         path = self.path(number := next(itertools.chain(same, similar), number))
         self.jobs[number] = job
-        # If the folder is not writable, the job reports the error.
+        # Ignore a write error here. The job will report it.
         with contextlib.suppress(OSError):
             os.makedirs(path, exist_ok=True)
             with open(os.path.join(path, JOB), "w") as file:

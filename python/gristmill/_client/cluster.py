@@ -11,20 +11,20 @@ from gristmill._client.errors import ClusterError, failure
 from gristmill._client.progress import Progress
 from gristmill._client.session import LOCK, Report, Session, current_folder
 
-# Read-ahead of a stream, in parts: per worker slot, and the overall minimum.
+# How many parts a stream may compute ahead of its reader: `AHEAD` per worker slot, but at least `MIN_AHEAD`.
 AHEAD, MIN_AHEAD = 2, 16
 
 
 def choosing(variables: Mapping[str, str]) -> dict[str, str]:
-    """The environment variables that may choose a cluster or a user."""
+    """The environment variables that can affect which cluster and user a connection gets."""
     return {name: value for name, value in variables.items() if name.startswith("GRISTMILL_") or name in ("HOME", "XDG_CONFIG_HOME")}
 
 
 class Cluster:
     def __init__(self, flags: tuple[str, ...]) -> None:
-        """`flags` name the cluster."""
+        """`flags` are the command-line flags that select the cluster."""
         self.flags, self.variables = flags, dict(os.environ)
-        # Shipping notes that were already printed. Every job would repeat them.
+        # Notes about shipped files that were already printed. Every job would otherwise repeat them.
         self.told: set[str] = set()
         # References that keep the inputs of detached jobs from being deleted.
         self.kept: list[object] = []
@@ -48,7 +48,7 @@ class Cluster:
         return session, folder
 
     def spare(self) -> Session:
-        """An idle session for a stream, which leaves the main session free for actions inside the stream's loop."""
+        """Returns an idle extra session for a stream, so that the main session stays free for actions inside the loop over the stream."""
         self.spares = [session for session in self.spares if session.is_alive()]
         if all(session.is_lent for session in self.spares):
             self.spares.append(self.connected()[0])
@@ -69,7 +69,7 @@ class Cluster:
             return self.session.ask({"cluster": request}, progress or Progress(False))
 
     def revive(self) -> None:
-        """Opens a new session in a forked child, or if the subprocess was killed."""
+        """Opens a new session if the old one is unusable: this is a forked child, or the subprocess was killed."""
         if not self.session.is_alive():
             self.begin()
 
@@ -105,7 +105,7 @@ class Cluster:
         return sum(worker["slots"] for worker in self.ask("workers")["workers"])
 
     def has_level(self, least: int) -> bool | None:
-        """Whether the cluster has this feature level. None if the user may not ask."""
+        """Whether the cluster has at least this feature level. None if the user lacks the permission to query it."""
         if self.level is None or self.level < least:
             self.level = self.ask("level")
         return None if self.level is None else self.level >= least
@@ -113,7 +113,7 @@ class Cluster:
     def check_python(self, wanted: str, requires: Sequence[str]) -> None:
         """Raises if no eligible worker has the `wanted` Python version.
 
-        Only pods report versions, so other workers are assumed to have it.
+        Only workers in pods report their versions. Other workers are assumed to have the right version.
         """
         told, needed = self.ask("workers"), set(requires)
         able = [one["capabilities"] for one in told["workers"] if "python" in one["apps"] and needed <= set(one["capabilities"])]

@@ -44,7 +44,7 @@ class JobError(Exception):
         super().__init__(message)
         self.code = code
         """The exit code that the command line has for this failure."""
-        # `Wrong.caused_by`: the `Action` attribute to turn off for a retry, or "".
+        # The `Action` attribute that caused the failure, and that a retry should turn off, or "". See `Wrong.caused_by`.
         self._caused_by = ""
 
 
@@ -136,7 +136,8 @@ class CheckError(JobError):
     """
 
 
-# The kinds of `Failure::as_json` in src/cli/output/failure.rs, and then the reasons of a cluster's `JobError`.
+# Maps failure kinds to exceptions: first the kinds of `Failure::as_json` in src/cli/output/failure.rs, then those of a cluster's
+# `JobError`.
 KINDS: dict[str, type[JobError]] = {
     **dict(usage=UsageError, no_input=InputNotFoundError, data=DataError, task=TaskError, denied=AccessError),
     **dict(output_exists=OutputExistsError, cluster=ClusterError),
@@ -151,19 +152,22 @@ class TaskTraceback(Exception):
 
 
 def with_record(error: BaseException, record: Any) -> BaseException:
-    """Gives an exception the attribute `record`, and a note about it."""
+    """Attaches the record to an exception, as the attribute `record` and as a note."""
     if record is not None and not hasattr(error, "record"):
         vars(error).update(record=record, __notes__=[*getattr(error, "__notes__", ()), f"at the record {shown(record)}"])
     return error
 
 
 def with_source(frame: re.Match[str]) -> str:
-    """Appends the source line to a traceback frame. Only this interpreter has the source of notebook cells."""
+    """Appends the source line to a traceback frame. Workers cannot do this for notebook cells, whose source only this process has."""
     return f"{frame[0]}\n    {linecache.getline(frame[1], int(frame[2])).strip()}".rstrip()
 
 
 def failure(told: Mapping[str, Any]) -> BaseException:
-    """Builds the exception for a failure that the program reported with a message, code, kind and perhaps a function's exception."""
+    """Builds the exception for a failure that the program reported.
+
+    `told` has the message, the exit code, the kind, and possibly the exception of a user function.
+    """
     message, exception = told["error"], json.loads(told.get("exception") or "{}")
     own = KINDS.get(told["kind"], JobError)(FLAGS.sub(as_argument, CSV_OPTION.sub(AS_OPTION, message)), told["code"])
     own._caused_by = exception.get("caused_by", "")
@@ -180,7 +184,7 @@ def as_argument(flag: re.Match[str]) -> str:
 
 
 def raise_as_elsewhere(error: BaseException, at: object = None, file: str | None = None) -> None:
-    """Treats an error of a user function in this interpreter like one from a job.
+    """Makes an error from a user function in this interpreter look as if it had come from a job.
 
     Raises `TaskError`, or annotates `error` for the caller to re-raise.
     """
@@ -211,7 +215,7 @@ def without_our_frames(function: F) -> F:
 
     @functools.wraps(function)
     def run(*arguments: Any, **named: Any) -> Any:
-        # IPython and pytest leave out a frame with this variable.
+        # IPython and pytest hide frames that define this variable.
         __tracebackhide__ = True
         try:
             return function(*arguments, **named)

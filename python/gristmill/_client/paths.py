@@ -16,7 +16,7 @@ def listed(paths: Paths) -> list[str]:
     names = [os.fsdecode(path) for path in ([paths] if isinstance(paths, (str, bytes, os.PathLike)) else paths)]
     if not names:
         raise ValueError("the list of paths is empty")
-    # To the program, "-" is a standard stream.
+    # The program would take "-" for standard input or output.
     return ["./-" if name == "-" else name for name in names]
 
 

@@ -46,13 +46,13 @@ class Place:
         self._cluster, self._flags, self._shows_progress, self._is_attached = cluster, flags_, progress, is_attached
         self._checkpoint = Checkpoint(os.fsdecode(checkpoint) if cluster else absolute(checkpoint), cluster) if checkpoint else None
         self._was_entered = False
-        # On a cluster: whether writes return at once, and the required worker capabilities until `_checked` has verified the Python
-        # version.
+        # For a cluster. `_detaches`: whether writes return as soon as they are submitted. `_unchecked`: the required worker capabilities,
+        # or None once `_checked` has verified the Python version of those workers.
         self._detaches = False
         self._unchecked: list[str] | None = None
 
     def __enter__(self) -> Place:
-        # Undo the global selection made at creation, when the `with` statement was not yet known.
+        # Creating the place selected it globally, since it could not know that a `with` statement would follow. Undo that.
         if not self._was_entered and self in PLACES:
             PLACES.remove(self)
         within = WITHIN.get()
@@ -113,7 +113,7 @@ def refuse_nesting() -> None:
         raise RuntimeError(NESTED)
     if process.is_supervised and not context.running:
         raise RuntimeError("a job file cannot start jobs; start a script that uses Datasets with python")
-    # Another thread's job holds the lock while it runs, so `running` below can only be this thread's job.
+    # Wait for the lock, which any other thread's job holds while it runs. After that, `running` can only refer to this thread's own job.
     with LOCK:
         if context.running:
             raise RuntimeError(NESTED)
@@ -137,13 +137,17 @@ CLUSTERS: dict[tuple[str, ...], Cluster] = {}
 
 
 def current(made_within: Iterable[Sequence[Place]] = ()) -> Place:
-    """The place for an action in this thread. `made_within` holds the result of `within` for each flow of the Dataset, newest first."""
+    """Returns the place for an action in this thread.
+
+    `made_within` has, for each flow of the Dataset, the places that were active when it was created (see `within`), newest first.
+    """
     thread, blocks = threading.current_thread(), list(OPEN)
     places: Sequence[Place] = WITHIN.get()
     if blocks and not places:
         places = next((own for own in made_within if any(block.place in own for block in blocks)), ())
     if not places and isinstance(thread, threading._DummyThread) and len({block.thread for block in blocks}) == 1:
-        # A native thread of a library such as DuckDB. It works on behalf of the thread that entered the `with` statement.
+        # This is a native thread of a library such as DuckDB. Assume that it works on behalf of the thread that entered the `with`
+        # statement.
         places = [blocks[-1].place]
     if not places and any(thread not in block.earlier for block in blocks):
         warn("this thread does not get the place of the `with` statement that it was started in; write `with place:` in the thread too")

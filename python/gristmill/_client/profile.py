@@ -36,7 +36,7 @@ class Profile:
         for function, line, seconds in report["times"]:
             self._times[function][line] += seconds
         self.records += [(step["name"], step["records"]) for step in report["steps"]]
-        # Records without keys have the key None.
+        # Leave out the key None, which records without a key have.
         hot = [(one["key"], one["values"]) for one in report["heaviest"] if one["values"] > 1 and one["key"] != "None"]
         self.hottest_keys = hot or self.hottest_keys
 

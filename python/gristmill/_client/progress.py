@@ -27,7 +27,7 @@ class Progress:
         # The line currently shown, and its display handle in a notebook.
         self.line = ""
         self.display: Any = None
-        # For the profile: functions, lines and seconds.
+        # Timings for the profile, as (function, line, seconds).
         self.times: list[tuple[str, str, float]] = []
 
     def __enter__(self) -> Progress:
@@ -41,7 +41,7 @@ class Progress:
             self.show(line)
 
     def note(self, text: str) -> None:
-        """Prints a note of the program, or a line that a function has printed."""
+        """Prints a note from the program, or a line that a user function has printed."""
         self.show("")
         print(f"gristmill: {text}", file=sys.stderr)
 
@@ -61,7 +61,7 @@ class Progress:
             return
         self.line = line
         if not is_notebook():
-            # A line that wraps could not be erased.
+            # Truncate to the terminal's width, because a wrapped line could not be erased.
             print(f"\r\x1b[K{line[: shutil.get_terminal_size().columns - 1]}", end="", file=sys.stderr, flush=True)
         elif self.display:
             self.display.update({"text/plain": line}, raw=True)

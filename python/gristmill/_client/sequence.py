@@ -16,17 +16,20 @@ from gristmill._codec.batches import lists_of
 from gristmill._codec.values import unpickled
 
 T = TypeVar("T")
-# The paths of the parts, the index of each part's first record, and each class's name and pickle by token.
+# The pickled state: the paths of the parts, the index of each part's first record, and each class's (name, pickle) by token.
 State = Tuple[List[str], List[int], Dict[str, Tuple[str, bytes]]]
-# Offsets written at a time, and bytes per offset.
+# The number of offsets written to the index at a time, and the bytes per offset.
 OFFSETS, WIDTH = 1 << 16, 8
 
 
 class StoredSequence(Sequence[T]):
-    """Holds no open files and no per-record objects, so forked processes share no file position and trigger no copy-on-write."""
+    """Random access to stored records.
+
+    It holds no open files and no per-record objects, so forked processes share no file position and trigger no copy-on-write.
+    """
 
     def __init__(self, stored: Stored) -> None:
-        # Only the original has `_stored`, not its unpickled copies. Freeing it deletes the files.
+        # Only the original sequence has `_stored`; unpickled copies do not. The files are deleted when `_stored` is freed.
         self._stored, self._classes, self._parts = stored, stored.classes, list(stored.files())
         # The index of each part's first record, followed by the total number of records.
         self._starts = [0, *accumulate(map(write_index, self._parts))]
@@ -69,9 +72,9 @@ class StoredSequence(Sequence[T]):
 
 
 def class_of(name: str, data: bytes) -> type:
-    """Prefers the class in `__main__`.
+    """Returns the class `name` of `__main__` if there is one, and otherwise unpickles `data`.
 
-    A spawned process re-imports the script, and can pickle only that script's classes for its parent.
+    A spawned process re-imports the script. It can pickle an instance for its parent only if the class is that script's own.
     """
     own = getattr(sys.modules["__main__"], name, None)
     found: type = own if isinstance(own, type) else pickle.loads(data)

@@ -29,7 +29,7 @@ Serve = Callable[[socket.socket], None]
 
 
 class Lock:
-    """A reentrant lock that a forked child can take, although the thread that held it exists only in its parent."""
+    """A reentrant lock that survives a fork. If another thread held it at the time of the fork, the child gets a fresh lock."""
 
     def __init__(self) -> None:
         self.lock = threading.RLock()
@@ -48,7 +48,7 @@ class Lock:
         self.lock.release()
 
 
-# One job runs at a time: it uses all cores.
+# Only one job runs at a time, because each job uses all cores.
 LOCK = Lock()
 
 
@@ -63,7 +63,7 @@ def program() -> str:
 
 
 def discard(path: str) -> None:
-    """Removes a file if it still exists. A session removes its files when it ends."""
+    """Removes a file if it still exists. The session may have ended and removed it already."""
     with contextlib.suppress(FileNotFoundError):
         os.unlink(path)
 
@@ -78,7 +78,7 @@ def request_to_run(arguments: list[str]) -> object:
 
 
 def report_in(message: Mapping[str, Any]) -> Any:
-    """The report in the last message about a request. Raises the error of a request that has failed."""
+    """Returns the report in a request's final message, or raises the request's error."""
     if "error" in message:
         raise failure(message)
     return message["report"]
@@ -98,12 +98,12 @@ class Session:
         assert self.process.stdin and self.process.stdout
         self.requests, self.answers = self.process.stdin, self.process.stdout
         self.owner, self.unread, self.numbers = os.getpid(), b"", itertools.count(1)
-        # Whether a job may still be running. Ctrl-C can come between any two statements.
+        # Whether a job may still be running. It is set before the request is sent, because Ctrl-C can interrupt at any point.
         self.may_run = False
         self.variables = dict(os.environ if variables is None else variables)
         # Whether an open stream occupies this session, so that it cannot run another job.
         self.is_lent = False
-        # The argument of the last `prepare`, the number of modules then, and the user's modules with their specs.
+        # The argument of the last `prepare`, the size of `sys.modules` at that time, and the spec of each user module.
         self.prepared: object = None
         self.imported = 0
         self.specs: dict[str, object] = {}
@@ -111,13 +111,13 @@ class Session:
         atexit.register(self.close)
 
     def is_alive(self) -> bool:
-        """Whether it can run jobs. A forked child of this interpreter starts its own."""
+        """Whether the session can run jobs. False in a forked child, which must start its own session."""
         return self.owner == os.getpid() and self.process.poll() is None and os.path.isdir(self.folder)
 
     def close(self) -> None:
         atexit.unregister(self.close)
         if self.owner == os.getpid():
-            # A forked child may hold the pipe open, so closing it is not enough.
+            # Closing the pipe is not enough to end the subprocess, because a forked child may still hold it open.
             self.process.terminate()
             self.requests.close()
             self.process.wait()
@@ -142,11 +142,11 @@ class Session:
             while data:
                 data = data[os.write(self.requests.fileno(), data) :]
         except BrokenPipeError:
-            # `receive` reports the end of the process.
+            # The subprocess has exited. `receive` will report that.
             pass
 
     def receive(self, listener: socket.socket | None = None, milliseconds: int | None = None) -> bytes:
-        """The next line. It is empty if the listener gets a connection first, or after a timeout of `milliseconds`."""
+        """Reads the next line. Returns b"" if the listener gets a connection first, or after a timeout of `milliseconds`."""
         while b"\n" not in self.unread:
             poll = select.poll()
             for source in [self.answers.fileno(), *([listener.fileno()] if listener else [])]:
@@ -169,7 +169,7 @@ class Session:
 
         if not serve:
             return run()
-        # The path of a socket has at most 107 bytes.
+        # A socket's path is limited to 107 bytes, so refer to the folder by a short path in /proc.
         folder = os.open(self.folder, os.O_RDONLY)
         name = os.path.basename(self.path("socket"))
         try:
@@ -202,7 +202,7 @@ class Session:
         self.send(request)
 
     def handle(self, line: bytes, progress: Progress) -> Mapping[str, Any]:
-        """Shows a message about the running request, and returns it."""
+        """Parses a message about the running request, shows its notes, warnings and progress, and returns it."""
         message: Mapping[str, Any] = json.loads(line)
         self.may_run = "progress" in message
         for note in message["notes"]:
@@ -213,7 +213,7 @@ class Session:
         return message
 
     def cancel(self) -> None:
-        """Stops the job that runs, and waits for its end."""
+        """Cancels the running job, and waits for it to end."""
         if self.may_run:
             number = time.monotonic_ns()
             self.send({"cancel": number})
@@ -228,7 +228,7 @@ SPARES: list[Session] = []
 
 
 def shared() -> Session:
-    """The session that keeps interpreters and stored datasets, as long as this interpreter lives."""
+    """The main session. It keeps interpreters and stored datasets for as long as this process lives."""
     global _shared
     with LOCK:
         if not (_shared and _shared.is_alive()):

@@ -1,4 +1,4 @@
-"""Records in the files of a dataset (`engine/src/format/records.rs`): lists, cached Datasets, and results."""
+"""Reads and writes records in the file format of datasets (`engine/src/format/records.rs`), for lists, cached Datasets and results."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ END, ESCAPE = b"\xf5", b"\xf6"
 BATCH, BLOCK = 1000, 1 << 20
 # A table above this many bytes is stored as one part, which tasks split by size.
 LARGE = 64 << 20
-# Its length counts the forks of this process and its ancestors.
+# Has one entry for each fork by this process or its ancestors. Only its length matters.
 FORKS: list[None] = []
 os.register_at_fork(before=lambda: FORKS.append(None))
 
 
 @contextlib.contextmanager
 def meeting_classes() -> Iterator[dict[str, type]]:
-    """Collects the classes pickled inside the block that other interpreters cannot import."""
+    """Records the classes that are pickled inside the block and that other interpreters cannot import."""
     before = classes.met
     met = classes.met = {}
     try:
@@ -87,10 +87,10 @@ class Stored:
         return (os.path.join(folder, name) for name, size in sorted(self.sizes.items()) if size)
 
     def close(self) -> None:
-        """Does nothing here. A `Stream` stops its job."""
+        """Does nothing. `Stream` overrides this to stop its job."""
 
     def blocks(self) -> Iterator[list[Any]]:
-        """Lists in which keys and values alternate."""
+        """Yields the records in blocks. Each block is a list of alternating keys and values."""
         for path in self.files():
             with open(path, "rb") as file:
                 yield from map(decoded, blocks_in(file))
@@ -124,9 +124,9 @@ def sizes_in(store: Cluster | None, folder: str) -> dict[str, int]:
 
 
 def remove(folders: dict[Cluster | None, str], forks: int) -> None:
-    """Deletes the folders, unless the process has forked since: the other process may need them.
+    """Deletes the folders, unless the process has forked since they were created, because the other process may need them.
 
-    The session then deletes them at its end.
+    In that case, the session deletes them when it ends.
     """
     for store, folder in folders.items() if len(FORKS) == forks else ():
         if store:
@@ -173,7 +173,7 @@ def of_iterator(values: Iterator[Any], parts: int) -> Stored:
     stored, n = Stored({}), 0
     stored.is_plain = True
     with tempfile.TemporaryFile(dir=shared().folder) as file:
-        # The iterator may run jobs, or wait for threads that do. So it runs without the lock.
+        # Iterate without holding the lock: the iterator may run jobs, or wait for threads that do.
         for value in values:
             file.write(alone(value, stored))
             n += 1
@@ -194,7 +194,7 @@ def alone(value: Any, stored: Stored) -> bytes:
 
 
 def of_batches(batches: Iterator[pa.RecordBatch], parts: int) -> Stored:
-    """Like `of_values` for the rows of batches of Arrow, which stay batches."""
+    """Like `of_values`, for Arrow batches. The rows are stored as batches."""
     import pyarrow
 
     def records(batches: Iterable[pa.RecordBatch]) -> Iterator[bytes]:

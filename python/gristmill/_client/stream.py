@@ -1,4 +1,4 @@
-"""The result of a job that still runs. It arrives as files in a folder of this machine.
+"""Reads the result of a job while the job is still running. The records arrive as chunk files in a local folder.
 
 The other side is code/src/python/task/delivery.rs, or for a cluster src/cli/commands/cluster/session/reader.rs.
 """
@@ -20,9 +20,9 @@ PERIOD = 5
 
 
 class Stream(Stored):
-    """Its records can be read once. `close` stops the job."""
+    """The result of a running job. Its records can be read only once. `close` stops the job."""
 
-    # Called with the job's report at its end. The action sets it.
+    # A callback that receives the job's report when the job ends. The action sets it.
     complete: Callable[[Stored, Report], None]
 
     def __init__(self, inputs: object) -> None:
@@ -55,7 +55,7 @@ class Stream(Stored):
 
     @without_our_frames
     def wait_for(self, task: int, number: int) -> str | None:
-        """The path of a chunk. None if the job has completed without it."""
+        """Waits for a chunk, and returns its path. Returns None if the job has completed without writing it."""
         if self.owner != os.getpid():
             raise RuntimeError("a stream can be read only by the process that has started it")
         path, session = os.path.join(self.chunks, f"{task}-{number}"), self.session
@@ -81,8 +81,8 @@ class Stream(Stored):
         if number or os.listdir(self.chunks):
             raise FileNotFoundError(f"records of a stream are gone from {self.chunks}")
         self.complete(self, {**self.report, "times": self.progress.times})
-        # On this machine, a last step without functions, such as a union, stores its records as usual.
-        # So does a cluster of a release without streams, which ignores `read_ahead`.
+        # Read any records that were stored instead of streamed. On this machine, that happens if the last step has no functions, as with a
+        # union. It also happens on a cluster whose release lacks streams, and so ignores `read_ahead`.
         if None in self.folders or (self.folders and not delivered):
             yield from super().files()
 

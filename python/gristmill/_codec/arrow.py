@@ -11,9 +11,9 @@ if TYPE_CHECKING:
 
 # Target bytes and maximum rows of a batch that is sent or stored.
 BYTES, ROWS = 2 << 20, 1 << 16
-# A dictionary of up to this many bytes keeps its unused values, like `SMALL` in engine/src/row/parquet/dictionary.rs.
+# Unused values are not removed from a dictionary of up to this many bytes. Matches `SMALL` in engine/src/row/parquet/dictionary.rs.
 SMALL_DICTIONARY = 64 << 10
-# As `OWN_ROWS` in engine/src/row/parquet/metadata.rs.
+# A metadata key that tells the program to let pyarrow convert this batch to rows. See `OWN_ROWS` in engine/src/row/parquet/metadata.rs.
 OWN_ROWS = b"gristmill.own_rows"
 
 
@@ -23,7 +23,7 @@ def is_installed() -> bool:
 
 
 def types_in(of: pa.DataType) -> Iterator[pa.DataType]:
-    """A type, and all types within it."""
+    """Yields a type and all types nested in it."""
     yield of
     inner = [of.storage_type] if hasattr(of, "storage_type") else [of.value_type] if hasattr(of, "index_type") else []
     for one in inner or (of.field(n).type for n in range(of.num_fields)):
@@ -63,7 +63,7 @@ def is_simple(of: pa.DataType) -> bool:
 
 
 def all_types(schema: pa.Schema, test: Any) -> bool:
-    # Extension types that are defined in Python cannot be hashed.
+    # Bypass the cache of `test` for extension types that are defined in Python, because they cannot be hashed.
     return all((test if of.__hash__ else test.__wrapped__)(of) for of in schema.types)
 
 

@@ -46,7 +46,7 @@ def lists_of(records: Iterator[Any], size: int) -> Iterator[list[Any]]:
 
 
 def formatted(batch: Any, format_: str) -> Any:
-    """A list of records or a batch of Arrow in one of the `FORMATS`."""
+    """Converts a list of records or an Arrow batch to one of the `FORMATS`."""
     is_list = type(batch) is list
     if format_ == "list":
         return batch if is_list else batch.to_pylist()

@@ -22,20 +22,20 @@ if TYPE_CHECKING:
 
 JSON = json.JSONEncoder(ensure_ascii=False, default=as_json).encode
 INT64 = range(-(2**63), 2**63)
-# Equal values of these types cannot be told apart. That is not so for 0.0 and -0.0, or for Decimals and times.
+# Types whose equal values are identical in every respect. Floats (0.0 == -0.0), Decimals and times are not.
 EXACT = {int, str, bool, bytes, date, type(None)}
 # The estimated bytes of a small value.
 SMALL = 32
 
 
 def name_of(key: Any) -> str:
-    """The key of a dictionary as the name of a field."""
+    """Converts a dictionary key to a field name."""
     text = JSON(key)
     return str(json.loads(text)) if text.startswith('"') else text
 
 
 def packable(value: Any) -> Any:
-    """The value in types that marshal preserves. A date, a time, a Decimal or a UUID gets a tag."""
+    """Converts a value to types that marshal preserves. Dates, times, Decimals and UUIDs become tagged tuples."""
     kind = type(value)
     if kind in PLAIN:
         return value
@@ -101,7 +101,7 @@ def without_references(cells: Sequence[Any]) -> bytes:
 
 
 def weight(value: Any, depth: int = 0) -> int:
-    """An estimate of the bytes of a value. A list is judged by its first item."""
+    """Estimates the size of a value in bytes. For a list, it assumes that all items are as large as the first."""
     if isinstance(value, (str, bytes)):
         return SMALL + len(value)
     if isinstance(value, (list, tuple, dict)) and value and depth < MAX_DEPTH:
@@ -112,13 +112,16 @@ def weight(value: Any, depth: int = 0) -> int:
 
 
 def is_array(value: object) -> bool:
-    """Whether a value is an array or a scalar of NumPy, or a tensor. Masked arrays, tables and Series may have missing values."""
+    """Whether a value is a NumPy array or scalar, or a tensor.
+
+    Masked arrays, tables and Series are excluded, because they may have missing values.
+    """
     cls = type(value)
     return hasattr(cls, "__array__") and hasattr(cls, "shape") and not any(hasattr(cls, name) for name in ("mask", "columns", "to_list"))
 
 
 def as_array(value: Any) -> np.ndarray:
-    """An array of NumPy. It may share the memory of the value."""
+    """Converts a value to a NumPy array, which may share the value's memory."""
     import numpy
 
     if hasattr(value, "detach"):
@@ -154,9 +157,9 @@ class Numbers(NamedTuple):
 
 
 def as_numbers(cells: Sequence[Any], stacks: bool) -> Numbers | None:
-    """None unless the cells are arrays of numbers with one type and number of dimensions.
+    """Packs cells as `Numbers`. Returns None unless they are numeric arrays with the same dtype and number of dimensions.
 
-    With `stacks`, arrays of one shape become lists of a fixed size, which the format "numpy" shows as one array.
+    With `stacks`, arrays of equal shape become fixed-size lists, which the format "numpy" presents as one array.
     """
     if not all(cell is None or is_array(cell) for cell in cells):
         return None

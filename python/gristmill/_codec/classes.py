@@ -12,7 +12,7 @@ from typing import Any
 
 by_token: dict[str, type] = {}
 tokens: dict[type, str] = {}
-# In the interpreter that starts jobs: the classes that were pickled since the last reset. None in others.
+# In the process that starts jobs: collects the classes that are pickled, by token. None in all other interpreters.
 met: dict[str, type] | None = None
 
 
@@ -20,7 +20,7 @@ def is_importable(cls: type) -> bool:
     found: Any = sys.modules.get(cls.__module__)
     for name in cls.__qualname__.split("."):
         found = getattr(found, name, None)
-    # Types such as that of None are not in their module.
+    # Some built-in types, such as `type(None)`, are not attributes of `builtins`, but can still be pickled.
     return cls.__module__ == "builtins" or (found is cls and cls.__module__ != "__main__")
 
 
@@ -44,7 +44,7 @@ def class_of(token: str) -> type:
     return by_token[token]
 
 
-# Stored pickles and all released packages refer to the function by this module name.
+# Keep this module name: stored pickles and all released packages use it to refer to the function.
 class_of.__module__ = "gristmill._worker.classes"
 
 

@@ -19,12 +19,12 @@ from gristmill._codec.types import EPOCH, UTC_EPOCH
 CELLS = 1024
 # Maximum columns for which `maker` compiles a function.
 MAX_COMPILED = 64
-# Has enough precision for any 64-bit integer, regardless of the script's default context.
+# A decimal context with enough precision for any 64-bit integer. The user's script may have changed the default context.
 EXACT = Context(prec=19, Emin=MIN_EMIN, Emax=MAX_EMAX, clamp=0)
 
 
 def decimals(numbers: Any, places: int) -> Iterable[Decimal]:
-    """Scales integers to Decimals. If the first 256 repeat often, builds each distinct Decimal only once."""
+    """Converts scaled integers to Decimals. If the first 256 values have many duplicates, each distinct Decimal is built only once."""
     unit, distinct = Decimal((0, (1,), -places)), len(set(numbers[:256])) > 128
     own = numbers if distinct else list(set(numbers))
     made = map(EXACT.multiply, own, repeat(unit))

@@ -1,7 +1,7 @@
 """Maps keys of types other than str, bytes, numbers, None and tuples to plain keys with the same order, and back.
 
-Such a key is sent as (StopIteration, the plain key, the pickled original). Within a plain key, (..., type, content) stands for a value of
-another type, and (StopIteration, number, digits) for a Decimal just above that number. key/mod.rs reads them.
+Such a key is sent as (StopIteration, the plain key, the pickled original). Within a plain key, (..., type, content) represents a value of
+another type, and (StopIteration, number, digits) represents a Decimal just above that number. key/mod.rs reads these forms.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ MAX_DIGITS = 4000
 
 
 def sent(key: Any, sorts: bool = False) -> Any:
-    """Encodes a key so that it can be sorted and sent. Rejects classes with a custom `__eq__`, unless the key only `sorts`."""
+    """Encodes a key so that it can be sorted and sent. Rejects classes with a custom `__eq__`, unless the key is used only for sorting."""
     if type(key) in PLAIN:
         return key
     changed: list[object] = []
@@ -83,9 +83,9 @@ def sortable(key: Any, changed: list[object], classes: set[type]) -> Any:
 
 @functools.lru_cache(maxsize=1024)
 def keeps_class(cls: Any) -> bool:
-    """Whether a subclass of a plain type is restored with its class.
+    """Whether a key that subclasses a plain type is pickled, so that it is restored with its class.
 
-    Library classes are not: some parsers' strings hold their whole document.
+    Library classes are not, because the string subclasses of some parsers reference their whole document.
     """
     return issubclass(cls, enum.Enum) or not is_installed(cls.__module__)
 
@@ -162,7 +162,7 @@ def typed(key: Any, changed: list[object], classes: set[type]) -> tuple[Any, ...
 
 
 def rank(plain: Any) -> tuple[Any, ...]:
-    """Orders plain keys of different types."""
+    """A sort key that orders plain keys even if their types differ."""
     if isinstance(plain, tuple):
         return 4, [rank(item) for item in plain]
     if isinstance(plain, (int, float)):
@@ -171,7 +171,10 @@ def rank(plain: Any) -> tuple[Any, ...]:
 
 
 def of_decimal(key: Decimal) -> Any:
-    """Returns an equal integer or float if one exists. Otherwise encodes the greatest one below the Decimal, plus its fractional digits."""
+    """Encodes a Decimal as an equal integer or float, if there is one.
+
+    Otherwise it is encoded as the greatest integer or float below it, together with its fractional digits.
+    """
     if not key.is_finite():
         return math.nan if key.is_nan() else float(key)
     places = -int(key.as_tuple().exponent)
@@ -184,7 +187,7 @@ def of_decimal(key: Decimal) -> Any:
     below: float = whole
     if abs(whole) < 2**53:
         below = float(key)
-        # Comparing a Decimal with a float may trap, so convert explicitly.
+        # Comparing a Decimal with a float raises if the context traps `FloatOperation`, so convert explicitly.
         if Decimal.from_float(below) == key:
             return below
         if Decimal.from_float(below) > key:

@@ -1,4 +1,4 @@
-"""The values of a key that do not fit in memory, as a sequence."""
+"""A disk-backed sequence for the values of a key that do not fit in memory."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from gristmill._program.failures import Wrong
 from gristmill._program.user_warnings import warn
 from gristmill._program.values import IMMUTABLE
 
-# Maximum bytes of a file with values: 1 GiB, or the process's limit if lower.
+# Maximum size in bytes of a spill file: 1 GiB, or the process's file size limit if that is lower.
 MAX_FILE = min(limit for limit in (1 << 30, resource.getrlimit(resource.RLIMIT_FSIZE)[0]) if limit > 0)
 # A join side above this many bytes stays a `LargeGroup`. A smaller one becomes a list.
 LARGE = 1 << 20
@@ -47,17 +47,17 @@ class LargeGroup(Sequence[Any]):
     `sort` and `+`, load all values. If a function mutates a frame's values, the frame is written back on eviction.
     """
 
-    # Number of frames that were read back, which shows that a task makes progress.
+    # The number of frames loaded so far, by all groups. It shows that a task is making progress.
     read = 0
 
     def __init__(self, may_change: bool) -> None:
         self.may_change = may_change
         # Hash of the loaded frame's pickle, to detect mutation. None if its values cannot change.
         self.hash: int | None = None
-        # The first value of each evicted frame, and its hash. The function may still hold that value and mutate it.
+        # The first value of each evicted frame, and its hash. It detects a function that mutates a value after its frame was evicted.
         self.samples: dict[int, tuple[list[Any], int]] = {}
         self.files: list[IO[bytes]] = []
-        # The file, offset and length of each frame; the number of its values, once they were read.
+        # The file, offset and length of each frame. `counts` has each frame's number of values, or None until it has been loaded.
         self.frames: list[tuple[IO[bytes], int, int]] = []
         self.counts: list[int | None] = []
         self.room = 0
@@ -72,7 +72,7 @@ class LargeGroup(Sequence[Any]):
 
     def stored(self, frame: bytes) -> tuple[IO[bytes], int, int]:
         if len(frame) > self.room:
-            # Without a name, the file is deleted when it is closed, even if this process is killed.
+            # Unlink the file right away, so that it is deleted when it is closed, even if this process is killed.
             path = os.path.join(process.temporary, ".gristmill-group")
             self.files.append(open(path, "x+b", buffering=0))
             os.unlink(path)
@@ -99,7 +99,7 @@ class LargeGroup(Sequence[Any]):
         return sum(length for _, _, length in self.frames) > LARGE
 
     def watched(self, n: int) -> list[Any]:
-        """The values of frame n, for a function that may change them."""
+        """Loads frame n, and hashes its values so that mutation by the function can be detected."""
         values = self.load(n)
         if self.may_change and self.hash is None and not are_immutable(values):
             self.hash = hash(pickle_of(values))
@@ -160,7 +160,7 @@ class LargeGroup(Sequence[Any]):
         if not hasattr(list, name):
             raise AttributeError(f"'list' object has no attribute '{name}'")
         if self.whole is None:
-            # Not list(self): it calls len() first, which reads all values too.
+            # Avoid list(self): it calls len() first, which would load every frame a second time.
             self.whole = [value for value in self]
         return getattr(self.whole, name)
 

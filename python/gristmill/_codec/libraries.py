@@ -1,6 +1,7 @@
 """Converts between Arrow batches and the tables and arrays of pandas, Polars, DuckDB and NumPy.
 
-Each library lacks some Arrow types. A column that comes back from a library regains its original type if that changes no value.
+Each library lacks some Arrow types. When a function returns a column, the column is cast back to its original type, provided that this
+changes no value.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ if TYPE_CHECKING:
 def batches_of(table: Any, keeps_rows: bool, like: pa.Schema | None = None) -> Iterator[pa.RecordBatch] | None:
     """Converts a table to batches, at least one even if it is empty. Returns None if the table must be converted to rows instead.
 
-    With `keeps_rows`, the batches must give the same rows as `rows_of` gives for the table. `Whole` explains `like`.
+    With `keeps_rows`, the batches must yield the same rows as `rows_of(table)`. For `like`, see `Whole.like`.
     """
     if not is_installed():
         return None
@@ -52,7 +53,10 @@ def batches_of(table: Any, keeps_rows: bool, like: pa.Schema | None = None) -> I
 
 @functools.lru_cache(maxsize=4096)
 def is_alike(of: pa.DataType) -> bool:
-    """Whether all libraries give the same values for a type. DuckDB has large integers as Decimals, and maps as dictionaries."""
+    """Whether all libraries convert a type to the same Python values.
+
+    DuckDB, for example, exports large integers as Decimals, and returns maps as dictionaries.
+    """
     return is_simple(of) and not any(name_of(one) in ("map", "fixed_size_list") or str(one).endswith("(38, 0)") for one in types_in(of))
 
 
@@ -75,7 +79,7 @@ def with_short_strings(batch: pa.RecordBatch) -> pa.RecordBatch:
 
 
 def of_frame(frame: pd.DataFrame, keeps_rows: bool, like: pa.Schema | None) -> pa.Table | None:
-    """A table with the columns of a data frame, unless pyarrow would change their values or cannot hold them."""
+    """Converts a data frame to a table. Returns None if pyarrow would change its values, or cannot represent them."""
     import pyarrow
 
     columns = {name: of_series(series, keeps_rows, type_in(like, name)) if type(name) is str else None for name, series in frame.items()}
@@ -102,7 +106,7 @@ def of_series(series: pd.Series, keeps_rows: bool, like: pa.DataType | None) -> 
     names = set(map(name_of, types_in(column.type)))
     if kinds and are_lists and not names <= {"list", "null", "bool", "int", "uint", "float", "double", "string"}:
         return None
-    # Use 32-bit indices: batches may have different categories, and the output file must index all of them.
+    # Use 32-bit indices. Batches may have different categories, and the index type must fit all categories of the output file.
     return (
         column.cast(pyarrow.dictionary(pyarrow.int32(), column.type.value_type, column.type.ordered)) if hasattr(series, "cat") else column
     )
@@ -113,7 +117,7 @@ def type_in(schema: pa.Schema | None, name: str) -> pa.DataType | None:
 
 
 def exactly(values: list[Any], of: pa.DataType) -> pa.Array | None:
-    """An array of this type, or None if it would change one of the values."""
+    """Builds an array of type `of`. Returns None if that would change any of the values."""
     import pyarrow
 
     try:
@@ -143,7 +147,7 @@ def is_ordered(of: pa.DataType) -> bool:
 
 
 def with_fields_of(like: pa.Schema, batch: pa.RecordBatch) -> pa.RecordBatch:
-    """Restores the type and metadata that each column had in `like`, if only the library conversion changed them."""
+    """Restores the type and metadata that each column had in `like`, if the only difference is one that library conversion causes."""
     import pyarrow
 
     def restored(field: pa.Field, array: pa.Array) -> tuple[pa.Field, pa.Array]:
@@ -226,7 +230,7 @@ def of_numbers(array: np.ndarray, like: pa.Array) -> pa.Array:
 
 
 def in_dictionary(column: pa.Array, like: pa.Array) -> pa.Array:
-    """Dictionary-encodes the column with the categories of `like`. Returns it unchanged if it has other values."""
+    """Dictionary-encodes the column with the categories of `like`. Returns it unchanged if it has values outside of those categories."""
     import pyarrow
     import pyarrow.compute
 

@@ -1,4 +1,4 @@
-"""Closest substitutes for values that Python or a library cannot represent, at any depth: nanosecond times and 256-bit decimals."""
+"""Workarounds for values that Python or a library cannot represent: nanosecond times and 256-bit decimals, even if nested."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def with_times(of: pa.DataType, value: Any) -> Any:
 
 
 def with_integers(value: Any) -> Any:
-    """Replaces each `Time` by its nanoseconds since midnight, which pyarrow takes for such a column."""
+    """Replaces each `Time` with its nanoseconds since midnight, which pyarrow accepts for a `time64[ns]` column."""
     if isinstance(value, Time):
         return (((value.hour * 60 + value.minute) * 60 + value.second) * 10**6 + value.microsecond) * 1000 + value.nanosecond
     if type(value) is dict:

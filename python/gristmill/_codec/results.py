@@ -1,4 +1,4 @@
-"""Turns what a function over batches returns into records. A table or a list stays `Whole`."""
+"""Converts the return value of a batch function to records. A table or a list is wrapped in `Whole` instead of being split."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ RECORDS = IMMUTABLE | {dict, list, tuple}
 
 
 def of_batch(format_: str, column: str | None, given: Any, made: Any) -> Iterable[Any]:
-    """`given` is the list or Arrow batch that the function received in `format_`. With `column`, `made` is only that column."""
+    """Converts `made`, the function's return value, to records.
+
+    `given` is the list or Arrow batch that the function received in `format_`. If `column` is set, `made` holds only that column.
+    """
     like = None if type(given) is list or format_ in ("list", "pyarrow") else given
     if column is not None:
         return (Whole(with_column(given, column, made)),)
@@ -36,7 +39,7 @@ def of_batch(format_: str, column: str | None, given: Any, made: Any) -> Iterabl
 
 
 def yielded(results: Iterator[Any], format_: str, schema: pa.Schema | None) -> Iterator[Any]:
-    """A generator may yield records and tables."""
+    """Converts the items of a generator, which may be records or tables."""
     for one in results:
         if type(one) not in RECORDS and is_table(one):
             one = Whole(settled(one), schema)

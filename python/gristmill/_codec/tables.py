@@ -1,4 +1,4 @@
-"""Tables of other libraries as rows, and rows as tables."""
+"""Converts the tables of other libraries to rows, and rows to tables."""
 
 from __future__ import annotations
 
@@ -20,19 +20,20 @@ if TYPE_CHECKING:
 UINT64, EXACT_FLOATS = range(2**64), range(-(2**53), 2**53 + 1)
 # Common return types of `flat_map` functions that are known not to be tables.
 ITERABLES = {list, tuple, set, str, range, map, zip, GeneratorType}
-# A table has `columns` and one of these attributes. They identify pyarrow, pandas, Polars, DuckDB and any library that exports to Arrow.
+# An object is a table if it has `columns` and one of these attributes. They identify pyarrow, pandas, Polars, DuckDB and any library that
+# exports to Arrow.
 METHODS = ("to_pylist", "iloc", "to_dicts", "sink_parquet", "__arrow_c_stream__", "fetchall")
 
 
 class Whole(NamedTuple):
-    """Wraps a table or list in a stream of records, where it stands for its rows or items."""
+    """Wraps a table or list so that it travels through a chain as one item. It is later expanded into its rows or items."""
 
     table: Any
-    # The schema of the function's input batch, if the table's library lacks some of its types.
+    # The schema of the function's input batch. It is used to restore any types that the table's library cannot represent.
     like: pa.Schema | None = None
 
 
-# Saved calls refer to the class by this module name.
+# Keep this module name: calls saved in checkpoints use it to refer to the class.
 Whole.__module__ = "gristmill._worker.classes"
 
 
@@ -41,7 +42,7 @@ def is_table(made: object) -> bool:
     cls = type(made)
     if hasattr(cls, "columns"):
         return any(hasattr(cls, name) for name in METHODS)
-    # A single column exports to Arrow too.
+    # A single column, such as a Series, also exports to Arrow, but is not a table.
     is_column = hasattr(cls, "dtype") or hasattr(cls, "type")
     return hasattr(cls, "read_next_batch") or (hasattr(cls, "__arrow_c_stream__") and not is_column)
 
@@ -55,7 +56,7 @@ def distinct_names(names: Iterable[Any]) -> list[Any]:
 
 
 def settled(table: Any) -> Any:
-    """Collects a lazy table, or removes the index of a data frame. The rows stay the same."""
+    """Evaluates a lazy table, or removes the index of a data frame. The rows stay the same."""
     if hasattr(type(table), "iloc"):
         return without_index(table)
     return table.collect() if hasattr(type(table), "sink_parquet") and not hasattr(type(table), "to_dicts") else table
@@ -80,7 +81,7 @@ def rows_of(table: Any) -> list[dict[Any, Any]]:
 
 
 def without_index(frame: pd.DataFrame) -> pd.DataFrame:
-    """As with pyarrow's `Table.from_pandas`, a named index becomes a column."""
+    """Removes a frame's index. As with pyarrow's `Table.from_pandas`, a named index becomes a column."""
     index, names = frame.index, distinct_names(frame.columns)
     is_copy = {name: index.get_level_values(name).tolist() == frame[name].tolist() for name in index.names if name in names}
     levels = [name for name in index.names if name is not None and not is_copy.get(name)]
@@ -91,7 +92,7 @@ def without_index(frame: pd.DataFrame) -> pd.DataFrame:
 
 
 def rows_of_frame(frame: pd.DataFrame) -> list[dict[Any, Any]]:
-    """Every value that pandas considers missing becomes None."""
+    """Converts a pandas frame to rows. Every value that pandas considers missing becomes None."""
     rows: list[dict[Any, Any]] = frame.to_dict("records")
     for row, column in zip(*frame.isna().to_numpy().nonzero()):
         rows[row][frame.columns[column]] = None
@@ -108,7 +109,7 @@ def records_of(given: Any) -> Any:
 
 
 def items_of(made: Any) -> Any:
-    """The items that `flat_map` emits. A table gives its rows, whereas iterating it would give its columns or their names."""
+    """The items that `flat_map` emits for a return value. A table yields its rows; iterating it would yield columns or their names."""
     return made if type(made) in ITERABLES or not is_table(made) else rows_of(made)
 
 
@@ -133,7 +134,7 @@ def as_dicts(records: list[Any]) -> list[dict[Any, Any]]:
 
 
 def as_arrow(rows: list[Any], stacks: bool = False) -> pa.RecordBatch:
-    """A batch of pyarrow with all columns of these rows. `as_numbers` explains `stacks`."""
+    """Builds an Arrow batch with all columns of these rows. For `stacks`, see `as_numbers`."""
     import pyarrow
 
     columns = columns_of(as_dicts(rows))
@@ -141,7 +142,7 @@ def as_arrow(rows: list[Any], stacks: bool = False) -> pa.RecordBatch:
 
 
 def arrow_column(name: str, values: list[Any], stacks: bool = False) -> pa.Array:
-    """Builds a column without pyarrow's silent conversions, which cast all times to the type of the first and drop nanoseconds."""
+    """Builds an Arrow column, avoiding pyarrow's silent conversions: it casts all times to the first one's type, and drops nanoseconds."""
     import pyarrow
 
     kinds = set(map(type, values)) - {type(None)}
@@ -170,7 +171,7 @@ def arrow_column(name: str, values: list[Any], stacks: bool = False) -> pa.Array
 
 
 def struct_of_tuples(name: str, values: list[Any]) -> pa.Array:
-    """As in a writer, tuples whose items differ in type have the fields `_1`, `_2` and so on."""
+    """Converts tuples whose items differ in type to a struct with the fields `_1`, `_2` and so on, as the writers do."""
     import pyarrow
 
     names = [f"_{n + 1}" for n in range(max(len(value or ()) for value in values))]
@@ -200,7 +201,7 @@ def pandas_column(values: list[Any]) -> Any:
     if kinds == {int, type(None)}:
         fitting = [dtype for dtype, range_ in (("Int64", INT64), ("UInt64", UINT64)) if all(end in range_ for end in ends)]
         if fitting:
-            # Given a plain list, older versions of pandas convert to floats first.
+            # Go through an object Series: given a plain list, older versions of pandas convert to floats first.
             return pandas.array(pandas.Series(values, dtype=object), dtype=fitting[0])
     return values if len(kinds) == 1 or all(end in EXACT_FLOATS for end in ends) else pandas.Series(values, dtype=object)
 

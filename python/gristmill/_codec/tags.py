@@ -19,11 +19,12 @@ from gristmill._program.values import PLAIN
 CONTAINERS: set[type] = {tuple, list, dict}
 # The marshalled prefix of a tagged value.
 TAGGED = b"(\x03\0\0\0.s\x01\0\0\0"
-# Maximum nesting depth, and average items per value on each level, for tagging. Frames add up to 4 levels around values.
+# Limits for tagging: the nesting depth of a value, and the average number of items per value on each level. When decoding, allow 4 more
+# levels, for the containers that frames put around values.
 MAX_DEPTH, MAX_ITEMS = 6, 64
-# Maximum total length of all strings and bytes. marshal writes a shared string once per reference.
+# Maximum total length of all strings and bytes. marshal repeats a shared string for each reference, so its output could be huge.
 MAX_TEXT = 32 << 20
-# Bound on the characters of a Decimal, so that it has at most 38 places.
+# A Decimal's text must be shorter than this, so that it has at most 38 decimal places.
 MAX_DIGITS = 39
 MICROSECOND, FIRST_DAY = timedelta(microseconds=1), EPOCH.toordinal()
 
@@ -31,7 +32,7 @@ Values = Any
 
 
 class Untaggable(Exception):
-    """A value needs to be pickled."""
+    """Raised if a value cannot be tagged, and must be pickled instead."""
 
 
 def with_tags(values: list[Any], containers: set[type] = CONTAINERS, room: int = 0) -> list[Any] | None:
@@ -88,7 +89,7 @@ def contents_of(kind: type, values: list[Any]) -> tuple[bytes, Iterable[Any]]:
 def digits_of(values: list[Decimal]) -> list[str]:
     texts = list(map(str, values))
     letters = "".join(texts).encode().translate(None, b"-.0123456789")
-    # Expand negative exponents to fixed-point notation, from which the same Decimal is restored.
+    # Rewrite negative exponents, such as 1E-7, in fixed-point notation, which parses back to the same Decimal.
     if letters and not letters.strip(b"Ee") and min(map(Decimal.adjusted, values)) > -MAX_DIGITS:
         texts, letters = list(map(format, values, repeat("f"))), b""
     if letters or max(map(len, texts)) >= MAX_DIGITS:
@@ -132,7 +133,7 @@ def without_tags(values: Values, depth: int = 0) -> Values:
 
 
 def loads(payload: bytes, width: int = 1) -> list[Any]:
-    """Decodes the list in a frame. It may hold flattened records of `width` items each."""
+    """Decodes the list in a frame, and converts tagged values back. With `width`, the list is flattened records of that many items."""
     items: list[Any] = marshal.loads(payload)
     for n in range(width) if TAGGED in payload else ():
         items[n::width] = without_tags(items[n::width])
@@ -140,7 +141,7 @@ def loads(payload: bytes, width: int = 1) -> list[Any]:
 
 
 def by_label(values: Values, labels: list[Any], convert: Callable[[Values], Values]) -> Values:
-    """Converts the values of each label together."""
+    """Groups the values by label, converts each group at once, and returns the results in the original order."""
     groups: dict[Any, list[Any]] = defaultdict(list)
     for label, value in zip(labels, values):
         groups[label].append(value)

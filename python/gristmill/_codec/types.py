@@ -21,7 +21,7 @@ class Unknown(TypeError):
 
 
 def is_uuid(value: object) -> bool:
-    # Importing `uuid` takes milliseconds, and no UUID can exist until it is imported.
+    # Avoid importing `uuid`, which takes milliseconds. If it has not been imported, no UUID can exist.
     return isinstance(value, getattr(sys.modules.get("uuid"), "UUID", ()))
 
 
@@ -57,7 +57,7 @@ def simpler(value: Any) -> Any:
     for method in ("to_pylist", "as_py", "tolist"):
         if hasattr(value, method) and not isinstance(value, memoryview):
             made = getattr(value, method)()
-            # NumPy returns its long doubles as they are.
+            # For a NumPy long double, `tolist` returns the value unchanged, so convert it to a float.
             return float(made) if type(made) is type(value) and hasattr(made, "__float__") else made
     return built_in(value)
 
@@ -98,7 +98,7 @@ def nanos(span: timedelta, value: object) -> int:
 
 
 def tagged(value: Any) -> tuple[bytes, Any] | None:
-    """A letter for the type of a date, a time, a finite Decimal or a UUID, and its content. None for other values."""
+    """Returns (tag letter, content) for a date, a time, a finite Decimal or a UUID. Returns None for other values."""
     if isinstance(value, Decimal):
         return (b"m", format(value, "f")) if value.is_finite() else None
     if isinstance(value, datetime):

@@ -11,7 +11,7 @@ from gristmill._codec.classes import dumps
 from gristmill._program.failures import Unstorable
 from gristmill._program.values import IMMUTABLE
 
-# Larger values are pickled, which writes each object once.
+# A value whose marshalled form would be larger than this is pickled instead, since pickle writes a shared object only once.
 MAX_BYTES = 32 << 20
 
 
@@ -27,7 +27,10 @@ class Bounded:
 
 
 class Probe(pickle.Pickler):
-    """Fails at any object that pickle has no opcode for. Like marshal, it repeats an object wherever it is referred to."""
+    """A pickler that tests whether a value can be marshalled.
+
+    It fails on any object that pickle has no opcode for. Like marshal, it writes an object again for each reference to it.
+    """
 
     def __init__(self, protocol: int) -> None:
         super().__init__(Bounded(), protocol)
@@ -40,12 +43,13 @@ class Probe(pickle.Pickler):
 def marshalled(value: Any) -> bytes | None:
     """A value in marshal's format, if it has only plain types, tuples, lists and dictionaries, and is not too large."""
     try:
-        # Probe twice: only protocol 4 writes incrementally, and only protocol 3 rejects sets, whose order marshal changes.
+        # Probe twice. Protocol 4 writes incrementally, so the size limit stops it early. Protocol 3 rejects sets, whose order marshal would
+        # change.
         Probe(4).dump(value)
         Probe(3).dump(value)
         return marshal.dumps(value, 2)
     except (ValueError, RecursionError, KeyError, pickle.PicklingError):
-        # CPython itself raises the KeyError: in fast mode, `save_frozenset` enters a nesting level and never leaves it.
+        # The KeyError is a CPython bug: in fast mode, `save_frozenset` enters a nesting level and never leaves it.
         return None
 
 
@@ -69,7 +73,7 @@ def unpickled(values: list[Any]) -> list[Any]:
 
 
 def copies(value: Any, n: int) -> Iterator[Any]:
-    """Returns n independent copies, for n calls that may mutate the value. The last is the original."""
+    """Returns n independent copies, for n calls that may mutate the value. The last one is the original."""
     if n > 1 and type(value) not in IMMUTABLE:
         packed = dumps(value)
         return itertools.chain(map(pickle.loads, itertools.repeat(packed, n - 1)), (value,))

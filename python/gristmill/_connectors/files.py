@@ -1,4 +1,4 @@
-"""The records of `open_files`. The program reads their bytes on request (`engine/src/runner/open_files.rs`)."""
+"""The file objects of `open_files`. The program reads their bytes on request (`engine/src/runner/open_files.rs`)."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from gristmill._task.writer import Records
 
 # Marker byte of a record that holds its file's content inline.
 CONTENT = 0
-# Buffer size in bytes, and so the amount that a small read fetches.
+# Buffer size in bytes. A smaller read still fetches this much.
 BUFFER = 512 << 10
-# Takes an offset and a length. It may return fewer bytes.
+# A function that reads bytes, given an offset and a length. It may return fewer bytes than requested.
 ReadAt = Callable[[int, int], bytes]
 
 
@@ -72,7 +72,8 @@ class OpenFile(io.BufferedReader):
 
 
 class OpenFiles(Each):
-    # `resizes` ends the stage, so that helpers and the journal never mistake a file's record for its content.
+    # Set `resizes` to end the stage here. The record only identifies the file, so helpers and the journal must not treat it as the file's
+    # content.
     needs_file = resizes = True
     label = "open"
 
@@ -89,7 +90,7 @@ class OpenFiles(Each):
         name, streams = self.task.scope.file or "", self.task.streams
 
         def read_at(offset: int, length: int) -> bytes:
-            # Later tasks reuse these file numbers.
+            # Refuse reads after the task has ended, because later tasks reuse the same file numbers.
             if self.has_ended or streams.owner != os.getpid():
                 raise ValueError(f"{name} can be read only in the process of its task, while that runs")
             if content[0] == CONTENT:

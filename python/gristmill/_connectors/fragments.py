@@ -1,4 +1,4 @@
-"""Reads a dataset of pyarrow. The calling program lists its fragments, and tasks scan them."""
+"""Reads a pyarrow dataset. The calling program lists its fragments, and tasks scan them."""
 
 from __future__ import annotations
 
@@ -18,22 +18,25 @@ if TYPE_CHECKING:
 
 # With fewer than `MIN_TASKS` files, Parquet is split by row group. With more than `MAX_TASKS`, several files share a task.
 MIN_TASKS, MAX_TASKS = 32, 1024
-# Maximum rows decoded at a time, and their target bytes for Parquet.
+# Maximum number of rows decoded at a time. For Parquet, also the target size of those rows in bytes.
 ROWS, BYTES = 32_768, 2 << 20
 
 
 def leaves_of(dataset: ds.Dataset) -> list[ds.Dataset]:
-    """The datasets that a union consists of."""
+    """Flattens a union into its underlying datasets."""
     return [leaf for child in dataset.children for leaf in leaves_of(child)] if hasattr(dataset, "children") else [dataset]
 
 
 def file_systems_of(fragments: Sequence[list[ds.FileFragment]]) -> list[FileSystem]:
-    """The file system of each leaf. In-memory fragments have none, and pyarrow 27 crashes on reading it from their dataset."""
+    """The file system of each leaf, or None for in-memory data.
+
+    It is taken from a fragment, because pyarrow 27 crashes if it is read from an in-memory dataset.
+    """
     return [next(filter(None, (fragment.filesystem for fragment in own)), None) for own in fragments]
 
 
 def records_of(fragments: Sequence[list[ds.FileFragment]]) -> Iterator[bytes]:
-    """The input of `Scan`, from the fragments of each leaf."""
+    """Pickles the fragments of each leaf, as input records for `Scan`."""
     most = -(-MIN_TASKS // max(sum(map(len, fragments)), 1))
     for number, own in enumerate(fragments):
         for piece in (piece for fragment in own for piece in divided(fragment, most)):
@@ -50,7 +53,7 @@ def divided(fragment: ds.FileFragment, most: int) -> list[ds.FileFragment]:
 
 
 class Pickler(pickle.Pickler):
-    """Pickles a fragment's file system as a number. Delta Lake's file system would include the list of all files in the table."""
+    """Pickles a fragment with a number in place of its file system. Delta Lake's file system would include the table's whole file list."""
 
     def __init__(self, file: io.BytesIO, number: int) -> None:
         import pyarrow.fs
@@ -77,12 +80,12 @@ def rows_at_a_time(fragment: ds.FileFragment) -> int:
 
 
 class Scan(Operator):
-    """Begins a chain. It takes pairs whose values are pickled fragments."""
+    """The first operator of a chain. It takes pairs whose values are pickled fragments, and emits their rows."""
 
     label, gives_tables, is_external = "read_dataset", True, True
 
     def __init__(self, file_systems: list[FileSystem], schema: pa.Schema, chosen: pa.Schema, filter_: ds.Expression | None) -> None:
-        """`schema` is that of the dataset, and `chosen` has the columns to read."""
+        """`schema` is the dataset's full schema, and `chosen` is the schema of the columns to read."""
         self.file_systems, self.schema, self.chosen, self.filter = file_systems, schema, chosen, filter_
         self.has_rows = False
 
@@ -114,6 +117,6 @@ class Scan(Operator):
 
     def flush(self) -> None:
         if not self.has_rows:
-            # An output without rows still has columns.
+            # Emit an empty batch, so that an output without rows still has its columns.
             self.pass_on(arrow.empty_batch(self.chosen))
         self.out.flush()

@@ -75,7 +75,7 @@ class Sink(abc.ABC):
 
 
 class TaskFailed(BaseException):
-    """Raised inside `write` when no further batch will come. It bypasses the sink's `except Exception`."""
+    """Raised from the batch iterator inside `write` if the task fails. The sink's own `except Exception` does not catch it."""
 
 
 class Returned(NamedTuple):
@@ -84,7 +84,7 @@ class Returned(NamedTuple):
 
 
 class Write(Batches):
-    """Runs `Sink.write` in a thread that alternates with the task's thread, because a chain pushes records but `write` pulls them."""
+    """Runs `Sink.write` in its own thread, because a chain pushes records but `write` pulls them. The two threads take turns."""
 
     is_external = True
 
@@ -95,7 +95,8 @@ class Write(Batches):
     def begin(self) -> None:
         super().begin()
         self.thread = threading.Thread(target=contextvars.copy_context().run, args=(self.run,), daemon=True)
-        # `offers` carries a batch, None at the end, or `TaskFailed` to the thread. `answers` carries None to request the next offer.
+        # `offers` goes to the sink's thread: a batch, None at the end, or `TaskFailed`. `answers` comes back: None to request the next
+        # batch, or `Returned` when `write` ends.
         self.offers: queue.SimpleQueue[Record] = queue.SimpleQueue()
         self.answers: queue.SimpleQueue[Returned | None] = queue.SimpleQueue()
 
@@ -104,7 +105,7 @@ class Write(Batches):
             if isinstance(receipt := self.sink.write(self.batches()), CoroutineType):
                 import asyncio
 
-                # `write` blocks its event loop while it waits for a batch, so it cannot share the loop of `awaited`.
+                # Use a separate event loop. `write` blocks its loop while it waits for a batch, so it cannot share the loop of `awaited`.
                 receipt = asyncio.run(receipt)
             self.answers.put(Returned(receipt))
         except BaseException as error:

@@ -263,7 +263,7 @@ class Actions(Base[T]):
 
 
 def ranking(key: Callable[[Any], Any] | Names) -> tuple[Callable[[Any], Any], list[Operator]]:
-    """The function for a key, and the operators that must come before it."""
+    """Returns the key function for `key`, which may be a function or column names, and the operators that must run before it."""
     return (key, []) if callable(key) else (operator.itemgetter(*key_names(key)), [each.Complete(key_names(key))])
 
 

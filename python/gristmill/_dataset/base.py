@@ -1,4 +1,4 @@
-"""What the methods of a Dataset share: its flow, and the reports of its last action."""
+"""The state that all methods of a Dataset share: its flow, and the reports of its last action."""
 
 from __future__ import annotations
 

@@ -22,7 +22,7 @@ from gristmill._plan.graph import Flow, Step, flows_of
 from gristmill._program.failures import Unstorable
 from gristmill._program.values import shown
 
-# A list, or a batch of Arrow.
+# A list of records, or an Arrow batch.
 Records = Any
 # Maximum shrinking attempts, and maximum records listed in a report.
 MAX_SHRINKS, MAX_SHOWN = 200, 10
@@ -30,7 +30,7 @@ MAX_SHRINKS, MAX_SHOWN = 200, 10
 MAX_ROWS = 1 << 20
 # With at most this many records, each record gets its own split.
 FEW = 8
-# Rounding tolerance, by float size in bytes.
+# Tolerance for rounding differences, keyed by the float's size in bytes.
 TOLERANCES = {2: 3e-2, 4: 3e-4, 8: 1e-9}
 PER_RECORD = ("map", "filter", "flat_map", "map_values", "map_batches", "with_column")
 BY_KEY = ("reduce_by_key", "aggregate_by_key")
@@ -38,7 +38,7 @@ BY_KEY = ("reduce_by_key", "aggregate_by_key")
 
 @dataclass
 class Function:
-    """A function of the user, between two flows."""
+    """A user function, with the flows just before and just after it."""
 
     name: str
     method: str
@@ -52,12 +52,12 @@ class Function:
         return self.of(from_list(records, parts=1))
 
     def in_splits(self, records: Records) -> Records:
-        """Runs each split with a fresh copy of the function. Split lengths double, so that a few splits cover both short and long ones."""
+        """Runs the function on several splits, each with a fresh copy of it. Each split is twice as long as the previous one."""
         starts = range(len(records) + 1) if len(records) <= FEW else [2**n - 1 for n in range(len(records).bit_length() + 1)]
         return [made for start, end in zip(starts, starts[1:]) for made in self.whole(records[start:end])]
 
     def first_apart(self, pairs: Records) -> Records:
-        """The first value of each key is in one task, and the others are in a second."""
+        """Runs the function with the first value of each key in one task, and the remaining values in another."""
         firsts = {repr(key): n for n, (key, _) in reversed(list(enumerate(pairs)))}
         own, others = ([pair for n, pair in enumerate(pairs) if (firsts[repr(pair[0])] == n) == is_first] for is_first in (True, False))
         return self.of(from_list(own, parts=1).union(from_list(others, parts=1)))
@@ -101,14 +101,15 @@ def check(last: Flow, limit: int, allows_splits: bool) -> None:
     # Disable the checkpoint, so that each run really calls the functions.
     place = copy.copy(places.current())
     place._checkpoint = None
-    # Counters, and what the functions print, would be repeated in each run.
+    # Suppress output, because every run would repeat the functions' counters and printed text.
     with place, contextlib.redirect_stdout(io.StringIO()), contextlib.redirect_stderr(io.StringIO()):
         taken = samples(last, limit)
         if not any(map(len, taken.values())):
             raise UsageError("the input has no records to check the Dataset with", 2)
         sample = rebuilt(last, {flow: from_list(records, parts=1)._flow for flow, records in taken.items()})._flow
         inputs: list[tuple[Function, Records]] = []
-        # Probe determinism first: a random function would fail the other probes too, and module state shows only in the first runs.
+        # Test determinism first. A random function would fail the other probes too, and state kept in a module may affect only the first
+        # runs.
         for function in functions(sample):
             try:
                 own: Records = first_batch(function.before, MAX_ROWS) if has_tables(function.after) else Dataset(function.before).collect()
@@ -131,7 +132,10 @@ def check(last: Flow, limit: int, allows_splits: bool) -> None:
 
 
 def samples(last: Flow, limit: int) -> dict[Flow, Records]:
-    """The first records of each input. Sampled records have no file name, so the sample is taken after all operators that need one."""
+    """Takes the first records of each input.
+
+    Sampled records have no file name, so the sample is taken after all operators that need one.
+    """
     needed = {last}
     as_tables: set[Flow] = set()
     taken: dict[Flow, Records] = {}
@@ -160,7 +164,7 @@ def has_tables(flow: Flow) -> bool:
 
 
 def first_batch(flow: Flow, size: int) -> Records:
-    """The records as a function over tables would get them, with the types of their columns."""
+    """The first records of a flow as a typed batch, as a function over tables would receive them."""
     found: Records = Dataset(Flow(flow, (Batches(size, True),))).take(1)
     return found[0] if found else []
 
@@ -191,7 +195,7 @@ def compare(function: Function, probe: Probe, records: Records, last: Flow) -> N
         one, other = function.whole(some), probe.run(function, some)
         if function.method in BY_KEY:
             one, other = (sorted(pairs, key=lambda pair: repr(pair[0])) for pairs in (one, other))
-        # A function over batches may give partial results, which a later step adds up.
+        # Differing results are fine if the final results agree: a batch function may return partial results that a later step adds up.
         is_right = are_same(one, other) or (probe is not AGAIN and are_same(final(one), final(other)))
         return None if is_right else (one, other)
 
@@ -229,7 +233,7 @@ def counted(n: int, noun: str) -> str:
 
 
 def are_same(one: Any, other: Any, tolerance: float = TOLERANCES[8]) -> bool:
-    """Equality, except for the last digits of floats. NaN equals NaN, and arrays and plain objects are compared by their content."""
+    """Compares values, ignoring the last digits of floats. NaN equals NaN. Arrays and plain objects are compared by content."""
     if hasattr(one, "__array__") and not isinstance(one, type):
         tolerance = TOLERANCES.get(one.__array__().itemsize, tolerance)
     one, other = content(one), content(other)
@@ -251,6 +255,6 @@ def content(value: Any) -> Any:
         # Compare the pickled state, because an object without `__eq__` equals only itself.
         made = value.__reduce_ex__(2)
     except TypeError:
-        # Pickle handles functions and regex patterns without `__reduce_ex__`.
+        # Functions and regex patterns do not support `__reduce_ex__`, so compare them directly.
         return value
     return made if isinstance(made, str) else [list(part) if isinstance(part, Iterator) else part for part in made[1:]]

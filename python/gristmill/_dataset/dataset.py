@@ -37,7 +37,7 @@ K = TypeVar("K")
 U = TypeVar("U")
 V = TypeVar("V")
 W = TypeVar("W")
-# A class whose instances are functions, or a function whose results are awaited.
+# The other kinds of callables: a class whose instances are called, an async function, or an async generator.
 Other = Union[type, Callable[[Any], Coroutine[Any, Any, Any]], Callable[[Any], AsyncIterator[Any]]]
 
 
@@ -596,7 +596,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
 
     @functools.cached_property
     def _pairs(self) -> Flow:
-        """All joins share this flow, so that it is computed once."""
+        """This Dataset as pairs. It is cached so that all joins share one flow, which is then computed only once."""
         return Flow(self._flow, (PAIRED,))
 
     def _join(self, other: Dataset[Any], how: str, on: Names, options: JoinOptions) -> Dataset[Any]:

@@ -1,4 +1,4 @@
-"""The actions that feed a loop of the calling program, such as one that trains a model."""
+"""The actions that feed records to a loop in the calling program, such as a training loop."""
 
 from __future__ import annotations
 

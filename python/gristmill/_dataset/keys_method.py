@@ -1,7 +1,8 @@
 """Lets a Dataset have a method `keys` without being mistaken for a mapping.
 
 `dict(pairs)` and `update(pairs)` treat their argument as a mapping if it has an attribute `keys`, and otherwise as pairs. Their lookup
-happens inside a call instruction, whereas `pairs.keys()` uses an attribute-load instruction. Only the latter finds the method.
+happens while the calling frame executes a call instruction, whereas `pairs.keys()` executes an attribute load. So the descriptor inspects
+the caller's current instruction, and returns the method only for an attribute load.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 def loads_attribute(frame: FrameType) -> bool:
-    # Before Python 3.10, `f_lasti` can be the position of the instruction's prefix.
+    # Before Python 3.10, `f_lasti` may point to an EXTENDED_ARG prefix instead of the instruction itself.
     instructions = (dis.opname[code] for code in frame.f_code.co_code[frame.f_lasti :: 2])
     return next(name for name in instructions if name != "EXTENDED_ARG") in ("LOAD_ATTR", "LOAD_METHOD", "LOAD_SUPER_ATTR")
 

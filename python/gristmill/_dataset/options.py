@@ -93,7 +93,7 @@ def checked(options: Mapping[str, Any]) -> None:
 
 
 def required(options: Options) -> tuple[str, ...]:
-    """The capabilities of the workers that may call a function."""
+    """The capabilities that a worker must have to run a function with these options."""
     words = capabilities(options.get("require", ()), options.get("pool"))
     if not all(isinstance(word, str) and len(word.split()) == 1 for word in words):
         raise TypeError(f"pool and require take words, as in require='gpu', not {words}")

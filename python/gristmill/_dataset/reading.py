@@ -18,7 +18,7 @@ OPERATORS = ("=", "==", "!=", "<", "<=", ">", ">=", "in", "not in")
 # Maximum bytes of the filters as JSON, because a job's plan is passed as one command-line argument.
 MAX_BYTES = 64 << 10
 KINDS = (str, int, float, Decimal, bool, date, time, datetime)
-# The letters that mean the same in the formats of `strptime` and of the crate chrono.
+# The directive letters that mean the same in `strptime` and in the Rust crate chrono.
 LETTERS = "aAbBdDeFGHIjmMpRSTuUVwWyY%"
 # chrono's equivalents of the other directives. `FRACTION` and `ZONE_NAME` in code/src/python/codec/cells.rs explain the control characters.
 DIRECTIVES = {".%f": "%.f", "%f": "\1", "%Z": "\2", "%z": "%#z", "%c": "%a %b %d %T %Y", "%x": "%D", "%X": "%T"}

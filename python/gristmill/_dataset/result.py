@@ -98,7 +98,7 @@ def result_of(job: str) -> Result:
 
 
 def written(folder: Path, output_format: object, is_partitioned: bool = False) -> Dataset[Any]:
-    """The Dataset that reads an output."""
+    """Returns a Dataset that reads a job's output."""
     from gristmill._dataset.dataset import files
 
     kind, format_ = {"jsonl": ("json", "json"), "csv": ("csv", "csv:,"), "parquet": ("parquet", None)}.get(

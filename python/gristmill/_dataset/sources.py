@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     import pyarrow.dataset as ds
 
 T = TypeVar("T")
-# Maximum numbers of a range per task, unless that would need more than `MAX_RANGES` tasks.
+# `from_list` gives each task about `RANGE` numbers of a range, unless that would need more than `MAX_RANGES` tasks.
 RANGE, MAX_RANGES = 1 << 20, 256
 
 
@@ -206,14 +206,14 @@ def read_dataset(
     scanner, leaves = dataset.scanner(columns=column_names(columns) or None, filter=filter_), fragments.leaves_of(dataset)
     if not all(isinstance(leaf, pyarrow.dataset.FileSystemDataset) for leaf in leaves):
         return from_list(scanner.to_reader())
-    # Raises for a dataset with its own filter, which the fragments would not apply.
+    # Called only for its error: it raises if the dataset has its own filter, which reading the fragments would ignore.
     dataset.get_fragments()
-    # A leaf of a union may lack the columns of the filter.
+    # Prune fragments by the filter only if a leaf has the full schema. A leaf of a union may lack the filter's columns.
     found = [list(leaf.get_fragments(filter_ if leaf.schema == dataset.schema else None)) for leaf in leaves]
     scan = fragments.Scan(fragments.file_systems_of(found), dataset.schema, scanner.projected_schema, filter_)
     with LOCK:
         listed_ = stored.of_values(list(fragments.records_of(found)), fragments.MAX_TASKS)
-    # Wrap the flow, because `cache` would mistake the inner one for already stored records.
+    # Wrap the flow in another one. Its source is a `Stored`, so `cache` would wrongly assume that its records are already stored.
     return Dataset(Flow(Flow(listed_, (scan,), is_table=True)))
 
 

@@ -1,4 +1,4 @@
-"""The options that all writers share: what happens to an output that exists, and how large its files get."""
+"""The options that all writers share: how to handle an existing output, and how large its files may get."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class WriteOptions(TypedDict, total=False):
 
 
 def flags_of(options: WriteOptions, format_: str | None, is_partitioned: bool) -> dict[str, object]:
-    """The flags of the command line for these options, except for `only_new`."""
+    """Converts these options to command-line flags, except for `only_new`."""
     known = [name for name in WriteOptions.__annotations__ if format_ or not name.startswith("max_file")]
     if unknown := [name for name in options if name not in known]:
         raise TypeError(f"this writer has no option {unknown[0]!r}; its options are {', '.join(known)}")
@@ -63,7 +63,7 @@ def flags_of(options: WriteOptions, format_: str | None, is_partitioned: bool) -
 
 
 def sources_read_once(flow: Flow, only_new: object) -> list[Files]:
-    """The sources of a flow that the option `only_new` chooses."""
+    """The sources of a flow to which the option `only_new` applies."""
     if only_new is False:
         return []
     chosen = all_files = files_of(flow)

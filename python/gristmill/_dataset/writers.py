@@ -230,7 +230,8 @@ class Writers(Base[T]):
             >>> Path("oats").exists()
             True
         """
-        # Any option keeps a cluster from starting backup attempts.
+        # Always pass at least one option. A cluster starts no backup attempts for a function with options, so side effects are not
+        # duplicated.
         given, function = Given(f, "foreach", True), function_of("foreach", f, options or Options(retries=0))
         assert function, "it has options"
         self._run(self._action(), UNKEYED, flow=Flow(self._flow, (Call(function),), given, requires=required(options)))

@@ -1,5 +1,8 @@
-"""The interpreter's part of `gristmill check`: names the functions of a job's file, and varies how its combine and reduce
-functions are called. `code/src/check` chooses the variation and compares the results."""
+"""The interpreter's side of `gristmill check`.
+
+It lists the functions of a job file, and varies how its combine and reduce functions are called. `code/src/check` chooses the variation and
+compares the results.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The fingerprints of a job file's functions. All of them also depend on what the file does when it is loaded."""
+"""Fingerprints a job file's functions. Each fingerprint also covers the side effects of loading the file."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ def names_in(trees: Iterable[ast.AST]) -> set[str]:
 
 
 def has_effects(statement: ast.stmt, used: set[str], own: set[str]) -> bool:
-    """Whether a statement of a file may do more than define names, as `random.seed(1)` does.
+    """Whether a top-level statement may do more than define names, as `random.seed(1)` does.
 
-    `used` has the names that the file reads, and `own` those of the user's functions, classes and modules.
+    `used` has the names that the file reads. `own` has the names of the user's functions, classes and modules.
     """
     if isinstance(statement, (ast.Assign, ast.AnnAssign)):
         targets = statement.targets if isinstance(statement, ast.Assign) else [statement.target]
@@ -42,7 +42,7 @@ def module_of(value: Any) -> str | None:
 
 
 def effects_of(job: Job, path: str) -> types.FunctionType:
-    """The statements of a file that have effects, as a function."""
+    """Compiles the file's top-level statements that have side effects into a function, so that they can be fingerprinted."""
     with open(path, "rb") as file:
         tree, namespace = ast.parse(file.read()), vars(job.module)
     used = {node.id for node in ast.walk(tree) if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load)}
@@ -73,10 +73,10 @@ def functions_of(job: Job) -> Iterator[tuple[str, Function]]:
 
 
 def of_file(job: Job, path: str) -> dict[str, dict[str, str]]:
-    """See `of_functions`. The file is in the folder of the shipped files."""
+    """Calls `of_functions` for a job file. `path` is the file's copy in the folder of shipped files."""
     folder, namespace = os.path.dirname(path), vars(job.module)
     shipped = [file for file in source_files.files_below(folder) if file != path and "/.harness/" not in file and os.path.isfile(file)]
-    # Importing a module may modify other modules.
+    # All functions depend on all imported user modules, because importing one module may modify others.
     imported = [file for name, file in sorted(own_modules()) if sys.modules[name] is not job.module] if process.is_supervised else []
     common = {
         "the top-level statements": (effects_of(job, path), namespace.get("setup"), job.batch_format),

@@ -21,7 +21,7 @@ from gristmill._task.task import Description
 
 
 class Job:
-    """The functions of a file. Older names of functions are accepted too."""
+    """A loaded job file and its functions. The functions' older names, such as `mapper`, are accepted too."""
 
     def __init__(self, path: str, file: str, stem: str = "") -> None:
         """`file` is the file name shown in tracebacks, and `stem` is the module name."""
@@ -38,7 +38,7 @@ class Job:
         except (AttributeError, NameError, TypeError) as error:
             if not is_of_annotation(error, source, file):
                 raise
-            # Earlier releases loaded all files with postponed annotations.
+            # Retry with postponed annotations. Earlier releases loaded all files that way, so existing files may rely on it.
             module = self.module = executed(source, path, file, stem, __future__.annotations.compiler_flag)
             self.notes.append(f"{name} has an annotation that Python rejects ({error}); add `from __future__ import annotations`")
         self.batch_format = module.__dict__.get("batch_format", "list")
@@ -71,7 +71,7 @@ class Job:
         self.reduce = self.reduce and with_two(self.reduce, lambda reduce, key, values: reduce((key, values)))
 
     def takes_arrow(self) -> bool:
-        """Whether map_batch gets batches of pyarrow."""
+        """Whether `map_batch` takes pyarrow batches."""
         return bool(self.batch_format == "pyarrow")
 
     def describe(self) -> dict[str, Any]:
@@ -79,7 +79,7 @@ class Job:
         return {"notes": self.notes, "graph": self.graph and self.graph.describe(), "arrow": self.takes_arrow()}
 
     def functions_of(self, told: Description) -> tuple[steps.Functions, str]:
-        """The functions of a task, and the key with which it maps the records of files."""
+        """Returns the functions of a task, and the key that is passed to `map` with each record of an input file."""
         if not (self.graph and told.pass_):
             return steps.Functions(self.map, self.map_batch, self.combine, self.reduce, self.partition, self.shuffle), told.name
         functions, key = self.graph.of_pass(told.pass_)
@@ -118,7 +118,7 @@ BUILTINS = {one for one in vars(builtins).values() if isinstance(one, type)}
 
 def executed(source: bytes, path: str, file: str, stem: str, flags: int = 0) -> types.ModuleType:
     code = compile(source, file, "exec", flags, dont_inherit=True)
-    # Pickled values refer to classes by the module's name.
+    # Register the module, because pickled values refer to their classes by its name.
     module = sys.modules[stem] = types.ModuleType(stem)
     vars(module).update(__file__=path, step=steps.step, until=steps.until)
     exec(code, vars(module))
@@ -133,9 +133,9 @@ def is_of_annotation(error: Exception, source: bytes, file: str) -> bool:
 
 
 def reduce_mistakes(source: bytes, reduce: object) -> Iterator[str]:
-    """Mistakes about reduce that change the output of a job without an error."""
+    """Yields notes about mistakes with `reduce` that silently change a job's output: a missing return, or a misspelt name."""
     with warnings.catch_warnings():
-        # The compiler has already printed these warnings.
+        # Suppress syntax warnings. Compiling the file has already printed them.
         warnings.simplefilter("ignore")
         statements = ast.parse(source).body
     for function in statements:
@@ -152,7 +152,7 @@ def gives_value(node: ast.AST) -> bool:
 
 
 def with_two(function: Callable[..., Any], other: Callable[[Any, Any, Any], Any]) -> Callable[..., Any]:
-    """Adapts a function to take (key, value). If it takes only one argument, as in older files, `other` makes the call."""
+    """Adapts a function to take (key, value). A one-argument function, as in older files, is called as `other(function, key, value)`."""
     try:
         parameters = steps.signature_of(function).parameters.values()
     except (TypeError, ValueError):

@@ -19,10 +19,10 @@ from gristmill._task.writer import Record, Records, UserFunction
 
 
 class Setting(NamedTuple):
-    # The job file's name as shown to the user, and as it appears in tracebacks.
+    # The job file's name as shown to the user. `file` is its name in tracebacks.
     name: str
     file: str
-    # Whether the function may give records in place of pairs, and whether tables then stay whole.
+    # Whether the function may return records instead of pairs, and whether returned tables are kept whole instead of split into rows.
     takes_records: bool
     keeps_tables: bool
 
@@ -30,7 +30,7 @@ class Setting(NamedTuple):
         return () if made is None else records_or_pairs(made, what, self.keeps_tables) if self.takes_records else pairs_of(made, what)
 
     def skip(self, operator: Operator, error: Exception, record: Record, offset: int | None = None) -> None:
-        """Reports a record as bad, with the line of its exception."""
+        """Reports a record as bad. The reason names the exception and the line of the job file that raised it."""
         what = traceback.format_exception_only(type(error), error)[0].strip().splitlines()[0][:500]
         lines = [line for frame, line in traceback.walk_tb(error.__traceback__) if frame.f_code.co_filename == self.file]
         operator.task.scope.skip((f"{what} ({self.name}, line {lines[-1]})" if lines else what, field(record), offset))
@@ -62,7 +62,7 @@ class Map(Calling):
                 yield self.setting.pairs(made, "map") if takes_records else pairs_of(made, "map")
 
     def whole(self, key: Any, value: Record) -> Any:
-        """All pairs of a record, or none if it is skipped."""
+        """Calls the function, and collects all of its pairs before returning any. If it raises, the record is skipped."""
         function = self.function
         try:
             made = function(key, value)
@@ -74,7 +74,7 @@ class Map(Calling):
 
 
 class MapAndShuffle(Map):
-    """For older files whose `shuffle_function` groups all pairs of a frame."""
+    """Supports older job files that define `shuffle_function`, which groups all the pairs of a frame."""
 
     takes = "frames"
 
@@ -138,7 +138,10 @@ class Flush(Operator):
 
 
 class Reduce(Calling):
-    """Each record is the argument tuple of one call, starting with the key. A result without a key gets that key."""
+    """Calls a reduce or join function. Each input record is the argument tuple of one call, starting with the key.
+
+    A result that is not a pair gets that key.
+    """
 
     def apply(self, calls: Records) -> Iterator[Record]:
         function, position, takes_records = self.function, self.task.position, self.setting.takes_records
@@ -158,7 +161,7 @@ class Reduce(Calling):
 
 
 class Combinations(Each):
-    """Gives the arguments of a join's calls."""
+    """Yields the arguments for each call of a join function: (key, left, right)."""
 
     resizes = True
 
@@ -170,5 +173,5 @@ class Combinations(Each):
 
 
 def unreduced(key: Any, values: Records) -> Iterator[tuple[Any, Any]]:
-    """The reduce function of a job without one."""
+    """The default reduce function, which emits each value unchanged."""
     return zip(repeat(key), values)

@@ -9,11 +9,14 @@ HIDDEN: dict[str, Callable[..., Any]] = {"map": map, "reduce": functools.reduce}
 
 
 def reveal(namespace: dict[str, Any]) -> None:
-    """Routes calls such as `map(int, cells)` to Python's function. This is safe because the job's function never gets a callable key."""
+    """Routes calls such as `map(int, cells)` to Python's function, recognising them by their callable first argument.
+
+    This is safe because the job's own function gets a key as its first argument, and a key is never callable.
+    """
     steps = namespace.get("steps")
     for name, usual in HIDDEN.items():
         own = namespace.get(name)
-        # In a file with steps, a function of this name may be a helper.
+        # In a file with steps, a function of this name may be an ordinary utility that no step uses. Leave it alone then.
         is_jobs = not isinstance(steps, (list, tuple)) or any(getattr(step, name, None) is own for step in steps)
         if is_jobs and getattr(own, "__globals__", None) is namespace:
             namespace[name] = either(own, usual)

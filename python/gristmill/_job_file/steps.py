@@ -131,7 +131,7 @@ def signature_of(function: Callable[..., Any]) -> inspect.Signature:
 
 
 def takes(function: Callable[..., Any], count: int) -> bool:
-    """Whether a function can be called with this many arguments, as far as that is known."""
+    """Whether a function can be called with this many arguments. True if its signature is unknown."""
     try:
         signature = signature_of(function)
     except (TypeError, ValueError):
@@ -162,7 +162,7 @@ def has_steps(file: dict[str, Any]) -> bool:
 
 
 class Graph:
-    """The inputs and steps of a file. Raises TypeError for a mistake in them."""
+    """The inputs and steps of a job file. The constructor raises TypeError if they are invalid."""
 
     def __init__(self, file: dict[str, Any]) -> None:
         declared = file.get("inputs")
@@ -197,7 +197,7 @@ class Graph:
             raise TypeError(f"the reduce function of step {one.name} must take (key, {values})")
 
     def describe(self) -> dict[str, Any]:
-        """The graph, as the program that runs the passes reads it."""
+        """Describes the graph as JSON data, for the program that runs the passes."""
 
         def repeat(given: Until) -> dict[str, Any]:
             if isinstance(given.condition, str):
@@ -235,7 +235,7 @@ def mapper(one: Step, source: str) -> Function:
 
 
 def comparison(repeat: Any) -> Function:
-    """The reduce function that writes a record for each key that a round has changed."""
+    """Returns a reduce function that emits one record for each key whose values have not converged in the last round."""
 
     def compare(key: Any, sides: Sequence[Sequence[Any]]) -> tuple[None, None] | None:
         before, after = sides

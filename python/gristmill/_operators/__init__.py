@@ -1,1 +1,1 @@
-"""The operators that a task passes its records through. Each declares what it takes and gives."""
+"""The operators that a task passes its records through. Each declares the forms of its input and output."""

@@ -16,39 +16,42 @@ T = TypeVar("T", bound="Operator")
 class Operator(Writer):
     """One step of a chain: takes records, and writes its results to the next step. The planner reads only the attributes below."""
 
-    # The input of a chain that starts with this operator: "records" of files, "pairs", or "frames" for one list of records per frame.
+    # The input that a chain needs if it starts with this operator: "records" of files, "pairs", or "frames" (one list of records per
+    # frame).
     takes = "pairs"
     # Whether it is a `Beginning`.
     is_beginning = False
-    # Whether it may emit tables. Whether it only filters rows or changes their columns, and so can follow an `Open`.
+    # `gives_tables`: whether it may emit tables. `takes_views`: whether it only filters rows or changes their columns, and so can work on
+    # views, after an `Open`.
     gives_tables = takes_views = False
-    # Whether it maps rows to arbitrary records. It may be the last operator after an `Open` if the columns that it reads are proven.
+    # Whether it maps rows to arbitrary records. If bytecode analysis proves which columns it reads, it may end a run of operators that
+    # starts with an `Open`.
     maps_rows = False
     # For a `Beginning`: whether its records may be JSON objects, from which the program can drop unused fields.
     gives_json = False
-    # For operators that take views: whether it calls a function, and whether it ends its task after a number of rows.
+    # For operators that take views. `calls`: whether it calls a function. `stops`: whether it ends its task after a number of rows.
     calls = stops = False
     # The preferred number of rows in a table, if it takes tables.
     batch_rows: int | None = None
     # For the last step of a chain: where its results go, as the JSON of `End` in code/src/python/plan/route.rs.
     end: object = None
-    # Whether it draws random numbers seeded by its task, and whether its results depend on task boundaries.
+    # `draws`: whether it uses random numbers seeded by its task. `shows_tasks`: whether its results depend on task boundaries.
     draws = shows_tasks = False
-    # Whether it may skip records, and whether its keys are only sorted, never compared for equality.
+    # `skips`: whether it may skip records. `sorts`: whether its keys are only sorted, and never compared for equality.
     skips = sorts = False
     # Whether it needs the name of each record's file.
     needs_file = False
     # Whether it reads or writes outside the job. A checkpoint then never saves its task.
     is_external = False
-    # Its function with options, each call of which may cost money.
+    # Its function, if that has options. Such a function is called "paid", because each call may cost money.
     paid: Function | None = None
-    # Its name in `explain`, unless it calls a function that the user has given.
+    # Its name in `explain`. If it calls a user function, the function's name is shown instead.
     label = ""
 
     arguments: tuple[Any, ...]
     task: Task
     out: Writer
-    # Set between an `Open` and a `Close`.
+    # Tracks the current row of a view. Set only for operators between an `Open` and a `Close`.
     cursor: Cursor | None
 
     def __new__(cls: type[T], *arguments: Any) -> T:
@@ -72,7 +75,7 @@ class Operator(Writer):
         return later
 
     def is_proven(self) -> bool:
-        """Whether its functions provably neither mutate nor retain a row."""
+        """Whether bytecode analysis proves that its functions neither mutate a row nor keep a reference to it."""
         return True
 
     def begin(self) -> None:
@@ -90,7 +93,7 @@ class Each(Operator):
 
     # The functions that it calls, which may be slow.
     functions: Sequence[UserFunction] = ()
-    # Whether it changes the number of records, and whether it can make its results share objects.
+    # `resizes`: whether it changes the number of records. `aliases`: whether several of its results may share an object.
     resizes = aliases = False
     # Whether its records are batches.
     is_batched = False

@@ -28,12 +28,15 @@ MAX_GROUP = 2**31 - 1
 
 
 class Batches(Operator):
-    """Writes batches of `size` records, each as one record: a list, or with `takes_tables` also a batch of Arrow."""
+    """Groups records into batches of `size`, and writes each batch as one record.
+
+    A batch is a list or, with `takes_tables`, may also be an Arrow batch.
+    """
 
     shows_tasks = True
 
     def __init__(self, size: int, takes_tables: bool, stacks: bool = False) -> None:
-        """With `stacks`, new arrays of one shape become lists of a fixed size."""
+        """With `stacks`, a new column of arrays that all have the same shape becomes a column of fixed-size lists."""
         self.size, self.takes_tables, self.batch_rows, self.stacks = size, takes_tables, size, stacks
         self.batch: list[Record] = []
         self.tables = Rebatcher(size)
@@ -42,7 +45,7 @@ class Batches(Operator):
         self.has_called = False
 
     def begin(self) -> None:
-        # Chains are built back to front, so the first batcher assigns this last, and is the one that reports progress.
+        # Only the chain's first batcher should report progress. Chains are built back to front, so its assignment comes last and wins.
         self.task.position.batcher = self
 
     def write(self, records: Records) -> None:
@@ -87,7 +90,7 @@ class Batches(Operator):
             file, scope.file, self.has_called, size = scope.file, "" if position.has_files else scope.file, True, len(batch)
             self.call(batch)
             position.batched += size * (position.batcher is self)
-            # The function may reuse the same objects for its next batch.
+            # Have later operators copy or send any results that they hold, because the function may reuse those objects for its next batch.
             self.out.hold(0)
             scope.file = file
 
@@ -115,7 +118,7 @@ class Marked(Beginning):
 
 
 class Groups(Batches):
-    """Makes a batch of the records of each key."""
+    """Collects the records of each key into one batch."""
 
     shows_tasks = False
 
@@ -154,7 +157,7 @@ class Groups(Batches):
 
 
 class MapBatches(Each):
-    """A table or a list that the function returns stays `Whole`, for `Unpack`."""
+    """Calls the function of `map_batches`. A returned table or list is wrapped in `Whole`, which `Unpack` later expands."""
 
     resizes = aliases = is_batched = True
 
@@ -256,12 +259,15 @@ class Cast(Batches):
 
 
 def of_values(field: pa.Field, values: list[Any]) -> pa.Array:
-    """Infers the values' own type first and then casts, because pyarrow silently truncates floats when given the target type."""
+    """Builds a column of the field's type.
+
+    It infers the values' own type first and then casts, because pyarrow silently truncates floats if it is given the target type.
+    """
     try:
         array = arrow_column(field.name, values)
     except (TypeError, ValueError):
         return cast(field, values)
-    # Maps, and structs that come from tuples, get their names only from the schema.
+    # Maps, and structs that are given as tuples, cannot be inferred from the values, so build them directly with the schema's type.
     is_by_position = any(arrow.name_of(one) == "map" for one in arrow.types_in(field.type))
     return cast(field, values if is_by_position or (arrow.name_of(field.type) == "struct" and tuple in map(type, values)) else array)
 

@@ -1,4 +1,4 @@
-"""Links a task's operators into a chain. Those that call functions get a window, which offloads calls to other interpreters."""
+"""Links a task's operators into a chain. Operators that call functions get a window, which offloads calls to other interpreters."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ class Chain(NamedTuple):
     operators: Sequence[Operator]
     # With a checkpoint: the fingerprints of the operators that call functions, by position.
     keys: Mapping[int, str] = {}
-    # For a Dataset.
+    # The actor configuration of a Dataset. None for a job file.
     staff: Staff | None = None
 
 
@@ -71,12 +71,15 @@ class Work(NamedTuple):
 
     chain: Chain
     grouping: Grouping = Grouping()
-    # The key with which the records of files enter a chain that takes pairs.
+    # The key that is paired with each record of an input file, if the chain takes pairs.
     key: str | None = None
 
 
 def stages(operators: Sequence[Operator]) -> list[list[int]]:
-    """The operators' positions, by stage. A stage ends with an operator that resizes. A function with options begins a new one."""
+    """Splits the operators into stages, and returns the positions in each stage.
+
+    A stage ends after an operator that changes the number of records. A function with options always starts a new stage.
+    """
     found: list[list[int]] = []
     for n, (before, one) in enumerate(zip([Operator(), *operators], operators)):
         if isinstance(before, Each) and isinstance(one, Each) and not (before.resizes or before.is_beginning or one.paid):
@@ -110,7 +113,8 @@ def chained(chain: Chain, task: Task, out: Writer) -> Writer:
         name = paid and paid.version is None and profile.name_of(paid.call)
         journal = Journal(task.streams, " ".join(map(str, keys)), started[0].is_batched, name or None) if all(keys) else None
         may_get_files = task.told.opens_files and all(operators[n].takes_views for n in calling if n < first)
-        # Seeded random numbers follow the order of a task's records, unless actors seed each call.
+        # With seeded random numbers, run a function with options in actors, which seed each call separately. Otherwise the numbers that a
+        # call draws would depend on the calls before it.
         if paid and staff and (paid.needs_actors or ((task.told.isolates or staff.seeds) and not may_get_files)):
             out = Actors(task, next_, paid, staff, journal, is_fresh)
             continue
@@ -126,7 +130,7 @@ def chained(chain: Chain, task: Task, out: Writer) -> Writer:
             is_first=first <= calling[0],
             is_last=positions[-1] + 1 == len(operators),
         )
-        # With a limit, helpers would call the function on records that are not needed.
+        # Use no helpers with a limit: they would call the function on records that are not needed.
         out = Helpers(task, next_, stage, task.told.shares and not (task.limit or (staff and staff.seeds)), journal, is_fresh)
         out.keeps_tables = started[0].keeps_tables
     return out

@@ -34,7 +34,7 @@ class WithColumn(OfRows):
 
 
 class Projection(Operator):
-    """Treats rows and the columns of views alike."""
+    """Base class of operators that only rearrange columns. `arranged` handles both a row and the columns of a view."""
 
     takes_views = True
 
@@ -44,7 +44,8 @@ class Projection(Operator):
     def apply(self, records: Records) -> Iterator[Record]:
         cursor = self.cursor if self.cursor and self.cursor.is_narrow else None
         for record in records:
-            # A narrow row lacks the columns that no function reads, so it is not checked here. `Open` has checked its table's columns.
+            # A narrow row has only the columns that functions read, so do not check it for missing columns. `Open` has already checked the
+            # columns of its table.
             yield self.arranged(record if type(record) is dict else fields_of(record), not (cursor and cursor.place()[0]))
 
     def write_view(self, view: View) -> None:

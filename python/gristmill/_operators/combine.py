@@ -13,13 +13,13 @@ from gristmill._program.values import IMMUTABLE
 from gristmill._task.views import View
 from gristmill._task.writer import Records, Table, UserFunction
 
-# Maximum number of keys whose values are combined in memory, before they are passed on.
+# Maximum number of keys that are combined in memory. Beyond it, the pairs are flushed to the next operator.
 MAX_KEYS = 200_000
 MISSING = object()
 
 
 def own(value: Any) -> Any:
-    """A copy for a function that may change its first argument, as `a += b` does. Other records may share the value."""
+    """Copies a value, because the function may mutate its first argument (as `a += b` does) and other records may share the value."""
     is_fixed = type(value) in IMMUTABLE or (type(value) is tuple and IMMUTABLE.issuperset(map(type, value)))
     return value if is_fixed else next(copies(value, 2))
 
@@ -31,7 +31,7 @@ class Combine(Operator):
 
     def __init__(self, function: UserFunction) -> None:
         self.function = function
-        # The value of each key that has occurred once, and the combined value of each other key.
+        # `firsts` has the value of each key that has occurred only once. `values` has the combined value of every other key.
         self.firsts: dict[Any, Any] = {}
         self.values: dict[Any, Any] = {}
 

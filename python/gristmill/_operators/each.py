@@ -26,7 +26,7 @@ MAX_SEEN = 200_000
 
 
 class Read(Beginning):
-    """Takes the records of files. `is_parquet` says whether the files must be Parquet or must not be."""
+    """Passes on the records of input files. If `is_parquet` is set, the files must be Parquet. Otherwise they must not be."""
 
     takes = "records"
 
@@ -46,7 +46,10 @@ class Values(Beginning):
 
 
 class Sorted(Beginning):
-    """Forwards the values of sorted pairs. A pair still has its key if the key's class may define `__lt__`, and that order is verified."""
+    """Forwards the values of sorted pairs.
+
+    A pair still has its key only if the key's class may define `__lt__`. Such keys are checked to be in the order that it defines.
+    """
 
     gives_tables = True
 
@@ -70,7 +73,7 @@ class Calling(Each):
 
 
 class OfRows(Calling):
-    """Outputs its input records, possibly with an added key or column."""
+    """Base class of operators that call a function but output their input records, possibly with an added key or column."""
 
     takes_views = calls = True
 
@@ -155,7 +158,7 @@ class Unseen(Operator):
 
 
 class Complete(Each):
-    """Leaves out the rows that lack a value in one of these columns."""
+    """Drops the rows that have None in any of these columns."""
 
     resizes = True
 
@@ -245,7 +248,7 @@ class Unkeyed(Each):
 
 
 class AsLines(Each):
-    """Converts records to pairs for text output. A record that is already a pair is written with a tab."""
+    """Converts records to pairs for text output. A record that is already a pair is written as key, tab and value."""
 
     def apply(self, records: Records) -> Iterator[Record]:
         for record in records:
@@ -255,7 +258,7 @@ class AsLines(Each):
 
 
 class AsFolders(Each):
-    """Gives pairs whose keys name the folders of their lines."""
+    """Converts pairs to (folder name, line), for `write_text` with `partition_by`."""
 
     def __init__(self, column: str) -> None:
         self.column = column

@@ -31,7 +31,7 @@ class End(Each):
     ) -> None:
         """`columns` names the items of tuples. `keys` names the key columns; with `needs_keys`, a record that lacks one fails.
 
-        With `stacks`, arrays of one shape become lists of a fixed size.
+        With `stacks`, arrays that all have the same shape become fixed-size lists.
         """
         self.stacks = stacks
         self.end, self.columns, self.keys, self.needs_keys, self.keeps_rows = end, columns, keys, needs_keys, keeps_rows
@@ -53,7 +53,10 @@ class End(Each):
         self.task.streams.write(Up.VIEW, view.encoded(columns, keys))
 
     def column_of(self, name: str, cells: list[Any]) -> object:
-        """Encodes a column that a function has made. Returns None if Arrow would change values that Python reads again."""
+        """Encodes a column that a function has produced.
+
+        Returns None if the values will be read back into Python, and a round trip through Arrow would change them.
+        """
         if not self.keeps_rows and (numbers := as_numbers(cells, self.stacks)):
             return tuple(numbers)
         if (self.keeps_rows or self.end == "stream") and not are_read_back(cells):
@@ -66,14 +69,14 @@ class End(Each):
             return None
 
     def keys_of(self, keys: list[Any]) -> list[Any] | None:
-        """Encodes the keys of a view. Returns None if a key has its own `__lt__`, which `Sorted` can check only in pairs."""
+        """Encodes the keys of a view. Returns None if a key has a custom `__lt__`, because `Sorted` can check that order only for pairs."""
         if PLAIN.issuperset(map(type, keys)):
             return keys
         return with_tags(keys, {tuple}) or (None if any(map(with_own_order, keys)) else [sent(key, self.sorts) for key in keys])
 
 
 class WithKeys(End):
-    """Takes pairs, and views with keys."""
+    """Ends a chain whose records already have keys: pairs, or views with keys."""
 
     def __init__(self, sorts: bool) -> None:
         super().__init__("rows")

@@ -12,7 +12,10 @@ from gristmill._task.writer import Record, Records
 
 
 class Side(ByColumns):
-    """Ends one side of a join. The program cannot see the fields of a pickled row, so new column names are also sent in a keyless pair."""
+    """Ends the chain of one side of a join.
+
+    The program cannot see the fields of a pickled row. So whenever a row has new column names, they are also sent in a pair without a key.
+    """
 
     def __init__(self, keys: list[str]) -> None:
         super().__init__({"side": keys}, (), keys)
@@ -30,7 +33,10 @@ class Side(ByColumns):
 
 
 class JoinRows(Beginning):
-    """Passes on the rows and tables that the program has joined, and joins dictionaries as `ByName` in code/src/python/plan/join.rs does."""
+    """Passes on the rows and tables that the program has joined, and merges matched dictionaries.
+
+    The merged columns are the same as those of `ByName` in code/src/python/plan/join.rs.
+    """
 
     gives_tables = True
 
@@ -49,7 +55,7 @@ class JoinRows(Beginning):
         row = dict(left)
         for name, cell in right.items():
             if name in self.shared:
-                # Only a left row without a match lacks its key.
+                # The left key is missing only if the left row is a blank for an unmatched right row.
                 row[name] = cell if self.how == "right" or left.get(name) is None else left[name]
             elif (own := name + self.suffix if name in left else name) in row:
                 raise ValueError(f"the join would give a row two columns {own!r}; rename one, or choose another suffix")

@@ -1,7 +1,8 @@
 """The operators of `take` and `limit`. Records beyond the limit must not cause failures, counter updates or skips.
 
-Tasks run in parallel, so most cannot know how many of their records are needed. Such a task writes its counters, skipped records and
-failure as `Event`s between its records. A second job then replays the events in order, up to the last record that is needed.
+Tasks run in parallel, so most cannot know how many of their records will be needed. Such a task *defers* its side effects: it writes its
+counters, skipped records and failure as `Event`s between its records. A second job then replays the events in order, up to the last record
+that is needed.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ class Event(NamedTuple):
 
 
 class Head(Operator):
-    """Forwards a task's first n records, or fewer if earlier tasks already produced some. Writes events only with `may_defer`."""
+    """Forwards a task's first n records, or fewer if earlier tasks have already produced some. Writes `Event`s only if `may_defer`."""
 
     label, takes_views, stops = "limit", True, True
 
@@ -62,7 +63,7 @@ class Head(Operator):
             yield record
 
     def settled(self, failure: Failure | None) -> list[Event]:
-        """Commits the counters and skipped records so far, or returns them as an event if the task defers."""
+        """Commits the counters and skipped records so far. If the task defers them, returns them as an `Event` instead."""
         tally = self.task.scope.take()
         if not self.defers:
             self.task.commit(tally)
@@ -106,7 +107,7 @@ class Replay(Operator):
 
 
 class Limit(Operator):
-    """Passes on the first n records of the only task."""
+    """Passes on the first n records. It runs in a step that has a single task."""
 
     takes_views = True
 

@@ -1,4 +1,7 @@
-"""Minimum, maximum and top n. Python's built-ins depend on the position of a NaN, so their results would depend on task boundaries."""
+"""Minimum, maximum and top n, with a fixed order for NaN.
+
+The results of Python's built-ins depend on where a NaN occurs in the input, and so would depend on task boundaries.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ SPARE = 256
 
 
 class Extreme:
-    """Takes the place of NaN in comparisons: it is less than all other values, or greater."""
+    """A stand-in for NaN in comparisons. It is either less than all other values, or greater than all of them."""
 
     def __init__(self, is_greatest: bool) -> None:
         self.is_greatest = is_greatest
@@ -34,7 +37,7 @@ def comparable(value: Any, nan: Extreme) -> Any:
 
 
 def least(a: Any, b: Any) -> Any:
-    """Unlike `min`, returns a NaN regardless of its position."""
+    """Like `min`, but returns NaN if either value is NaN."""
     return b if b < a or (not a < b and comparable(b, LEAST) < comparable(a, LEAST)) else a
 
 
@@ -56,6 +59,6 @@ def largest(n: int, key: Callable[[Any], Any] | None, best: list[tuple[Any, Any]
 
 
 def first_of(n: int, pairs: Sequence[tuple[Any, Any]]) -> list[tuple[Any, Any]]:
-    """The n pairs with the greatest keys, and among equal ones the first."""
+    """The n pairs with the greatest keys. Ties go to the earlier pair."""
     ranked = sorted(((comparable(pair[0], GREATEST), pair) for pair in pairs), key=itemgetter(0), reverse=True)
     return [pair for _, pair in ranked[:n]]

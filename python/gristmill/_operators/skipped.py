@@ -12,7 +12,7 @@ from gristmill._calls.attempts import BY_FUNCTION
 from gristmill._operators.base import Each
 from gristmill._task.writer import Records
 
-# The input name that the list shows for a record that comes from no file.
+# The input name that the list has for a record that did not come from a file.
 NO_FILE = "the result of a step"
 
 

@@ -1,4 +1,4 @@
-"""Sums, minima and maxima by key. A sum of floats is rounded only once, and so does not depend on the tasks."""
+"""Sums, minima and maxima by key. A float sum is rounded only once, so it does not depend on how the input is split into tasks."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def check_summand(value: Any) -> None:
 
 
 def is_numbers(value: Any) -> bool:
-    """Whether a value is a tuple whose items are added one by one."""
+    """Whether a value is a tuple of numbers. Such tuples are added item by item."""
     return isinstance(value, tuple) and len(value) > 1 and all(isinstance(as_number(item), (Number, timedelta)) for item in value)
 
 
@@ -158,7 +158,7 @@ def sum_group(key: Any, values: Sequence[Any]) -> tuple[Any, Any]:
         return key, functools.reduce(operator.add, values)
     if float not in kinds:
         return key, sum(values)
-    # The partial sums are exact, so this is the nearest float to the true sum, in any order of the values.
+    # The tasks' partial sums are exact, so the result is the float nearest to the true sum, whatever the order of the values.
     try:
         are_floats = int not in kinds or max(map(abs, values)) <= 2**53
         return key, math.fsum(values) if are_floats else extreme_sum(values)

@@ -22,7 +22,7 @@ from gristmill._task.position import Cursor
 from gristmill._task.views import Columns, Row, Source, View
 from gristmill._task.writer import Record, Records, Table
 
-# Maximum bytes of the batches whose rows wait for other interpreters.
+# Maximum total bytes of the batches that stay open because other interpreters are still processing their rows.
 MAX_OPEN_BYTES = 64 << 20
 # Flush threshold of a view, in bytes of new cells.
 VIEW_BYTES = 2 << 20
@@ -47,7 +47,7 @@ def with_narrow_map(chain: Sequence[Operator]) -> Sequence[Operator]:
 
 
 def with_views(chain: Sequence[Operator]) -> Iterator[Operator]:
-    """Adds an `Open` to each run that gets tables, and that leads to an operator which takes them."""
+    """Inserts `Open` and `Close` around each run of view operators that receives tables and whose successor also takes tables."""
     rest = deque(chain)
     while rest:
         yield (before := rest.popleft())
@@ -55,7 +55,8 @@ def with_views(chain: Sequence[Operator]) -> Iterator[Operator]:
         taker = rest[len(run)] if len(run) < len(rest) else WithKeys(any(one.sorts for one in run))
         if not (run and taker.takes_tables):
             continue
-        # Use rows up to the last function, or up to a later limit, which must stop the function at the exact row.
+        # Process single rows up to the last function, or up to a later limit, because a limit must stop the function at the exact row. The
+        # remaining operators work on whole views.
         has_functions, is_keyed = any(one.calls for one in run), isinstance(taker, WithKeys)
         of_rows = run[: max(n + 1 for n, one in enumerate(run) if one.calls or one.stops)] if has_functions else []
         yield Open(columns_read(of_rows), has_functions or taker.keeps_rows)
@@ -108,7 +109,7 @@ class Open(Beginning):
             self.close.finish_before(None)
 
     def columns_before(self, operator: object, source: Source) -> Columns:
-        """The columns of the rows that an operator gets. Those that functions make have no cells yet."""
+        """The columns of the rows that `operator` receives. Columns that functions will add are included, but are still empty."""
         columns = View.of_all(source).columns
         for one in takewhile(lambda one: one is not operator, self.operators):
             columns = one.arranged(columns, self.reads is not None)
@@ -133,7 +134,7 @@ class Open(Beginning):
 
 class Close(Operator):
     def __init__(self, are_read_only: bool, is_keyed: bool) -> None:
-        """`are_read_only` says that the functions provably only read fields. With `is_keyed`, each row comes after its key."""
+        """`are_read_only` means that the functions provably only read fields. With `is_keyed`, each record is a pair (key, row)."""
         self.are_read_only, self.is_keyed = are_read_only, is_keyed
         # Tables whose rows may still arrive, each with the columns expected in those rows.
         self.opened: deque[View] = deque()
@@ -145,7 +146,8 @@ class Close(Operator):
 
     def begin(self) -> None:
         self.cursor = self.task.cursor = Cursor(self)
-        # In a stream, the maximum rows of the next view; otherwise 0. A timer instead would make inferred types depend on timing.
+        # If the task streams its output, the maximum rows of the next view; otherwise 0. A timer is not used, because the inferred types
+        # would then depend on timing.
         self.most = int(self.task.told.delivers)
 
     def write(self, records: Records) -> None:
@@ -186,7 +188,7 @@ class Close(Operator):
             self.send()
             view = self.opened.popleft()
             if not self.has_sent:
-                # An output without rows still has columns.
+                # Write an empty view, so that an output without rows still has its columns.
                 self.has_sent = True
                 self.out.write_view(View(view.source, (), view.columns, [] if self.is_keyed else None))
 
@@ -223,7 +225,7 @@ class Close(Operator):
 
 
 class Release(Close):
-    """Forwards the results of a map. Its tables stay open only so that an error can report the whole row."""
+    """Forwards the results of a map. The input tables stay open only so that an error can report the whole row."""
 
     def __init__(self) -> None:
         super().__init__(True, False)

@@ -1,4 +1,4 @@
-"""Runs the jobs of one action: those that fill the caches which it reads, and then its own."""
+"""Runs the jobs of one action: first the jobs that fill the caches that the action reads, then the action's own job."""
 
 from __future__ import annotations
 
@@ -33,21 +33,21 @@ from gristmill._worker import plan
 
 # Maximum records that `on_error` may skip per job, unless the place sets `skip_bad_records`.
 SKIPPED = 1000
-# As in cluster/src/control/limits.rs.
+# The cluster feature level that supports streams. Matches cluster/src/control/limits.rs.
 STREAMS_LEVEL = 7
 
 
 @dataclass
 class Action:
     place: Place
-    # The function that the action itself was given.
+    # The function passed to the action itself, as in `reduce(f)`.
     given: Given | None = None
-    # Reports with counters or skipped records, from all jobs that contributed to the last result, by `id`.
+    # The reports of all jobs that contributed to the last result, keyed by `id`. Only reports with counters or skipped records are kept.
     reports: dict[int, Report] = field(default_factory=dict)
-    # Whether to store flows that have several readers, and whether any was stored.
+    # Whether to store flows that have several readers, so that they are computed once. `has_shared` says whether any was stored.
     shares: bool = True
     has_shared: bool = False
-    # Whether small files share tasks.
+    # Whether one task may read several small files.
     joins_files: bool = True
     # Whether jobs with a limit run their tasks sequentially.
     is_serial: bool = False
@@ -56,9 +56,9 @@ class Action:
     profile: Profile = field(default_factory=Profile)
     # The id of its last job on a cluster.
     job: str | None = None
-    # Whether its last job delivers its records while it runs, if the place allows that.
+    # Whether the last job streams its records while it runs, if the place supports that.
     streams: bool = False
-    # Sources from which the last job reads only files that are new to its output table.
+    # The sources for which the last job reads only the files that have not been added to its output table yet.
     only_new: list[Files] = field(default_factory=list)
 
     def counters(self) -> dict[str, int]:
@@ -90,7 +90,7 @@ class Action:
                         raise
 
     def run_all(self, last: Flow, sink: tuple[Operator, ...], output: list[str] | None, take: int | None) -> Stored:
-        # The flows that are stored only for this action, each with its earlier attributes.
+        # The flows that are stored only for this action. Each has its original attributes, which are restored at the end.
         borrowed: list[tuple[Flow, dict[str, Any]]] = []
         waiting = jobs_before(last, self.shares)[::-1]
         try:
@@ -108,7 +108,8 @@ class Action:
     def first(self, flow: Flow, sink: tuple[Operator, ...], take: int) -> Stored:
         """Runs a job that needs only its first `take` records. Later records cause no failures, counter updates or skips."""
         is_here = not (self.place._cluster or self.place._is_attached or "--threads=1" in self.place._flags)
-        # Only the program sees unreadable records and crashes, and it reports them for every started task, even beyond the limit.
+        # Unreadable records and crashes are seen only by the program, which reports them for every task that it starts, even beyond the
+        # limit. So run tasks one at a time if bad records may be skipped.
         self.is_serial |= is_here and any(word.startswith("--skip-bad-records=") for word in self.place._flags)
         try:
             stored = self.run_job(flow, sink, None, take)
@@ -204,8 +205,8 @@ class Action:
         )
         description = {
             **planner.description(),
-            # A local checkpoint also saves whole tasks. So give each file its own task, unless that would change the result or calls are
-            # saved.
+            # A local checkpoint also saves whole tasks, so give each file its own task. Do not do so if the result depends on task
+            # boundaries, or if individual calls are saved.
             "joins_files": self.joins_files and (not here or bool(paid) or shows_tasks),
             "shows_tasks": shows_tasks,
             "is_strict": is_strict,
@@ -219,7 +220,7 @@ class Action:
             plan=json.dumps(description, separators=(",", ":")),
             checkpoint=saving and saving.folder,
             skip_bad_records=SKIPPED if is_strict else None,
-            # A backup attempt would repeat paid calls.
+            # A backup attempt would repeat calls that may cost money.
             no_backups=bool(place._cluster and paid),
             max_running_tasks=needs.tasks or None,
             step_require=needs.capabilities,
@@ -228,7 +229,8 @@ class Action:
         try:
             return self.ship(fields, references, needed, [*own, *arguments], self.is_serial and take is not None, stream), saving
         finally:
-            # In this interpreter, the functions may have changed their own variables.
+            # With `in_process`, the functions may have changed their own captured variables. Record the new values, to avoid a false
+            # warning.
             for given in planner.functions if place._is_attached else ():
                 given.remember()
 
@@ -245,7 +247,7 @@ class Action:
         # Imported lazily: a job's interpreter may import this module, and lacks cloudpickle.
         from gristmill._plan import shipping
 
-        # Writing a plan deletes other plans' large values from its folder, so it cannot share a folder with a running stream.
+        # Writing a plan deletes other plans' large values from the same folder. So use the folder of a session that has no running stream.
         place, path = self.place, session_for([] if self.place._cluster else arguments).path("job") + ".plan"
         with contextlib.ExitStack() as cleanups:
             (stream.cleanups if stream else cleanups).callback(discard, path)
@@ -260,7 +262,7 @@ class Action:
             has_shares = any(word.startswith("--step-concurrency=") for word in arguments)
             large = shipping.write(path, plan.VERSION if has_shares else plan.UNSHARED, caller, fields, needed)
             if not place._cluster:
-                # No sandbox: the caller has already run the same code without one.
+                # Use no sandbox: this is the caller's own code, which already runs without one.
                 own = flags(sandbox="off", attempts=1, timeout=0, resident=True)
                 return place._run([*own, *arguments, path], state=(process, caller.settings), is_serial=is_serial, stream=stream)
             modules = shared().path("modules")

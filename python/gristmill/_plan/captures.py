@@ -1,4 +1,4 @@
-"""What the user's functions refer to: captured variables, variables of the user's modules, and generators."""
+"""Finds what the user's functions refer to: captured variables, variables of the user's modules, and random generators."""
 
 from __future__ import annotations
 
@@ -44,16 +44,16 @@ def is_by_name(value: Any) -> bool:
 
 class References:
     def __init__(self, functions: Iterable[Any]) -> None:
-        # The variables that are copied with the functions: the name of each, and a function that reads it.
+        # The variables that are pickled with the functions. Each entry is a name and a function that returns the current value.
         self.captured: list[tuple[str, Callable[[], Any]]] = []
         # The variables of the user's modules that the functions read, and those that they assign.
         self.read: dict[tuple[str, str], types.ModuleType] = {}
         self.assigned: set[tuple[str, str]] = set()
-        # The modules whose shared generators are used.
+        # The modules whose global random generators the functions use.
         self.generators: set[str] = set()
         # All names in the code of the functions.
         self.names: set[str] = set()
-        # Values still to visit, each with whether other interpreters import it.
+        # The values still to visit, each with a flag that says whether other interpreters import it by name.
         self.waiting = [(function, False) for function in functions]
         seen: dict[int, Any] = {}
         while self.waiting:
@@ -128,14 +128,17 @@ class References:
         return {key: checksum(self.read[key], key[1]) for key in keys if type(vars(self.read[key]).get(key[1])) not in has_code}
 
     def seeds(self) -> dict[str, int]:
-        """Draws a seed from each shared generator that the functions use, if the program may have seeded it."""
+        """Draws a seed from each global random generator that the functions use, if the user's script may have seeded it."""
         if not (self.generators and may_have_seeded()):
             return {}
         return {name: int(generators.shared(name).random() * 2**53) for name in sorted(self.generators)}
 
 
 def may_have_seeded() -> bool:
-    """Searches the call stack's code and the notebook's cells for a seeding call, because a generator does not record being seeded."""
+    """Guesses whether the script has seeded a random generator, which a generator does not record.
+
+    It searches the code on the call stack, and a notebook's cells, for a call such as `seed`.
+    """
     cells = getattr(sys.modules.get("__main__"), "In", None)
     names = set(re.findall(r"(\w+)\(", " ".join(map(str, cells)))) if isinstance(cells, list) else set()
     frame: types.FrameType | None = sys._getframe()
@@ -147,7 +150,7 @@ def may_have_seeded() -> bool:
 
 
 class Given:
-    """A function that was given to a method of a Dataset, with the values that its captured variables had then."""
+    """A function passed to a Dataset method, with the values that its captured variables had at that moment."""
 
     def __init__(self, function: Any, method: str, may_await: bool = False) -> None:
         if not callable(function):
@@ -168,7 +171,7 @@ class Given:
         self.values = [(name, read, identity(read()), outline(read())) for name, read in References([self.function]).captured]
 
     def check(self) -> None:
-        """Warns if a captured variable, such as a loop variable, has changed since the function was given."""
+        """Warns if a captured variable, such as a loop variable, has changed since the function was passed to its method."""
         for name, read, before, outlined in self.values:
             if identity(read()) is not before or outline(read()) != outlined:
                 return warn(
@@ -178,7 +181,7 @@ class Given:
 
 
 def identity(value: Any) -> Any:
-    """The object to compare with `is`. None for plain values and collections, where comparing outlines is enough."""
+    """The object whose identity is compared. None for plain values and collections, for which comparing `outline` is enough."""
     return None if type(value) in PLAIN or type(value) in COLLECTIONS else value
 
 

@@ -26,17 +26,17 @@ class Files:
     format: str | None
     # The fields of `Read` in code/src/python/plan/route.rs.
     settings: dict[str, Any] = field(default_factory=dict)
-    # The files are deleted when this object is freed.
+    # The object that owns the files, if they are temporary. They are deleted when it is freed.
     owner: object = None
 
 
 @dataclass(eq=False)
 class Step:
-    """Shuffles the pairs of its parents. Without `reduce` or an order, it concatenates them."""
+    """Shuffles the pairs of its parents. If neither `reduce` nor `descends` is set, it just concatenates them."""
 
     name: str
     parents: tuple[Flow, ...]
-    # Takes the groups, or the two sides of a join.
+    # The operator that receives the groups, or the two sides of a join.
     reduce: Operator | None = None
     # The kind of a join.
     how: str | None = None
@@ -44,7 +44,7 @@ class Step:
     descends: bool | list[bool] | None = None
     # Whether that sort keeps only the first record of each key.
     keeps_first: bool = False
-    # Whether it marks where each key begins.
+    # Whether that sort marks where each key begins.
     marks_keys: bool = False
     # For a concatenation: the number of parts, if the user chose one.
     parts: int | None = None
@@ -65,12 +65,12 @@ class Flow:
     is_cached: bool = False
     # If set, the flow runs as its own job, which may stop after this many records.
     take: int | None = None
-    # The places of the `with` statements in which it was made.
+    # The places of the `with` statements that were active when the flow was created.
     made_within: tuple[places.Place, ...] = field(default_factory=places.within)
 
     # The capabilities that workers must have to call its function.
     requires: tuple[str, ...] = ()
-    # Whether its records may be the rows of tables. It stays the same when they are stored.
+    # Whether its records may be rows of tables. Storing the flow does not change this.
     is_table: bool = False
 
     def __post_init__(self) -> None:
@@ -100,7 +100,10 @@ def flows_of(last: Flow) -> Iterator[Flow]:
 
 
 def sampled_from(flows: list[Flow]) -> set[Flow]:
-    """The flows that feed a sample with no shuffle between. Storing one would change the sample, which is seeded per task."""
+    """The flows that feed a sample without a shuffle in between.
+
+    They must not be stored: a sample is seeded per task, and storing would change the tasks.
+    """
     found: set[Flow] = set()
     for flow in reversed(flows):
         if (
@@ -113,7 +116,7 @@ def sampled_from(flows: list[Flow]) -> set[Flow]:
 
 
 def jobs_before(last: Flow, shares: bool) -> list[Flow]:
-    """The flows that must be stored before `last` runs: the cached ones, and with `shares` those that several jobs need."""
+    """The flows that must be stored before `last` runs: cached flows, limits, and with `shares`, flows that several jobs need."""
     flows = list(flows_of(last))
     sampled, jobs = sampled_from(flows), []
     readers: dict[Flow, set[Flow | None]] = {last: {None}}

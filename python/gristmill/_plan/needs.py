@@ -1,4 +1,4 @@
-"""What a job's steps require from a cluster: worker capabilities, and shares of a `concurrency`."""
+"""Computes what a job's steps require from a cluster: worker capabilities, and shares of a `concurrency`."""
 
 from __future__ import annotations
 
@@ -9,22 +9,26 @@ from gristmill._client.cluster import Cluster
 from gristmill._client.errors import ClusterError
 from gristmill._plan.planner import Planner
 
-# As in cluster/src/control/limits.rs.
+# The cluster feature level that supports per-step requirements. Matches cluster/src/control/limits.rs.
 NEEDS_LEVEL = 8
-# Assume that a cluster below `NEEDS_LEVEL` grows to at least this many slots.
+# On a cluster below `NEEDS_LEVEL`, plan for at least this many slots, since the cluster may grow.
 MIN_SLOTS = 4
 
 
 class Needs(NamedTuple):
-    # Each as STEP=VALUE.
+    # The values of `--step-require` and `--step-concurrency`, each as STEP=VALUE.
     capabilities: list[str] = []
     concurrency: list[str] = []
-    # Below `NEEDS_LEVEL`: how many tasks may run at a time, each with an equal share of every concurrency. 0: any number.
+    # For a cluster below `NEEDS_LEVEL`: how many tasks may run at a time, or 0 for no limit. Each task gets an equal share of every
+    # function's concurrency.
     tasks: int = 0
 
 
 def units_of(functions: Iterable[Function]) -> int:
-    """The maximum number of shares that still leaves each interpreter of these functions one call. 0 if none has a `concurrency`."""
+    """The number of shares into which the concurrency of these functions can be divided, or 0 if none has a `concurrency`.
+
+    Each share must allow at least one call per interpreter.
+    """
     return min((one.concurrency // (one.interpreters or 1) for one in functions if one.is_bounded and one.concurrency), default=0)
 
 

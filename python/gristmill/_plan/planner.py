@@ -1,8 +1,8 @@
-"""Turns the graph of a Dataset into the steps of a job, with neighbouring functions fused.
+"""Turns the graph of a Dataset into the steps of a job, and fuses adjacent functions.
 
-Operators after a shuffle run in its reducers, unless several flows begin there. A flow that several others read is
-computed once, and stored between steps. Operators after a union run in each of its branches, so its records are stored
-only if something needs them together.
+Operators after a shuffle run in its reducers, unless several flows read the shuffle. A flow that several others read is computed once, and
+stored between steps. Operators after a union run in each of its branches, so a union's records are stored only if a later step needs them
+all in one dataset.
 """
 
 from __future__ import annotations
@@ -21,20 +21,20 @@ from gristmill._operators.views import Open, with_narrow_map, with_views
 from gristmill._plan.captures import Given
 from gristmill._plan.graph import PAIRED, STORED, UNKEYED, VALUES, Files, Flow, Step, flows_of, sampled_from
 
-# As in engine/src/graph/mod.rs.
+# Maximum steps of a job, and maximum sources of a step. They match engine/src/graph/mod.rs.
 MAX_STEPS, MAX_SOURCES = 256, 16
-# Maximum number of operators in a row. Each takes two frames of Python's stack.
+# Maximum length of a chain of operators. Each operator takes two frames of Python's call stack.
 MAX_OPERATORS = 100
-# Rows that are read at a time, unless a function takes rows.
+# The number of rows per batch when reading tables, unless the first function takes single rows.
 ROWS = 8192
 
 
 class Source(NamedTuple):
-    """The records of a flow that no step reads yet."""
+    """The records of a flow, while the planner has not assigned them to a step yet."""
 
     # An input, or the name of a step.
     origin: Files | Stored | str
-    # The operators that the records still have to pass, and the last of the user's functions among them.
+    # The operators that the records have yet to pass through, and the last user function among those operators.
     chain: tuple[Operator, ...] = ()
     given: Given | None = None
     # Whether the origin is a shuffle that nothing else reads.
@@ -56,7 +56,7 @@ def draws(chain: Sequence[Operator]) -> bool:
 
 
 def route_of(chain: Sequence[Operator]) -> dict[str, object]:
-    """As `Route` in code/src/python/plan/route.rs."""
+    """Builds the JSON of `Route` in code/src/python/plan/route.rs for a chain."""
     route: dict[str, object] = {"end": chain[-1].end} if chain and chain[-1].end else {}
     if any(one.paid and not one.paid.needs_actors for one in chain):
         route["may_need_actors"] = True
@@ -83,7 +83,7 @@ class Planner:
         self.functions = [flow.given for flow in flows if flow.given]
         # The capabilities that each function requires, by `id` of the function.
         self.requires = {id(one.paid): flow.requires for flow in flows for one in flow.operators if one.paid}
-        # The flows that end in a shuffle or a union.
+        # The flows that feed a shuffle or a union.
         self.shuffled = {parent for flow in flows if isinstance(flow.source, Step) for parent in flow.parents()}
         # The functions that run more than once for a record.
         self.repeated: list[Given] = []
@@ -104,7 +104,7 @@ class Planner:
         self.joins: dict[int, JoinRows] = {}
         # The branches of each flow. Only a union has several.
         self.sources: dict[Flow, list[Source]] = {}
-        # The unions that only another union reads. All branches of such a tree are gathered at once.
+        # The unions whose only reader is another union. Such nested unions are flattened into one.
         self.inner = {parent for flow in flows if is_union(flow) for parent in flow.parents() if is_union(parent) and readers[parent] == 1}
         for flow in (flow for flow in flows if flow not in self.inner):
             sources = self.sources_of(flow)
@@ -138,12 +138,13 @@ class Planner:
             while len(sources) > MAX_SOURCES:
                 sources = [self.single(sources[at : at + MAX_SOURCES]) for at in range(0, len(sources), MAX_SOURCES)]
         if draws(flow.operators):
-            # Each branch numbers its tasks from 0.
+            # Merge the branches before sampling. Each branch numbers its tasks from 0, so tasks of different branches would get the same
+            # seed.
             sources = [self.single(sources)]
         sources = [self.stored(source) if len(source.chain) >= MAX_OPERATORS else source for source in sources]
         if not flow.given:
             return followed(self.released(sources) if flow in self.shuffled else sources, flow.operators)
-        # All functions of a step run on the same workers.
+        # All functions of a step run on the same workers, so start a new step if this function requires different capabilities.
         sources = [self.stored(source) if source.given and source.requires != flow.requires else source for source in sources]
         return [source._replace(given=flow.given, requires=flow.requires) for source in followed(sources, flow.operators)]
 
@@ -160,7 +161,7 @@ class Planner:
                 yield from self.sources[flow]
 
     def shared(self, sources: list[Source], may_store: bool) -> list[Source]:
-        """Prepares sources for several readers. If `may_store`, stores those with user functions, so that the functions run once."""
+        """Prepares sources for several readers. If `may_store`, sources with user functions are stored, so that the functions run once."""
         if sources[0].chain[-1:] == (PAIRED,):
             # Only joins read this flow, and they take a step's pairs unchanged.
             return [Source(self.written(self.of_pairs(sources)))]
@@ -190,11 +191,12 @@ class Planner:
         return self.add_step("map", [(name, chain)]) if chain else name
 
     def read(self, source: Source) -> tuple[str, tuple[Operator, ...]]:
-        """The name of an input or a step, and the operators that its reader has to run."""
+        """Returns the name of the input or step to read for a source, and the operators that the reader must run."""
         origin, chain = source.origin, source.chain
         if not isinstance(origin, str):
             return self.add_input(origin), chain or (PAIRED,)
-        # A sample must see the same tasks, whatever else reads the step. Only a map task can skip records.
+        # Do not fuse a sample into the reducers: its tasks, and so its result, would then depend on whether anything else reads the step.
+        # Do not fuse a function with options either, because only a map task can skip records.
         if not source.is_alone or draws(chain) or any(operator.paid for operator in chain):
             return origin, chain
         self.fuse(origin, chain)
@@ -219,7 +221,7 @@ class Planner:
     def add_shuffle(self, step: Step) -> str:
         sources = [self.released(self.sources[parent]) for parent in step.parents]
         own = sources[0] if step.parts else [self.of_pairs(branches) for branches in sources]
-        # The program sorts or divides the result of a step.
+        # The program sorts or repartitions without an interpreter, so its input must be the stored result of a step.
         is_native = step.descends is not None or (step.parts and len(own) == 1)
         return self.add_step(step.name, [(self.written(own[0]), ())] if is_native else self.distinct(own), step)
 
@@ -244,7 +246,7 @@ class Planner:
         return (operator for chain in self.chains.values() for operator in chain)
 
     def paid(self, step: int | None = None) -> list[Function]:
-        """The functions with options: of the job, or of the step with this number."""
+        """The functions with options in the whole job, or only in the step with this number."""
         chains = (chain for name, chain in self.chains.items() if step is None or name.startswith(f"{step}/"))
         return list({id(operator.paid): operator.paid for chain in chains for operator in chain if operator.paid}.values())
 
@@ -260,16 +262,16 @@ class Planner:
         return {n: fingerprints.of_values(one.call, one.arguments, one.concurrency, one.interpreters, pickled=pickled) for n, one in kept}
 
     def actors(self) -> Iterator[dict[str, object]]:
-        """As `Limits` in code/src/python/plan/mod.rs."""
+        """Yields the JSON of `Limits` in code/src/python/plan/mod.rs for each function with options."""
         for n, one in enumerate(self.paid()):
             kept = {"class": one.call.__qualname__, "digest": self.instances[n]} if one.is_kept else None
-            # A function with a `concurrency` does not spread to helpers, because the limit would not cover their calls.
+            # A function with a `concurrency` gets no helpers, because the limit would not apply to their calls.
             spreads = one.needs_actors and not one.concurrency
             names = [name for name, chain in self.chains.items() if spreads and any(operator.paid is one for operator in chain)]
             yield {"interpreters": one.interpreters, "is_concurrent": one.is_concurrent, "kept": kept, "spreads_in": names}
 
     def shows_tasks(self, shows_parts: bool) -> bool:
-        """Whether the result depends on how input files are split into tasks. `shows_parts` means that the result's parts are kept."""
+        """Whether the result depends on how input files are split into tasks. `shows_parts` means that its division into parts matters."""
         of_files = [step for step in self.described if any(isinstance(self.inputs.get(one["name"]), Files) for one in step["sources"])]
         # A map-only step writes one part per task.
         has_parts = shows_parts and any(len(step["sources"]) > 1 or not step["reduces"] for step in of_files)

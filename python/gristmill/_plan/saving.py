@@ -24,7 +24,7 @@ class Saving(NamedTuple):
     # The checkpoint folder passed to the program, and for local jobs the folder of saved calls.
     folder: str
     calls: str | None
-    # As `Chain.keys`, for each chain.
+    # The value of `Chain.keys` for each chain.
     keys: dict[str, dict[int, str]]
     # The fields `fingerprints` and `dependencies` of `Plan` in code/src/python/plan/mod.rs.
     tasks: dict[str, dict[str, str]]
@@ -38,7 +38,7 @@ def name_of(value: object) -> str:
 
 
 def vouched(value: object, outer: tuple[int, ...] = ()) -> object:
-    """The identity of a function with a version: its name and its captured values, without its code."""
+    """The values that identify a function with the option `version`: its name and captured values, but not its code."""
 
     def inner(*values: object) -> list[object]:
         return [vouched(one, (*outer, id(value))) for one in values]
@@ -81,7 +81,7 @@ def functions_of(planner: Planner, is_numbered: bool) -> Iterator[tuple[str, fin
             earlier = maps if not source else [] if input_ else [f"{planner.numbers[source]}/reduce"]
             classes = sorted(input_.classes.items()) if isinstance(input_, Stored) else ()
             is_opaque = isinstance(input_, Stored) and not input_.is_plain
-            # Options matter only if they decide which records are skipped.
+            # Of a function's options, include only those that decide which records are skipped.
             inner = [one for one in chain if not one.is_external]
             code = [(identity_of(one.paid), one.skips and (one.paid.retries, one.paid.timeout)) if one.paid else one for one in inner]
             name = f"the functions {'before' if source else 'of'} step {step['name']}"
@@ -99,7 +99,10 @@ def functions_of(planner: Planner, is_numbered: bool) -> Iterator[tuple[str, fin
 
 
 def saving_of(planner: Planner, checkpoint: Checkpoint, seeds: Mapping[str, int], draws: bool, is_attached: bool) -> Saving:
-    """With `draws`, the functions draw random numbers. Repeating a completed job then reuses nothing."""
+    """Computes a job's checkpoint data.
+
+    `draws` means that the functions use random numbers. If this process then repeats a completed job, nothing is reused.
+    """
     from gristmill._plan import shipping
 
     script, numbered = vars(sys.modules["__main__"]), checkpoint.next_numbered()

@@ -17,7 +17,7 @@ def only_chooses(operator: Operator) -> bool:
 
 
 def without_rows(last: Flow) -> Flow | None:
-    """A flow with the same columns and no rows. None unless all its columns come from Parquet files."""
+    """Returns a flow with the same columns but no rows, or None unless all its columns come from Parquet files."""
     made: dict[Flow, Flow] = {}
     for flow in flows_of(last):
         source, parents = flow.source, tuple(made[parent] for parent in flow.parents())

@@ -21,11 +21,11 @@ from gristmill._program import generators
 from gristmill._program.modules import own_modules
 from gristmill._worker import names, plan
 
-# A collection with this many items, or a text or an array with this many bytes, is pickled to a file of its own.
+# A value is pickled to a separate file if it is a collection with this many items, or a string or array with this many bytes.
 LARGE_ITEMS, LARGE_BYTES = 10_000, 256 << 10
 # Maximum number of such files for a plan. Further values stay in the plan's file.
 MAX_LARGE = 64
-# Maximum random generators that interpreters watch.
+# Maximum number of captured random generators that interpreters monitor for use.
 MAX_GENERATORS = 16
 CACHED = type(functools.lru_cache(len))
 
@@ -43,8 +43,8 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc, unused-ignore]
             # cloudpickle's own `_code_reduce` drops the name of the file, which tracebacks need.
             return marshal.loads, (marshal.dumps(value),)
         if type(value) is CACHED and (value.__module__ == "__main__" or "<locals>" in value.__qualname__):
-            # Pickle would store this cached function by name, which other interpreters lack. Create it empty and fill it later, because it
-            # may be recursive.
+            # Pickle would store this `lru_cache` function by name, but other interpreters cannot import it. Rebuild it in two steps, first
+            # empty and then filled, because it may be recursive.
             settings = value.cache_parameters() if hasattr(value, "cache_parameters") else {"maxsize": value.cache_info().maxsize}
             return names.empty_cache, (settings,), value.__wrapped__, None, None, names.fill_cache
         if sys.version_info >= (3, 14) and isinstance(value, types.FunctionType) and value.__annotate__:
@@ -53,7 +53,10 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc, unused-ignore]
 
 
 def with_annotations(function: Any) -> Any:
-    """Since Python 3.14, annotations are evaluated when cloudpickle reads them. Replaces them with strings if evaluation fails."""
+    """Replaces a function's annotations with strings if they cannot be evaluated.
+
+    Since Python 3.14, annotations are evaluated lazily, and so could raise when cloudpickle reads them.
+    """
     try:
         function.__annotations__  # noqa: B018
     except Exception:
@@ -63,7 +66,7 @@ def with_annotations(function: Any) -> Any:
 
 
 def pickled(value: Any) -> bytes:
-    """Empty if the value cannot be pickled."""
+    """Pickles a value. Returns b"" if it cannot be pickled."""
     file = io.BytesIO()
     try:
         Pickler(file).dump(value)
@@ -73,7 +76,10 @@ def pickled(value: Any) -> bytes:
 
 
 class HasIdentity(Exception):
-    """A value holds objects that compare by identity. In a separate pickle, they would no longer equal other references to them."""
+    """Raised if a value holds objects that compare by identity.
+
+    In a separate pickle they would become copies, which would not equal other references to them.
+    """
 
 
 class LargePickler(Pickler):
@@ -92,7 +98,7 @@ class PlanPickler(Pickler):
         self.folder = folder
         # The file name and value of each large value, by `id`. A value with an empty name stays in the plan.
         self.large: dict[int, tuple[str, object]] = {}
-        # The generators of random numbers that are copied.
+        # The random generators that are pickled with the plan, by `id`.
         self.generators: dict[int, Any] = {}
 
     def reducer_override(self, value: Any) -> Any:
@@ -137,7 +143,7 @@ def write(path: str, version: int, caller: plan.Caller, fields: dict[str, object
         pickle.dump(tuple(caller), file)
         pickler = PlanPickler(file, folder)
         try:
-            # Pickling `fields` adds entries to both dictionaries, so `Copy` reads them only afterwards.
+            # Pickling `fields` adds entries to both dictionaries. `Copy` delays reading them until that is done.
             pickler.dump((fields, Copy(needed), Copy(pickler.generators)))
         except (TypeError, pickle.PicklingError) as error:
             advice = "create it within the function, or in a module that the function imports"
@@ -160,7 +166,7 @@ class Copy:
 
 
 def link_modules(folder: str) -> None:
-    """Creates a folder with links to cloudpickle, and to the user's own modules and packages that are imported."""
+    """Creates a folder with links to cloudpickle and to each imported user module or package."""
     os.mkdir(folder)
     tops = {name.partition(".")[0] for name, _ in own_modules()} | {"cloudpickle"}
     for module in filter(None, map(sys.modules.get, tops)):

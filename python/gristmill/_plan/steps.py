@@ -1,4 +1,4 @@
-"""Makes the flows that begin with a shuffle."""
+"""Builds the flows that begin with a shuffle."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def by_key(name: str, pairs: Flow, reduce: Callable[..., Any], given: Given | No
 
 
 def ordered(pairs: Flow, descends: bool | list[bool] = False) -> Flow:
-    """The values of these pairs in the order of their keys."""
+    """A flow of the values of these pairs, sorted by their keys."""
     return Flow(Step("sort_by", (pairs,), descends=descends), (each.Sorted(descends),))
 
 

@@ -22,7 +22,7 @@ def operands(code: types.CodeType, *operations: str) -> list[str]:
 
 
 def cells_of(function: types.FunctionType) -> Iterator[tuple[str, Any]]:
-    """The name and the cell of each variable of a closure that has a value."""
+    """Yields the name and cell of each closure variable. Skips variables that have no value yet."""
     for name, cell in zip(function.__code__.co_freevars, function.__closure__ or ()):
         try:
             cell.cell_contents  # noqa: B018

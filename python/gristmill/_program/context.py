@@ -44,12 +44,13 @@ Tally = Tuple[Dict[str, int], List[Skip]]
 
 
 class Scope:
-    """What the functions of this module act on: a task, or one call in an actor."""
+    """The state that `counter`, `status` and `input_file` act on. A scope belongs to a task, or to one call in an actor."""
 
-    # Set only for a task: `show` publishes its status, and `report` receives skipped records instead of `skips`.
+    # These callbacks are set only for a task. `show` publishes its status. If `report` is set, it receives skipped records instead of
+    # `skips`.
     show: Callable[[str], None] | None = None
     report: Callable[[Skip], None] | None = None
-    # Whether the task itself calls a function with options.
+    # Whether the task calls a function with options in its own interpreter, and so may have to restart with actors.
     may_need_actors = False
 
     def __init__(self, file: str | None) -> None:
@@ -79,7 +80,7 @@ class Scope:
         self.counts.update(counts or ())
 
 
-# The current scope of this interpreter, including threads that a function starts. Concurrent calls override it through `CALL`.
+# The current scope of this interpreter, which threads started by a function also see. Concurrent calls override it through `CALL`.
 running: Scope | None = None
 CALL: ContextVar[Scope | None] = ContextVar("call", default=None)
 # Collects counters from a job file's top-level statements. They are added to the first task.

@@ -8,7 +8,7 @@ from typing import Literal, TypedDict
 class Wrong(Exception):
     """The job's code has returned an invalid value."""
 
-    # Whether the value can be attributed to the current record, rather than to some record in a batch.
+    # Whether the invalid value is known to come from the current record. If false, it may come from any record of a batch.
     has_record = True
     # The `Action` attribute that caused the failure, or "". The action retries with that attribute turned off.
     caused_by = ""
@@ -27,11 +27,11 @@ class Joined(Wrong):
 
 
 class BoundToTask(TypeError):
-    """A value cannot be pickled, because it works only in its task. It can be copied there."""
+    """A value cannot be pickled, because it works only inside its task, like an open file. It can still be deep-copied there."""
 
 
 class Failure(TypedDict, total=False):
-    """As `ReportedFailure` in code/src/python/interpreter/reports.rs."""
+    """Mirrors `ReportedFailure` in code/src/python/interpreter/reports.rs."""
 
     what: str
     words: list[str]
@@ -41,7 +41,7 @@ class Failure(TypedDict, total=False):
 
 
 class Forwarded(Exception):
-    """A failure that another interpreter or an earlier job has described."""
+    """Wraps a `Failure` that was reported by another interpreter or by an earlier job."""
 
     def __init__(self, failure: Failure) -> None:
         super().__init__(failure["what"])

@@ -1,4 +1,4 @@
-"""Seeds and watches random generators. Copies of one generator would draw the same numbers in every interpreter."""
+"""Seeds random generators, and detects the use of copied ones. Copies of a generator draw the same numbers in every interpreter."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def shared(name: str) -> Any:
 
 
 def name_of(value: object) -> str | None:
-    """The module whose shared generator this is, if it is one."""
+    """If `value` is a module's global generator, returns that module's name. Otherwise returns None."""
     return next((name for name, (module, own) in SHARED.items() if value is getattr(sys.modules.get(module), own, name)), None)
 
 
@@ -54,7 +54,7 @@ def watch(generators: Iterable[Any]) -> None:
 
 
 def check() -> None:
-    """Warns if a function has drawn from a copy."""
+    """Warns if a function has drawn numbers from a copied generator."""
     drawn = [generator for generator, before in copies if pickle.dumps(generator) != before]
     if drawn:
         copies.clear()

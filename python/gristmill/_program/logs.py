@@ -1,4 +1,4 @@
-"""Carries the records of `logging` from an interpreter to the handlers of the program that has started the job."""
+"""Forwards `logging` records from an interpreter to the handlers of the program that started the job."""
 
 from __future__ import annotations
 
@@ -14,13 +14,16 @@ MAX_RECORDS, MAX_TEXT = 10_000, 16_000
 
 
 def levels() -> dict[str, int]:
-    """The levels of this interpreter's loggers, for `forward` in another."""
+    """The levels of this process's loggers, to be passed to `forward` in a job's interpreter."""
     loggers = list(logging.root.manager.loggerDict.items())
     return {name: logger.level for name, logger in loggers if isinstance(logger, logging.Logger) and logger.level}
 
 
 def is_handled(name: str) -> bool:
-    """Whether a non-root logger has a handler. Its module has installed the same handler in the other interpreter."""
+    """Whether this logger, or an ancestor other than the root, has a handler.
+
+    Such a handler has already handled the record in the job's interpreter, so the caller's copy of it must not handle it again.
+    """
     logger = logging.getLogger(name)
     while logger.parent and all(type(handler) is logging.NullHandler for handler in logger.handlers):
         logger = logger.parent

@@ -1,4 +1,4 @@
-"""Masks the values of a job's secrets where its worker cannot: in pickles, and in text before it is cut."""
+"""Masks a job's secrets in places where the worker cannot find them: in pickles, and in text that is about to be truncated."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from typing import AnyStr
 
 # Lines of a secret that are shorter than this are not masked, as in cluster/src/node/secrets.rs.
 MIN_LINE = 6
-# Read before the job's code can change the environment.
+# The values of the secrets. They are read at import, before the job's code can change the environment.
 VALUES = [os.environ.get(name, "") for name in os.environ.get("GRISTMILL_SECRETS", "").split(",")]
 LINES = [line.strip() for value in VALUES for line in value.splitlines() if len(line.strip()) >= MIN_LINE]
-# A value may contain another, so the longest comes first.
+# Replace the longest values first, because one secret may contain another.
 HIDDEN = sorted(filter(None, {*VALUES, *LINES}), key=lambda text: (-len(text), text))
 
 

@@ -16,5 +16,5 @@ def flush_prints() -> None:
         try:
             stream.flush()
         except (AttributeError, OSError, ValueError):
-            # The job's code has closed it.
+            # The job's code has closed or replaced the stream.
             pass

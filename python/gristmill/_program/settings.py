@@ -30,7 +30,7 @@ def set_decimal(decimal: ModuleType, context: dict[str, Any]) -> None:
 
 
 def pandas_options(pandas: ModuleType) -> dict[str, Any]:
-    """The options that differ from their defaults. Only a private table of pandas has the defaults."""
+    """The pandas options that differ from their defaults. pandas exposes the defaults only in a private table."""
     config, changed = sys.modules.get("pandas._config.config"), {}
     for name, option in getattr(config, "_registered_options", {}).items():
         value = getattr(config, "_global_config", {})

@@ -1,7 +1,8 @@
 """Detects functions that keep state between calls, which would give different results in another interpreter.
 
-A *summary* holds the plain values that a function can reach and mutate. State shows as a value that differs between two summaries. A cache
-that only gains keys and a model that is set once are not treated as state. Objects of installed packages are not examined.
+A *summary* holds the plain values that a function can reach and mutate. A function has state if a value differs between two summaries. Two
+common patterns are not treated as state: a cache that only gains keys, and a model that is loaded once. Objects of installed packages are
+not examined.
 """
 
 from __future__ import annotations
@@ -17,11 +18,12 @@ from gristmill._program.bytecode import all_code, cells_of, operands
 from gristmill._program.modules import is_installed
 from gristmill._program.values import IMMUTABLE, shown
 
-# The text of each value, by its path. A path is the function that refers to the value, a space, and an expression.
+# The text of each value, keyed by its path. A path consists of the function that refers to the value, a space, and an expression such as
+# `self.counts[0]`.
 Summary = Dict[str, str]
 # Maximum values of a summary, and maximum items of each collection in it.
 MAX_VALUES, MAX_ITEMS = 400, 32
-# Summary texts of a variable that has not been initialised yet.
+# The texts that a summary has for a variable that has not been initialised yet.
 UNSET = ("None", "False", "0 items")
 # Values that calls in this interpreter initialised once, such as models.
 loaded: Summary = {}
@@ -85,21 +87,23 @@ class Walk:
 
 
 class Watch:
-    """Watches the state of some functions. The `others` of their task may assign their variables too."""
+    """Watches the state of some functions. `others` are all functions of the task, which may assign the same variables."""
 
     def __init__(self, functions: Sequence[object], others: Sequence[object]) -> None:
         self.functions, self.assigned = functions, Walk(others).assigned
 
     def summary(self) -> Summary:
         walk = Walk(self.functions)
-        # Ignore constants: they may differ between interpreters, as the path of a temporary folder does.
+        # Ignore variables that no function assigns. They are not state, but may still differ between interpreters, like the path of a
+        # temporary folder.
         constants = {path for path, name in walk.variables.items() if name not in self.assigned and name not in walk.assigned}
         return {path: text for path, text in walk.values.items() if path not in constants}
 
     def learn(self, before: Summary, record: object) -> Summary:
-        """Returns the summary after a call. A variable that the call has set for the first time counts as loaded, like a model.
+        """Returns the summary after a call.
 
-        It counts as state instead if its text comes from the record, as a header does.
+        A variable that the call has set for the first time is added to `loaded`, like a lazily loaded model. The exception is a string that
+        occurs in the record, such as a remembered header line, which is treated as state.
         """
         now = self.summary()
         new = {path: text for path, text in now.items() if before.get(path, "None") in UNSET and text != before.get(path)}
@@ -109,5 +113,5 @@ class Watch:
 
 
 def changed(before: Summary, now: Summary) -> str | None:
-    """The first variable whose value differs, unless it was loaded."""
+    """The name of the first variable that differs between two summaries, ignoring those in `loaded`. None if there is no change."""
     return next((path.partition(" ")[2] for path, text in now.items() if text not in (before.get(path, text), loaded.get(path))), None)

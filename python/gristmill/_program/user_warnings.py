@@ -11,7 +11,8 @@ from typing import Any, Sequence
 
 # Maximum warnings that an interpreter sends per job, and maximum characters of each.
 MAX_WARNINGS, MAX_TEXT = 100, 4000
-# The job's warnings so far, and the frames not yet sent. Frames are queued because a finalizer may warn while one is being written.
+# The job's warnings so far, and the frames not yet sent. Frames are queued instead of written directly, because a finalizer may issue a
+# warning while another frame is being written.
 seen: set[str] = set()
 unsent: list[bytes] = []
 # The notes of this interpreter's job, each with whether it was sent.
@@ -34,7 +35,7 @@ class GristmillWarning(UserWarning):
 
 
 def warn(text: str) -> None:
-    """Warns at the innermost line of the user's code, if there is one."""
+    """Issues a `GristmillWarning`, attributed to the innermost line of the user's code if there is one."""
     frame: FrameType | None = sys._getframe()
     level = 1
     while frame and frame.f_globals.get("__name__", "").partition(".")[0] in ("gristmill", "contextlib"):
@@ -53,14 +54,14 @@ def name_of(category: type) -> str:
 
 
 class ByName(type):
-    """A filter's category that matches by its name, so that its module need not be imported."""
+    """Metaclass for a filter's category that matches warnings by class name, so that the class's module need not be imported."""
 
     def __subclasscheck__(cls, other: type) -> bool:
         return cls.__name__ in map(name_of, other.__mro__)
 
 
 def filters() -> list[tuple[Any, ...]]:
-    """The filters of this interpreter, for `use_filters` in another."""
+    """The warning filters of this process, to be passed to `use_filters` in a job's interpreter."""
     own: Any = warnings.filters
     return [(action, text, name_of(category), *where) for action, text, category, *where in own if isinstance(category, type)]
 
@@ -75,7 +76,7 @@ def use_filters(given: Sequence[tuple[Any, ...]]) -> None:
 
 
 def forward() -> None:
-    """From now on, adds warnings to `unsent` instead of printing them: a line for people, and then JSON for `issue`."""
+    """Queues all later warnings in `unsent` instead of printing them. Each entry is a readable line, followed by JSON for `issue`."""
     usual, owner = warnings.showwarning, os.getpid()
 
     def show(message: object, category: Any, filename: str, lineno: int, *_: object, **__: object) -> None:
@@ -93,12 +94,12 @@ def forward() -> None:
     warnings.showwarning = show
 
 
-# The warnings that `issue` has shown, by their modules.
+# The registry of each module for `warnings.warn_explicit`, which uses it to suppress repeated warnings.
 registries: dict[str, Any] = {}
 
 
 def issue(data: str) -> None:
-    """Issues a warning that another interpreter has sent, with its own class or the nearest base that is imported here."""
+    """Issues a warning that another interpreter has sent. If its class is not imported here, the nearest imported base class is used."""
     text, names, filename, lineno, module = json.loads(data)
     for name in names:
         category: Any = sys.modules.get(name.partition(":")[0])

@@ -1,4 +1,7 @@
-"""Detects variables whose value differs from what a function's author saw, because they changed later or in another interpreter."""
+"""Detects variables whose value in a job is not the one that the user expects.
+
+A variable may have changed after its function was passed to a method, or may have a different value in another interpreter.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,7 @@ ITEMS, LEVELS = 50, 2
 
 
 def outline(value: Any, levels: int = LEVELS) -> Any:
-    """Summarises a value as plain data that changes when a setting or small collection changes. The cost is independent of its size."""
+    """Summarises a value as plain data, to detect changes to a setting or a small collection. The cost is independent of its size."""
     try:
         return outline_of(value, levels)
     except Exception:
@@ -54,7 +57,7 @@ def outline_of(value: Any, levels: int) -> Any:
 
 
 def checksum(module: Any, name: str) -> int:
-    """Checksum of a module variable. It is 0 if the value contains the module's folder, which differs on a cluster."""
+    """Checksum of a module variable. Returns 0 if the value contains the module's folder, because that path differs on a cluster."""
     text = repr(outline(vars(module).get(name)))
     is_path = (os.path.dirname(getattr(module, "__file__", None) or "") or "\0") in text
     return 0 if is_path else zlib.crc32(text.encode("utf-8", "backslashreplace")) & 0xFFFF
@@ -70,7 +73,7 @@ def compare(callers: Mapping[tuple[str, str], int]) -> Iterator[Any]:
         try:
             module = sys.modules.get(module_name) or importlib.import_module(module_name)
         except ImportError:
-            # The function that imports it gets the error, if it is called.
+            # Ignore a missing module here. If a function that imports it is called, that function gets the error.
             continue
         if generators.is_generator(vars(module).get(name)):
             yield vars(module)[name]

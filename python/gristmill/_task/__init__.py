@@ -1,1 +1,1 @@
-"""What a task's operators share: the streams to the `gristmill` program, the position in the input, and the output."""
+"""The parts of a task that its operators share: the streams to the `gristmill` program, the input position, and the output."""

@@ -1,4 +1,4 @@
-"""The kinds of frames between an interpreter and the program. `code/src/python/frame.rs` says what each holds."""
+"""The kinds of frames between an interpreter and the program. `code/src/python/frame.rs` documents their payloads."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ import struct
 from enum import IntEnum, auto
 from typing import Sequence
 
-# The length of the payload, and the kind.
+# A frame's header: the length of the payload, and the kind.
 HEAD = struct.Struct("<IB")
-# The site, and the numbers of the function and of the piece.
+# A piece's address: the site, the function's number and the piece's number.
 ADDRESS = struct.Struct("<BII")
 # The first four fields of `Answered` in _calls/window.py.
 ANSWER = struct.Struct("<BIII")

@@ -24,7 +24,7 @@ from gristmill._task.streams import Bytes, Streams
 from gristmill._task.views import encoded
 from gristmill._task.writer import Table, Writer
 
-# Target bytes of a frame, and maximum keys and values per frame, so that they stay in the CPU cache.
+# Target bytes of a frame, and maximum number of keys and values per frame. Both keep a frame's objects in the CPU cache.
 BYTES, ITEMS = 256 << 10, 4_000
 # Seconds for which `Delivered` buffers pairs. It checks the time at each new pair.
 PERIOD = 0.01
@@ -33,7 +33,7 @@ RUN = 32
 # Types that a frame holds without conversion.
 UNCHANGED = PLAIN - {bytes}
 NO_ARRAYS = IMMUTABLE | {list, tuple, dict}
-# Lone surrogates, except U+DC80 to U+DCFF, which stand for bytes that were not UTF-8.
+# Lone surrogates, except U+DC80 to U+DCFF, which `surrogateescape` uses for bytes that were not valid UTF-8.
 HALF = re.compile("[\ud800-\udc7f\udd00-\udfff]")
 # Types that are written with `str`.
 SHOWN = PLAIN - {bytes, type(None)}
@@ -43,9 +43,9 @@ AS_TABLE = "for output that can be read back, add --output-format jsonl, csv or 
 class Output(Writer):
     """The end of a chain. It takes pairs."""
 
-    # Grows with the output, which shows that the task makes progress.
+    # A counter that grows with the output. Heartbeats use it to detect progress.
     n = 0
-    # Whether its keys only sort, and are never tested for equality.
+    # Whether keys are only sorted, and never compared for equality.
     sorts = False
 
     def __init__(self, streams: Streams) -> None:
@@ -62,7 +62,7 @@ class Output(Writer):
 
 
 class Lines(Output):
-    """Each pair is a line: key, tab, value. If one of them is None, the line has only the other."""
+    """Writes each pair as a line: key, tab, value. If the key or the value is None, the line has only the other one."""
 
     def __init__(self, streams: Streams) -> None:
         super().__init__(streams)
@@ -101,7 +101,7 @@ class Lines(Output):
 
 
 def key_field(key: Any) -> str:
-    """Writes a numeric enum as its number, because both are the same key."""
+    """Formats a key. A numeric enum is written as its number, because the enum and the number are the same key."""
     return field(simpler(key) if isinstance(key, (int, float)) and type(key) not in PLAIN and not hasattr(key, "dtype") else key)
 
 
@@ -248,13 +248,13 @@ def copied(cell: Any) -> Any:
 
 
 def typed(cells: list[Any]) -> object:
-    """A column of a view, from arrays and from cells that are packable."""
+    """Encodes one column of a view. Each cell is an array, or has already gone through `packable`."""
     numbers = as_numbers(cells, False)
     return tuple(numbers) if numbers else [packable(cell) if has_numbers(cell) else cell for cell in cells]
 
 
 def row_of(key: Any, value: Any) -> Any:
-    """Builds a row from a record's fields, preceded by the key if there is one. Any other value gives the columns `key` and `value`."""
+    """Builds a row from a record's fields, preceded by the key if there is one. A non-record gives the columns `key` and `value`."""
     if type(value) is not dict and not is_record(value):
         return {"key": packable(key), "value": packable(value)}
     row = packable(value)
@@ -316,7 +316,7 @@ class Pairs(Output):
 
 
 class Delivered(Pairs):
-    """Pairs streamed to the calling program. They are flushed every `PERIOD` seconds, because it waits for them."""
+    """Pairs that are streamed to the calling program. They are flushed every `PERIOD` seconds, because that program is waiting."""
 
     due = 0.0
 
@@ -346,7 +346,7 @@ def has_got_tags(items: list[Any]) -> bool:
 
 
 def converted(items: list[Any], sorts: bool = False) -> list[Any]:
-    """Alternating keys and values, in types that marshal preserves."""
+    """Converts alternating keys and values to types that marshal preserves, pickling them where necessary."""
 
     def is_plain(value: Any) -> bool:
         return type(value) in UNCHANGED or (type(value) in (tuple, list, dict) and bool(marshalled(value)))

@@ -1,4 +1,4 @@
-"""The forms in which the functions of a job file may return pairs and values."""
+"""Normalises the various forms in which a job file's functions may return pairs and values."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ COLLECTIONS = (list, set, frozenset)
 
 
 def pairs_of(made: Any, what: str) -> Any:
-    """The returned value of a function as pairs."""
+    """Converts a function's return value to an iterable of pairs."""
     if isinstance(made, dict):
         return made.items()
     if is_pair(made):
@@ -30,7 +30,7 @@ def pairs_of(made: Any, what: str) -> Any:
             "write `yield key, value`, and for two return a list"
         )
     if isinstance(made, (str, bytes)) or isinstance(made, (list, tuple)) and made and isinstance(made[0], (str, bytes)):
-        # A string of two letters could be unpacked like a pair.
+        # Reject strings: a two-letter string would silently unpack as a pair.
         raise Wrong(f"{what} must return or yield pairs of a key and a value, not {shown(made)}")
     try:
         return iter(made)
@@ -52,7 +52,7 @@ def records_or_pairs(made: Any, what: str, keeps_tables: bool) -> Iterator[Any]:
         made = [made]
     for one in pairs_of(made, what):
         if type(one) is dict:
-            # The function may change it before it is sent.
+            # Copy the row, because the function may mutate it before it is sent.
             yield None, one.copy()
         elif type(one) is not tuple and is_record(one):
             yield None, one
@@ -86,8 +86,11 @@ def is_same(value: Any, key: Any) -> bool:
 
 
 def combined_values(key: Any, values: list[Any], made: Any) -> Iterator[Any]:
-    """The result of combine as values of the key. It may contain values, or pairs of the key and a value. If the values
-    themselves are pairs, a pair is only unpacked if it has the key and another pair."""
+    """Converts the result of `combine` to values of the key.
+
+    The result may contain bare values, or (key, value) pairs. If the values are themselves pairs, an item is treated as (key, value) only
+    if it consists of the key and another pair.
+    """
     if made is None:
         return
     pairs_in = is_pair(values[0])

@@ -8,11 +8,11 @@ from typing import Callable, Iterator, Protocol, Sequence, Tuple
 
 from gristmill._task.writer import Record, Writer
 
-# Each of these ends a line, as in Hadoop.
+# The line terminators, as in Hadoop.
 LINE_END = re.compile(rb"\r\n?|\n")
-# Numbers of records and of bytes.
+# A count of records and a count of bytes.
 Progress = Tuple[int, float]
-# The source of a view, and the number of a row in it. The source is None for a record that comes from no table.
+# The source of a view, and the index of a row in it. The source is None for a record that does not come from a table.
 Place = Tuple[object, int]
 
 
@@ -26,10 +26,10 @@ class Deferring(Protocol):
         """Whether it has passed on the results of all records so far."""
 
     def oldest(self) -> Progress | None:
-        """The progress at the oldest record without a result."""
+        """The task's progress at the oldest record that has no result yet."""
 
     def help(self, piece: bytes) -> None:
-        """Computes a piece of another task."""
+        """Runs a piece of another task, as a helper."""
 
 
 class Cursor:
@@ -41,7 +41,7 @@ class Cursor:
         self.windows: list[Deferring] = []
         # Whether the rows have only the columns that functions read.
         self.is_narrow = False
-        # As in `Position`, for the table that `Open` is writing.
+        # The table that `Open` is writing. `left`, `count` and `of_piece` track the position in it, as they do in `Position`.
         self.source: object = None
         self.left: Iterator[Record] = iter(())
         self.count = 0
@@ -53,25 +53,27 @@ class Cursor:
 
 class Position:
     def __init__(self, parsed: str) -> None:
-        # The format that the program parsed: "csv", "json", "parquet" or "". Whether the task has read more than one file.
+        # `parsed`: the format that the program parsed, one of "csv", "json", "parquet" or "". `has_files`: whether the task has read more
+        # than one file.
         self.parsed, self.has_files = parsed, False
         # For errors: the current key or record.
         self.at: Record = None
-        # The iterator over the current list of records, and the number of the frame's records up to the end of that list.
+        # `left` iterates over the current list of records. `count` is the number of the frame's records up to the end of that list.
+        # Together they give the index of the current record.
         self.left: Iterator[Record] | None = None
         self.count = 0
-        # The bytes of that frame, and the offsets of its records. If those are None, the frame is `lines`.
+        # The current frame's size in bytes, and the offsets of its records. If `offsets` is None, they are computed on demand from `lines`.
         self.length, self.lines = 0, b""
         self.offsets: Sequence[int] | None = None
         # The current list, and a cached function that decodes the frame's records again.
         self.records: Sequence[Record] = ()
         self.originals: Callable[[], Sequence[Record]] | None = None
-        # The records and the bytes of earlier frames.
+        # The total records and bytes of all earlier frames.
         self.records_before = self.bytes_before = 0
         # The first operator that makes batches, and the number of records in its finished batches.
         self.batcher: object = None
         self.batched = 0
-        # While the results of a piece are passed on: the offset of its current record, and the progress at its first.
+        # Set while the results of a piece are being written: the offset of its current record, and the progress at its first record.
         self.of_piece: tuple[int, Progress] | None = None
 
     def begin_frame(self, length: int, offsets: Sequence[int] | None, lines: bytes = b"") -> None:
@@ -94,7 +96,7 @@ class Position:
         return max(self.count - length_hint(left) - 1, 0) if left else 0
 
     def can_restore(self, record: Record) -> bool:
-        """Whether this is the frame's current record, of which `original` can give an unchanged copy."""
+        """Whether `record` is the frame's current record, so that `original` can decode a fresh copy of it."""
         return bool(self.originals and self.left and self.records) and self.records[self.index() - self.count] is record
 
     def original(self) -> Record:

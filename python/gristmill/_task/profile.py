@@ -30,7 +30,7 @@ PASSERS = tuple(f"_calls.{name}" for name in ("actors", "copies", "journal", "ou
 # Time in these modules is attributed to their caller.
 CODECS = ("arrow", "cells", "classes", "keys", "libraries", "results", "tables", "tags", "types", "values")
 HELPERS = ("_program.", "_task.pairs", *(f"_codec.{name}" for name in CODECS))
-# While a task runs: which of READING and WRITING is part of a shuffle, or "".
+# Which of READING and WRITING is reported as shuffle time for the current task, or "" for neither. None between tasks.
 shuffling: str | None = None
 
 # Seconds by function and line.
@@ -57,7 +57,7 @@ def take() -> list[tuple[str, str, float]]:
 
 
 def report(task: str) -> None:
-    """Queues the times of a task for the program that has started the job."""
+    """Queues a task's timings, to be sent to the program that started the job."""
     if taken := sorted(take(), key=lambda one: -one[2]):
         merge((function, line if n < MAX_LINES else "", seconds) for n, (function, line, seconds) in enumerate(taken))
         text = f"{task} spent most of its time in {taken[0][0]}"

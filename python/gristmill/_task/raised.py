@@ -1,4 +1,4 @@
-"""Carries an exception from an interpreter to the program that has started the job."""
+"""Serialises an exception in an interpreter, for the program that started the job."""
 
 from __future__ import annotations
 
@@ -13,11 +13,12 @@ from gristmill._codec.classes import dumps
 from gristmill._program.failures import Wrong
 from gristmill._program.masking import masked
 
-# Maximum compressed bytes of the exception, and of its record. A cluster stores 256 KiB for both plus the traceback.
+# Maximum compressed size in bytes. Applies separately to the exception and to the input record that caused it. A cluster stores at most 256
+# KiB for these two and the traceback together.
 MAX_BYTES = 64 << 10
 # Maximum characters of the traceback.
 MAX_TRACEBACK = 8000
-# The modules that call functions, with the record in a variable `record`.
+# The modules that call user functions. They keep the current record in a local variable named `record`.
 CALLERS = tuple(f"gristmill.{name}" for name in ("_operators.", "_calls.attempts", "_calls.concurrent"))
 
 
@@ -37,7 +38,7 @@ def rebuilt(cls: type[BaseException], arguments: tuple[Any, ...], attributes: di
     return error
 
 
-# All released packages refer to the function by this module name.
+# Keep this module name: all released packages use it to refer to the function.
 rebuilt.__module__ = "gristmill._worker.raised"
 
 
@@ -68,7 +69,8 @@ def unpacked(data: str | None) -> Any:
 
 def forms(error: BaseException) -> Iterator[str | None]:
     """Yields pickles of the exception, the most faithful first."""
-    # A class may rely on its attributes to exist, as `urllib.error.HTTPError` does on its open file. So lost ones become None.
+    # An attribute that cannot be pickled becomes None instead of being dropped. A class may need it to exist, as `urllib.error.HTTPError`
+    # does with its open file.
     blank = {name: None for name in vars(error) if not name.startswith("__")}
     kept = {name: value for name, value in vars(error).items() if packed(value)}
     for form in (error, Rebuilt(type(error), error.args, {**blank, **kept})):

@@ -23,11 +23,13 @@ from gristmill._task.streams import Streams
 HASH = struct.pack("<I", 0xFFFFFFFF)
 # Target bytes of a frame.
 WANTED = 4 << 20
-# Maximum and initial flush threshold, in pairs. A combine function gains from larger groups, so `FOR_COMBINE` multiplies the threshold.
+# The flush threshold in pairs: its maximum, and its initial value. With a combine function the threshold is multiplied by `FOR_COMBINE`,
+# because larger groups combine better.
 PAIRS, FIRST, FOR_COMBINE = 200_000, 10_000, 4
-# Maximum bytes of input whose pairs are buffered, and the initial limit until the size of the pairs is known.
+# Pairs are buffered for at most `HELD` bytes of input. Until the first flush shows how large the pairs are, the limit is `FIRST_HELD`.
 HELD, FIRST_HELD = 16 << 20, 128 << 10
-# Grouping is worthwhile from `REPEATS` values per key. Below that, at most `CACHED` keys are buffered, which fit in the CPU cache.
+# Grouping is worthwhile if keys have at least `REPEATS` values on average. If they have fewer, at most `CACHED` keys are buffered, so that
+# they fit in the CPU cache.
 REPEATS, CACHED = 1.25, 4096
 
 
@@ -41,8 +43,10 @@ class Grouping(NamedTuple):
 
 
 class Shuffle(Output):
-    """Groups pairs. If nearly all keys of a batch were new and no function needs groups, the task's later pairs are
-    `ungrouped`."""
+    """Groups pairs by key for the shuffle.
+
+    If nearly all keys of a batch were distinct and no function needs groups, the task's later pairs are sent ungrouped.
+    """
 
     is_shuffled = True
 
@@ -59,7 +63,7 @@ class Shuffle(Output):
     def write(self, pairs: Iterable[Any]) -> None:
         pairs = iter(pairs)
         while not self.ungrouped:
-            # End the batch at the same pair, regardless of how the pairs are split across calls.
+            # End the batch after an exact number of pairs, regardless of how the pairs are split across calls of `write`.
             groups, room = self.groups, repeat(None, wanted := self.most - self.n + 1)
             for pair, _ in zip(islice(pairs, wanted), room):
                 key, value = pair if type(pair) is tuple else checked(pair)
@@ -71,7 +75,7 @@ class Shuffle(Output):
         self.ungrouped.write(pairs)
 
     def hold(self, length: int) -> None:
-        """Ends a frame of `length` bytes. Its pairs are grouped with those of later frames, if that pays."""
+        """Ends a frame of `length` bytes. Its pairs stay buffered, to be grouped with those of later frames, if that is worthwhile."""
         self.room -= length
         if self.ungrouped or self.room < 0 or max(CACHED, self.n / REPEATS) < len(self.groups):
             self.flush()
@@ -84,7 +88,7 @@ class Shuffle(Output):
         if not groups:
             return
         self.groups, self.n, self.room = defaultdict(list), 0, HELD
-        # An error from here on can come from any record of the batch.
+        # Clear the position, because an error from here on could come from any record of the batch.
         position = self.position
         place, position.left, position.at = (position.left, position.at), None, None
         self.part(self.combined(self.combine, groups) if self.combine else groups)
@@ -130,7 +134,7 @@ class Shuffle(Output):
             for key in groups:
                 self.position.at = key
                 groups[key] = pickled(groups[key])
-        # Keep grouping: ungrouped, such values would be pickled one by one.
+        # Keep grouping if values need pickling. Without groups, each value would be pickled separately.
         self.needs_groups = self.needs_groups or kind is Up.PICKLED_GROUPS or type(next(iter(groups.values()), [0])[0]) is bytes
         payload = payload or marshal.dumps(dict(groups), 2)
         self.most = max(1, min(PAIRS, n * WANTED // len(payload))) * (FOR_COMBINE if self.combine else 1)

@@ -24,7 +24,7 @@ ALIVE = 1.0
 
 
 def as_bytes(error: UnicodeError) -> tuple[bytes, int]:
-    """Error handler of a codec: restores bytes that were not valid UTF-8, and encodes lone surrogates."""
+    """A codec error handler that restores bytes that were not valid UTF-8, and encodes other lone surrogates."""
     if not isinstance(error, UnicodeEncodeError):
         raise error
     text = error.object[error.start : error.end]
@@ -33,7 +33,7 @@ def as_bytes(error: UnicodeError) -> tuple[bytes, int]:
 
 
 def as_escapes(error: UnicodeError) -> tuple[str, int]:
-    """Error handler of a codec: escapes lone surrogates, for JSON."""
+    """A codec error handler that escapes lone surrogates, for JSON."""
     if not isinstance(error, UnicodeEncodeError):
         raise error
     text = error.object[error.start : error.end]
@@ -49,7 +49,10 @@ def as_json(value: object) -> bytes:
 
 
 def standard_streams() -> tuple[int, int]:
-    """Reserves standard input and output for frames, and redirects the job's own, so that its code cannot corrupt the frames."""
+    """Reserves standard input and output for frames, and returns their new descriptors.
+
+    Descriptors 0 and 1 are redirected, so that the job's code cannot corrupt the frames.
+    """
     taken = os.dup(0), os.dup(1)
     nothing = os.open(os.devnull, os.O_RDONLY)
     os.dup2(nothing, 0)
@@ -61,7 +64,7 @@ def standard_streams() -> tuple[int, int]:
 
 
 class Closed(BaseException):
-    """The program sends no more tasks."""
+    """Raised when the program has closed the stream, and so will send no more tasks."""
 
 
 class Streams:
@@ -71,12 +74,12 @@ class Streams:
         # Serialises reads of the input pipe. Files of `open_files` use it too, and a library may read them in its own threads.
         self.reading = threading.Lock()
         self.unsent, self.owner = bytearray(), os.getpid()
-        # Frames that arrived while `ask` waited, and whether the program now holds further input back.
+        # Frames that arrived while `ask` was waiting for its answer. `is_held` says whether the program is holding back further input.
         self.early: deque[tuple[Down, bytes]] = deque()
         self.is_held = False
-        # The number of answers and of frames with pairs so far.
+        # The number of answers received and frames of pairs sent so far. Heartbeats use it to detect progress.
         self.exchanged = 0
-        # During a task: returns a value that changes with its progress, and the payload of a heartbeat.
+        # Set during a task. It returns a value that changes whenever the task makes progress, and the payload for a heartbeat.
         self.progress: Callable[[], tuple[object, bytes]] | None = None
 
     def read(self) -> tuple[Down, bytes]:
@@ -140,14 +143,14 @@ class Streams:
             user_warnings.notes[text] = True
 
     def write_status(self, line: str) -> None:
-        # The frames of a forked child would mix with those of its parent.
+        # A forked child must not write frames, because they would interleave with its parent's.
         if self.owner == os.getpid():
             self.write(Up.STATUS, line.encode("utf-8", "backslashreplace"))
         else:
             print(f"reporter:status:{line}", file=sys.stderr, flush=True)
 
     def live(self) -> None:
-        """Sends a heartbeat whenever the work has made progress."""
+        """Starts a thread that sends a heartbeat every `ALIVE` seconds, provided that the task has made progress."""
 
         def tell() -> None:
             before = None

@@ -15,7 +15,7 @@ from gristmill._task.streams import Streams
 
 
 class Pass(TypedDict):
-    """As `Pass` in engine/src/graph."""
+    """Mirrors `Pass` in engine/src/graph."""
 
     step: int
     source: int
@@ -25,7 +25,7 @@ class Pass(TypedDict):
 
 
 class Description(NamedTuple):
-    """The payload of a frame `TASK`, from `Feeder::new` in code/src/python/input/feeder.rs."""
+    """The payload of a `TASK` frame, which `Feeder::new` in code/src/python/input/feeder.rs writes."""
 
     stage: str
     number: int
@@ -49,10 +49,10 @@ class Description(NamedTuple):
     # With a limit: the maximum records to write, and whether all of them are needed regardless of what other tasks write.
     room: int | None
     is_exact: bool
-    # Whether helpers may take part, and whether all functions with options run in actors.
+    # Whether the task may use helpers, and whether all functions with options run in actors.
     shares: bool
     isolates: bool
-    # Whether its records are open files, which no actor can get.
+    # Whether its records are open files, which cannot be sent to an actor.
     opens_files: bool
     # Whether its output is streamed to the calling program. The task then cannot restart.
     delivers: bool
@@ -61,15 +61,15 @@ class Description(NamedTuple):
 
 
 class Enough(BaseException):
-    """Ends the work of a task that has all the records that it needs."""
+    """Raised to end a task early, once it has all the records that it needs."""
 
 
 class TooManySkipped(BaseException):
-    """Ends the work of a task. The program counts the skipped records, and fails the job."""
+    """Raised to end a task that has skipped too many records. The program counts them itself, and fails the job."""
 
 
 class Opening(Protocol):
-    """An operator that gives functions the rows of views."""
+    """An operator that feeds the rows of views to functions (`Open`)."""
 
     def oldest(self) -> int | None:
         """The number of the first batch that the program must still hold."""
@@ -84,7 +84,7 @@ class Limit(Protocol):
     left: int
 
     def stop(self, failure: Failure | None = None) -> bool:
-        """Ends the output, and returns True. Returns False instead if there is a failure that it cannot defer."""
+        """Finishes the output and returns True. If there is a `failure` that it cannot defer, it returns False instead."""
 
 
 class Task:
@@ -95,17 +95,17 @@ class Task:
         # The committed counters, and the number of committed skipped records.
         self.counts: dict[str, int] = {}
         self.skipped = 0
-        # In the reverse order of the chain.
+        # The task's windows and `Open` operators, in reverse chain order.
         self.windows: list[Deferring] = []
         self.openings: list[Opening] = []
         self.limit: Limit | None = None
         # Callbacks that run when the task ends, even after an error.
         self.cleanups = contextlib.ExitStack()
-        # While the chain is built from its end: set between a `Close` and its `Open`.
+        # Used only while the chain is being built, back to front: a `Close` sets it, and the matching `Open` clears it.
         self.cursor: Cursor | None = None
 
     def skip(self, skip: Skip) -> None:
-        """With a limit, a skipped record is committed only when the task writes a later record."""
+        """Records a skipped record. With a limit, it is committed only when the task writes a later record."""
         skip = skip[0], skip[1], self.position.offset() if skip[2] is None else skip[2]
         self.scope.skips.append(skip)
         if not self.limit:

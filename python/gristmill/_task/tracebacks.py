@@ -1,4 +1,4 @@
-"""Describes errors in a job's code, without the frames of the harness."""
+"""Describes errors in a job's code, with this package's own frames removed."""
 
 from __future__ import annotations
 
@@ -20,18 +20,20 @@ def is_ours(path: str) -> bool:
 
 
 def denied_folders(error: BaseException) -> list[str]:
-    """Lines about the folders of `sys.path` that the sandbox hides."""
+    """Lines for the error message that name the folders of `sys.path` which the sandbox hides."""
     return list(importlib.import_module("gristmill_site").denied_folders(error)) if process.is_supervised else []
 
 
 def unwrapped(error: BaseException) -> BaseException:
-    """Python turns a StopIteration that leaves a generator or a coroutine into a RuntimeError. This gives the original."""
+    """Returns the original StopIteration if Python has wrapped it in a RuntimeError, as it does when one leaves a generator or
+    coroutine.
+    """
     is_raised_by_us = all(is_ours(frame.filename) for frame in traceback.extract_tb(error.__traceback__)[-1:])
     return error.__cause__ if isinstance(error, RuntimeError) and isinstance(error.__cause__, StopIteration) and is_raised_by_us else error
 
 
 def reason_of(error: BaseException) -> str:
-    """An exception in one line, with its place in the user's code."""
+    """Describes an exception in one line, with its location in the user's code."""
     error = unwrapped(error)
     what = masked(traceback.format_exception_only(type(error), error)[0]).strip().splitlines()[0][:500]
     place = place_of(list(traceback.walk_tb(error.__traceback__)))

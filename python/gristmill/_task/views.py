@@ -22,12 +22,12 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 Row = Dict[str, Any]
-# By name: the number of a column in the source, or the cells that a function has made.
+# Maps each column's name to its index in the source or, if a function has produced the column, to its cells.
 Columns = Dict[str, Union[int, List[Any]]]
 
 
 class Source:
-    """The batch of a view."""
+    """The batch that a view refers to."""
 
     def __init__(self, reference: int | bytes, names: list[str] | None, length: int, size: int, is_arrow: bool, content: Any) -> None:
         """`reference` is the batch's number in the program, or its Arrow stream. `content` holds the columns that functions read.
@@ -57,7 +57,7 @@ class Source:
         return [batch.to_pylist() if batch.num_columns else [{} for _ in range(self.length)]]
 
     def whole_rows(self, streams: Streams) -> list[Row]:
-        """Asks the program for the rows of JSON with all their fields."""
+        """Asks the program for this block's JSON rows, with all their fields."""
         answer = streams.ask(Up.FETCH, struct.pack("<Q", self.reference))
         return list(chain.from_iterable(Source.of_frame(0, memoryview(answer)).lists()))
 

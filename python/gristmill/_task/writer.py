@@ -15,9 +15,10 @@ UserFunction = Callable[..., Any]
 
 
 class Writer:
-    # Whether it accepts an Arrow batch instead of rows, and whether the batch may be read back as rows later.
+    # `takes_tables`: whether it accepts an Arrow batch instead of rows. `keeps_rows`: whether the batch may later be read back as rows, so
+    # that its values must survive the round trip.
     takes_tables = keeps_rows = False
-    # Whether tables reach the output as tables. A table without rows then still gives the output its columns.
+    # Whether tables reach the output as tables. If so, even an empty table gives the output its columns.
     keeps_tables = False
     # Whether it is an output that goes to the shuffle.
     is_shuffled = False
@@ -26,7 +27,7 @@ class Writer:
         raise NotImplementedError
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
-        """`is_borrowed` says that a function has returned the batch, and may change its memory in a later call."""
+        """Writes an Arrow batch. `is_borrowed` means that a user function returned it, and may overwrite its memory in a later call."""
         raise NotImplementedError
 
     def write_view(self, view: View) -> None:
@@ -37,8 +38,12 @@ class Writer:
         return dict(columns)
 
     def hold(self, length: int) -> None:
-        """Ends a frame of `length` bytes of input. Functions may then change the objects that they have returned."""
+        """Marks the end of a frame of `length` input bytes.
+
+        After this call, functions may mutate the objects that they have returned, so a writer that buffers such objects must serialise
+        them.
+        """
 
     def flush(self) -> None:
-        """Sends all buffered output. Called at the end of the task, and on the final output also earlier."""
+        """Sends all buffered output. Called at the end of the task. On the last link of a chain, it may also be called earlier."""
         raise NotImplementedError

@@ -20,7 +20,7 @@ from gristmill._worker.plan import Plan
 
 
 class Role(NamedTuple):
-    """The payload of a frame `ACTOR`."""
+    """The payload of an `ACTOR` frame."""
 
     plan: str | None
     function: int
@@ -36,7 +36,8 @@ class Role(NamedTuple):
 def keeping_classes() -> Iterator[None]:
     """Restores the class attributes of kept actors after a plan is loaded.
 
-    cloudpickle overwrites a known class's attributes and its methods' globals, which would lose the changes of a kept instance.
+    When cloudpickle loads a class that it already knows, it overwrites the class's attributes and its methods' globals. That would undo any
+    changes that a kept instance has made to them.
     """
     before = [(cls, dict(vars(cls))) for actor in KEPT.values() for cls in type(actor.call).__mro__]
     yield
@@ -47,7 +48,7 @@ def keeping_classes() -> Iterator[None]:
 
 def serve(streams: Streams, program_of: Callable[[str | None], Program], role: Role) -> None:
     def send(ticket: int, replies: Iterator[tuple[Reply, bool]]) -> None:
-        # Report every error: one lost in the event loop would leave the piece's task waiting forever.
+        # Report every error. An error that was lost in the event loop would leave the piece's task waiting forever.
         try:
             for reply, is_last in replies:
                 process.flush_prints()
@@ -75,7 +76,7 @@ def serve(streams: Streams, program_of: Callable[[str | None], Program], role: R
         if piece:
             actor.begin(piece_of(piece), functools.partial(journal.save, streams, ticket), functools.partial(send, ticket))
         else:
-            # A helper asks whether the function is built.
+            # An empty piece is a helper's probe. Replying tells it that the function has been built.
             send(ticket, iter([(Reply([], 0.0, []), True)]))
     if frame[0] is not Down.END:
         raise ValueError(f"an actor cannot take a frame of the kind {frame[0].name}")

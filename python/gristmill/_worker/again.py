@@ -1,4 +1,4 @@
-"""Prints the output of a task as text, for the script that repeats a failed task."""
+"""Prints the output of a task as text, for the `run.sh` script that reproduces a failed task."""
 
 from __future__ import annotations
 

@@ -31,7 +31,7 @@ from gristmill._task.tracebacks import described
 from gristmill._task.views import Source, View
 from gristmill._task.writer import Record
 
-# The names of compressed files.
+# Matches the names of compressed files.
 PACKED = re.compile(r"\.(gz|zst|bz2|xz|lz4|snappy|deflate|Z)$")
 
 
@@ -66,9 +66,9 @@ class Input:
         self.first = chained(work.chain, self.task, self.output)
         # With --limit: the number of input records that a job file still needs.
         self.room = None if self.is_dataset else told.room
-        # Whether further input is ignored, and whether this task has only computed a piece as a helper.
+        # Whether further input is ignored, and whether this task has only run a piece as a helper.
         self.is_over = self.has_helped = False
-        # The number of views so far.
+        # The number of `VIEW` frames received so far.
         self.views = 0
         self.task.scope.add(context.EARLY.take())
 
@@ -99,7 +99,8 @@ class Input:
         except (Closed, Enough, KeyboardInterrupt, Restart):
             raise
         except BaseException:
-            # Other interpreters are still processing earlier records. Drain them, so that an earlier error is reported first.
+            # Other interpreters may still be processing earlier records. Wait for their results, so that an earlier error is reported
+            # first.
             for window in reversed(self.task.windows):
                 window.drain()
             raise
@@ -139,7 +140,7 @@ class Input:
         self.write([values if self.told.is_raw else [value.decode("utf-8", "surrogateescape") for value in values]])
 
     def content_of(self, data: bytes) -> memoryview:
-        """Begins a frame of rows."""
+        """Parses the header of a frame of rows, starts the frame in `position`, and returns the content."""
         length, n = struct.unpack_from("<II", data)
         self.position.begin_frame(length, memoryview(data)[8 : 8 + 4 * n].cast("I") if n else range(2**32))
         return memoryview(data)[8 + 4 * n :]
@@ -161,7 +162,7 @@ class Input:
         self.end_frame()
 
     def needed(self) -> bytes:
-        """The payload of a frame `PROCESSED`."""
+        """The payload of a `PROCESSED` frame: the number of the first batch that is still needed, and of the next batch to process."""
         oldest = [] if self.is_over else [opening.oldest() for opening in self.task.openings]
         return struct.pack("<QQ", min([self.views, *(number for number in oldest if number is not None)]), self.views)
 
@@ -179,7 +180,7 @@ class Input:
         for values in [joined(lists)] if takes == "frames" else lists:
             if takes == "frames":
                 position.count += len(values)
-                # A frame may have only a header, or empty lines.
+                # Skip an empty list. A frame may hold only a header, or only blank lines.
                 self.first.write([values] if len(values) else [])
             elif type(values) is list:
                 self.first.write(position.through(values) if takes == "records" else zip(repeat(self.key), position.through(values)))
@@ -217,7 +218,7 @@ class Input:
         self.write_groups([whole(*group) for group in tags.loads(data)])
 
     def large_group(self, data: bytes) -> None:
-        """Also reads the group's remaining frames."""
+        """Handles a `LARGE_GROUP` frame, and reads the group's remaining frames too."""
         (key, runs), kind, payload = marshal.loads(data), Down.LARGE_GROUP, b""
         sides = [LargeGroup(may_change=bool(getattr(self.beginning, "functions", ()))) for _ in range(self.sides)]
         while kind is not Down.GROUP_END:
@@ -228,7 +229,7 @@ class Input:
                     if own:
                         side.add(marshal.dumps(own, 2))
             kind, payload = self.streams.read()
-        # A side with few values is a list, as in any other group.
+        # Convert a small side of a join to a list, as it would be in an ordinary group.
         values = [side if side.is_large() or self.sides == 1 else list(side) for side in sides]
         self.write_groups([(tags.without_tags([key])[0], values if self.sides > 1 else values[0])])
 
@@ -258,7 +259,9 @@ class Input:
         return (*marks, self.output.n, LargeGroup.read, self.streams.exchanged), self.reached()
 
     def reached(self, has_ended: bool = False) -> bytes:
-        """The number of records that a Dataset's functions have finished, and their share of the job's input."""
+        """The payload of a heartbeat: how many records a Dataset's functions have finished, and what fraction of the job's input
+        that is.
+        """
         told = self.told
         if told.stage == "reduce" or not self.is_dataset:
             return b""
@@ -273,7 +276,10 @@ class Input:
             opening.complete(error)
 
     def describe(self, error: BaseException, names_file: bool = False) -> Failure:
-        """`names_file` adds the file to a failure that a later job reports, since that job has another input."""
+        """Describes an error of this task.
+
+        `names_file` adds the input file's name. A deferred failure needs that, because the later job that reports it has a different input.
+        """
         file = self.task.scope.file
         self.complete(error)
         failure = described(error, self.position.at, self.program.file, self.raises, file if names_file else None)

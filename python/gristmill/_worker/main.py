@@ -59,8 +59,8 @@ def run(path: str, server: Server) -> None:
     # A batch has many small objects without cycles, so collect garbage rarely.
     gc.freeze()
     gc.set_threshold(100_000, 20, 100)
-    # Freeing one large block makes glibc reuse smaller blocks instead of unmapping them (mallopt(3), M_MMAP_THRESHOLD). Otherwise each
-    # image or batch would get fresh pages.
+    # Allocate and free one large block. This raises glibc's mmap threshold (mallopt(3), M_MMAP_THRESHOLD), so that it reuses smaller blocks
+    # instead of unmapping them. Otherwise each image or batch would need fresh pages.
     bytes(16 << 20)
     server.streams.live()
     server.streams.write(Up.LOADED, as_json(defined))

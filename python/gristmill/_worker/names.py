@@ -1,6 +1,6 @@
 """The names by which a plan may refer to parts of this package. Lookup uses only the name, never the module.
 
-Clusters run plans from all released packages. So never remove a name, and add a new argument last, with a default.
+Clusters run plans from all released packages. So never remove a name. Add any new argument last, and give it a default.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from gristmill._task.writer import UserFunction
 
 
 def empty_cache(parameters: dict[str, Any]) -> UserFunction:
-    """An `lru_cache` of the function that `fill_cache` gives it."""
+    """Creates an `lru_cache` without a function. `fill_cache` supplies the function later."""
     cache: Any = functools.lru_cache(**parameters)(lambda *arguments, **named: cache.__wrapped__(*arguments, **named))
     return cache  # type: ignore[no-any-return]
 
@@ -36,7 +36,7 @@ OPERATORS = (
     *(joins.Side, joins.JoinRows, batches.Marked, batches.Groups, batches.Examples, views.Release),
     *(files.OpenFiles, fragments.Scan, sink.Write, each.Shard),
 )
-# Functions that operators get as arguments.
+# Functions that are passed to operators as arguments.
 ARGUMENTS = (
     *(combine.with_value, combine.with_best, combine.best_values, combine.reduced, combine.by_first, combine.same, combine.first),
     *(combine.one, groups.group, groups.first_of_group, groups.reduce_group, sums.sum_group, keys.frozen),

@@ -1,7 +1,8 @@
-"""The plan of a Dataset, which takes the place of a job file. It is data: operators by their `names`, and the user's functions.
+"""The plan of a Dataset, which takes the place of a job file. It consists of operators, referred to by their `names`, and user functions.
 
-A plan file holds three pickles: its `versions` inside a pair, which all releases can read; the fields of its `Caller`; and its own fields
-with its classes and generators. Large captured values are separate files beside it, named by their digests.
+A plan file holds three pickles. The first is a pair that contains the `versions` header, and all releases can read it. The second has the
+fields of `Caller`. The third has the fields of `Plan`, with the plan's classes and random generators. Large captured values are in separate
+files next to the plan, named by their digests.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ if TYPE_CHECKING:
 
 # Increment `VERSION` when plans may contain something that earlier releases do not know. `OLDEST` is the oldest version that still runs.
 VERSION, OLDEST = 9, 5
-# The version of a plan whose tasks get no shares of a concurrency. Workers of the previous release can run it.
+# The version that is written if the plan does not use shares of a concurrency, so that workers of the previous release can run it.
 UNSHARED = 8
 # Environment variables that the program sets, and that the caller's environment must not override.
 OWN_VARIABLES = ("OMP_NUM_THREADS", "PYTHONHASHSEED")
@@ -67,7 +68,7 @@ class Plan:
     ) -> None:
         """`chains` and `keys` are indexed by STEP/SOURCE for a map, and by STEP/reduce for the rest.
 
-        `Staff` explains the other arguments.
+        For the other arguments, see `Staff`.
         """
         self.chains, self.keys, self.staff = chains, keys, Staff(functions, seeds, most_tasks, here, instances or {})
 
@@ -113,7 +114,7 @@ class Unpickler(pickle.Unpickler):
         return super().find_class(module, name)
 
     def persistent_load(self, name: str) -> object:
-        # Cache per plan only, because the functions of an earlier plan may have mutated their copies.
+        # Cache large values only within one plan, because the functions of an earlier plan may have mutated their copies.
         if name not in self.large:
             with open(os.path.join(self.folder, name), "rb") as file:
                 self.large[name] = Unpickler(file, self.folder, self.names).load()
@@ -142,7 +143,7 @@ def load(path: str) -> Plan:
     return Plan(**converted(fields))
 
 
-# No module of the user was imported before this time.
+# All loaded user modules were imported after this time. A module whose file has changed since then may be stale.
 imported_from = time.time()
 
 
@@ -164,7 +165,8 @@ def imitate(folder: str, path: list[str], environment: dict[str, str]) -> None:
         os.environ.update(environment)
     time.tzset()
     own = own_among(tuple(sys.modules))
-    # File timestamps lag the clock by a few milliseconds. Use ctime, because unlike mtime it also changes when a file is moved.
+    # Allow a margin, because file timestamps lag the clock by a few milliseconds. Use ctime, because unlike mtime it also changes when a
+    # file is moved.
     if sys.path != path or not all(os.path.exists(file) and os.path.getctime(file) < imported_from - 0.02 for file in own.values()):
         for name in own:
             del sys.modules[name]

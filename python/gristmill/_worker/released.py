@@ -1,4 +1,4 @@
-"""Reads version 5 plans, which contain pickled operators, and finds the calls that their release saved."""
+"""Reads plans of version 5, which contain pickled operators, and finds the calls that the release with that version saved."""
 
 from __future__ import annotations
 
@@ -92,7 +92,8 @@ def operators(chain: Sequence[Any], functions: Mapping[int, Function]) -> Iterat
             yield kind(functions[id(arguments[0])]) if kind is chains.Call else kind(*arguments, *[False] * (kind is limits.Head))
 
 
-# In version 5, the fingerprint of a function with options included one of these generators. Do not edit them. They never run.
+# In version 5, the fingerprint of a function with options included the code of one of these generators. They never run, but editing them
+# would change those fingerprints.
 GENERATORS = """
 def mapped(function, records):
     for record in records:

@@ -14,7 +14,7 @@ from gristmill._task.task import Description
 from gristmill._task.tracebacks import described
 from gristmill._worker.input import Input, Program
 
-# The program counts these frames, to know how much of its input is processed.
+# Frames that are acknowledged with `PROCESSED`. The program counts the acknowledgements to know how much input has been processed.
 COUNTED = {Down.LINES, Down.RECORDS, Down.ROWS, Down.COLUMNS, Down.BATCH, Down.VIEW}
 
 
@@ -25,7 +25,10 @@ class Server:
         self.input: Input | None = None
 
     def serve(self, program_of: Callable[[str | None], Program]) -> None:
-        """`program_of` gets the path of a task's plan, if it names one. Ends with the error of a function, or with `Closed`."""
+        """Serves tasks until a function raises an error, or the stream ends with `Closed`.
+
+        `program_of` is called with the path of each task's plan, or with None if the task names no plan.
+        """
         own: dict[str, str] = {}
         while True:
             kind, payload = self.streams.read()
@@ -63,5 +66,5 @@ class Server:
         streams.write(Up.DONE, as_json(counts))
 
     def describe(self, error: BaseException, name: str) -> Failure:
-        """`name` is the name of the job file."""
+        """Describes an error, whether or not a task is running. `name` is the name of the job file."""
         return self.input.describe(error) if self.input else described(error, None, name, self.raises)
