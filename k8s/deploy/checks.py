@@ -462,7 +462,7 @@ def agreed(objects):
     for pool, text in files:
         yield from (f"pool {pool}: {what}" for what in pool_agreed(pool, text, name, seen))
     yield from watched(objects, spec["template"]["spec"], files)
-    # Each Secret that pods mount is the user's own or created by the init job, whose Role names it.
+    # Every mounted Secret must be supplied by the user or created by the init job. That job's Role lists the Secrets that it creates.
     made = {n for one in objects if one["kind"] == "Role" for rule in one["rules"] for n in rule.get("resourceNames", [])}
     used = {v["secret"]["secretName"] for v in spec["template"]["spec"]["volumes"] if "secret" in v}
     used |= {v["secret"]["secretName"] for _, t in files for v in document(t)["template"]["spec"]["volumes"] if "secret" in v}

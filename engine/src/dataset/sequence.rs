@@ -76,8 +76,8 @@ fn lower_stored<T: Item + ?Sized>(
     }
 }
 
-/// A pseudo-random number derived from the seed and a record's position. A concatenation divides its records into parts
-/// deterministically, so a record has the same position and number in every run.
+/// A pseudo-random number derived from the seed and a record's position. Positions come from `concatenated`, which
+/// splits records into parts deterministically. So a record gets the same random number in every run.
 fn drawn(seed: u64, [part, offset]: [u64; 2]) -> u64 {
     let [a, b, c, d, e, f, ..] = Digest::of([seed, part, offset].map(u64::to_le_bytes).as_flattened()).0;
     u64::from_le_bytes([a, b, c, d, e, f, 0, 0])

@@ -113,7 +113,7 @@ pub(crate) fn object<K: DeserializeOwned>(written: Value) -> K {
     serde_json::from_value(written).expect("the JSON matches the type")
 }
 
-/// The file of a pool whose pods are never scheduled. `more` is another field of the pods' spec, such as `hostname: a`.
+/// The YAML for a pool whose pods are never scheduled. `more` is an extra field of the pods' spec, such as `hostname: a`.
 pub(crate) fn pool(more: &str) -> String {
     let more = if more.is_empty() { String::new() } else { format!("{more}, ") };
     let containers = "containers: [{name: worker, image: 'gristmill.invalid/none:1'}]";

@@ -75,7 +75,7 @@ class Shuffle(Output):
         self.ungrouped.write(pairs)
 
     def hold(self, length: int) -> None:
-        """Ends a frame of `length` bytes. Its pairs stay buffered, to be grouped with those of later frames, if that is worthwhile."""
+        """Called after an input frame of `length` bytes. Keeps its pairs buffered if grouping them with later frames is worthwhile."""
         self.room -= length
         if self.ungrouped or self.room < 0 or max(CACHED, self.n / REPEATS) < len(self.groups):
             self.flush()

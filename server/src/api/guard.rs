@@ -108,7 +108,8 @@ impl Guard {
         }
     }
 
-    /// Returns the user of a token. With `anew`, this master first applies all changes that were committed before the call.
+    /// Authenticates a token, and returns its user. With `anew`, this master first applies all changes that were
+    /// committed before the call.
     async fn user_of_token(&self, node: &MasterNode<World>, token: &str, anew: bool) -> Result<Principal, ApiError> {
         let found = if anew { node.authenticate_anew(token).await } else { node.authenticate(token).await };
         #[cfg(feature = "objects")]

@@ -31,7 +31,7 @@ const COPYING_MIB: u32 = 128;
 #[derive(Clone)]
 pub(super) enum Source {
     Bytes(Bytes),
-    /// An object of another store.
+    /// An object to copy from another store.
     Object(Backend, Name, Meta),
 }
 

@@ -188,7 +188,8 @@ impl Installation {
         environment(folder, &self.variables)
     }
 
-    /// Copies everything into a new folder below `folder`, and chooses the interpreter.
+    /// Copies the shipped files, our Python code and the wheels into a new folder below `folder`, and chooses the
+    /// interpreter.
     pub(crate) fn prepare(
         &self,
         sandbox: &SandboxFlags,
