@@ -39,7 +39,7 @@ enum Command {
         /// Give each run about a third of all kinds of faults
         #[arg(long)]
         swarm: bool,
-        /// Give each run three masters, eight workers and 20 simulated seconds
+        /// Give each run three masters, eight workers and 20 simulated seconds of faults
         #[arg(long)]
         large: bool,
         /// Save the run as a case
@@ -151,7 +151,7 @@ struct Campaign {
     /// Give each run about a third of all kinds of faults
     #[arg(long)]
     swarm: bool,
-    /// Give each run three masters, eight workers and 20 simulated seconds
+    /// Give each run three masters, eight workers and 20 simulated seconds of faults
     #[arg(long)]
     large: bool,
     /// Skip the seeds that have no job with steps: two of three
