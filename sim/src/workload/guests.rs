@@ -1,6 +1,8 @@
 //! The auditor's guests: short-lived users with which it tests the rules for passwords, sessions, tokens, roles and
 //! service accounts.
 
+use std::time::Duration;
+
 use futures_util::FutureExt as _;
 use gristmill_cluster::control::rights::Caller;
 use gristmill_cluster::node::master::Code::{Conflict, Denied, Invalid, Limit, NotFound, State, Unauthenticated};
@@ -12,6 +14,7 @@ use super::requests::guard;
 use super::{User, administrator, password_of};
 use crate::causes::Cause;
 use crate::marks::uses::CALLS;
+use crate::runtime::now;
 
 const DAY_S: u64 = 24 * 60 * 60;
 /// The calls that need no login. `PERSONAL` lists those that need a login but no rights.
@@ -20,6 +23,8 @@ const PERSONAL: [&str; 5] =
     ["Access/ChangePassword", "Access/Logout", "Access/WhoAmI", "Users/EndSession", "Users/Sessions"];
 /// Masters must throttle logins within this many consecutive wrong passwords.
 const GUESSES: usize = 6;
+/// Shortest wait that a master imposes between two guesses, with any setting of its knobs.
+const MIN_WAIT: Duration = Duration::from_millis(500);
 
 fn login(user: &str, password: &str) -> api::LoginRequest {
     api::LoginRequest { user: user.into(), password: password.into(), label: "laptop".into() }
@@ -125,14 +130,18 @@ impl User {
         self.expect_audit("Users/ResetPassword", name);
         self.expect_ended(&guest).await?;
         expect_same!(self, self.granted(&Me, login(name, &first)).await?.must_change, true);
+        let mut times = vec![now()];
         for _ in 0..GUESSES {
             match self.attempt(&Me, login(name, &second)).await? {
                 Err((Limit, _)) => return Ok(()),
                 Err((Unauthenticated, _)) => self.expect_audited_refusal("Access/Login", name),
                 answer => return self.expect(false, "an old password is not rejected", answer),
             }
+            times.push(now());
         }
-        self.expect(!self.is_undisturbed(), "passwords can be guessed without a limit", name)
+        // Guesses that are this far apart obey the limit, so the master is right to check them all.
+        let has_waited = times.windows(3).any(|at| at[2] - at[0] >= MIN_WAIT);
+        self.expect(has_waited || !self.is_undisturbed(), "passwords can be guessed without a limit", (name, times))
     }
 
     async fn use_sessions(&mut self, name: &str) -> Checked {
