@@ -50,7 +50,7 @@ struct State {
 /// What an attempt should do about its pieces.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Next {
-    /// The result of the oldest piece is ready. The attempt should output it.
+    /// The result of the oldest outstanding piece of input. The attempt should write it to its output.
     Result(Vec<u8>),
     /// The attempt must compute a piece itself. The number is the index that the piece's ticket had in `tickets`.
     Own(usize),
