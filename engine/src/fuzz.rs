@@ -14,7 +14,7 @@ use crate::exec::Inline;
 use crate::format::json::Relined;
 use crate::mem::isa::Isa;
 use crate::row;
-use crate::spill::segment::sealed;
+use crate::spill::segment::{self, merged, sealed};
 
 pub use sealed::Block;
 
@@ -72,4 +72,17 @@ pub fn row_as_json(stored: &[u8]) -> Option<Vec<u8>> {
 /// number of distinct keys, and the bytes of keys and values.
 pub fn segment_of(blocks: &[Block<'_>], totals: [u64; 3]) -> Vec<u8> {
     sealed::segment_of(blocks, totals)
+}
+
+/// The bytes of all values in a merged segment; `None` if it is damaged.
+pub fn merged_values(bytes: &[u8]) -> Option<usize> {
+    let (mut maps, mut sum) = (merged::Maps::open(bytes, bytes.len() as u64, "fuzz".into()).ok()?, 0);
+    while maps.advance().ok()?.is_some() {
+        let count = |_: &[u8], value: &[u8]| {
+            sum += value.len();
+            Ok::<_, segment::Error>(())
+        };
+        maps.for_each(count).ok()?;
+    }
+    Some(sum)
 }

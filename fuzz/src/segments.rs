@@ -75,11 +75,13 @@ fn write(records: &[Record], file: Vec<u8>) -> (Vec<u8>, Summary) {
     writer.finish().expect("writing to a vector cannot fail")
 }
 
-/// Reads arbitrary bytes, as a whole and within some range.
+/// Reads arbitrary bytes, as a whole and within some range, and as the records of a map in a merged segment.
 fn foreign(mut data: Bytes<'_>) {
     let (offset, len) = (data.number() as u64, data.number() as u64);
     let _ = read(data.0, 0, data.0.len() as u64);
     let _ = read(data.0, offset, len);
+    let merged = [&write(&[(vec![0; 4], data.0.to_vec())], Vec::new()).0[..], b"GRISTMRG"].concat();
+    assert!(fuzz::merged_values(&merged).is_none_or(|len| len <= data.0.len()));
 }
 
 /// Reads arbitrary blocks with valid checksums. If only the totals are wrong, the segment must be accepted once they

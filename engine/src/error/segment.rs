@@ -91,6 +91,9 @@ pub enum Fault {
     /// record but leaves bytes after it. `at` is an offset in the uncompressed block.
     #[error("malformed record at raw byte {at}")]
     Record { at: usize },
+    /// A merged segment has a map that the reducer also got elsewhere, or a map before it is missing.
+    #[error("map {map} is out of place among the merged segments")]
+    Misplaced { map: u32 },
     /// A total in the footer differs from the total counted in the blocks.
     #[error("{what} is {footer} in the footer, but {found} in the blocks")]
     Total { what: &'static str, footer: u64, found: u64 },

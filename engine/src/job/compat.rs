@@ -33,6 +33,7 @@ macro_rules! forward_tasks {
             divide(objects: &[Object], options: &Options, target: u64) -> Result<TaskPlan, Error>;
             lines_per_task() -> Option<u64>;
             folds_to_few_keys() -> bool;
+            reads_merged_segments() -> bool;
             survey(inputs: &[Object], parts: u32, objects: &dyn Objects, options: &Options)
                 -> Result<Vec<Vec<u8>>, Error>;
             map_task(task: MapTask<'_>, objects: &dyn Objects, scratch: &Arc<dyn Scratch>, options: &Options,

@@ -280,6 +280,10 @@ impl<J: OfApp> Tasks for J {
         task::map((self.app(), self.rows()), task, objects, scratch, options, context)
     }
 
+    fn reads_merged_segments(&self) -> bool {
+        true
+    }
+
     fn reduce_task(
         &self,
         task: ReduceTask<'_>,

@@ -35,6 +35,12 @@ pub trait Tasks {
         false
     }
 
+    /// Whether [`Tasks::reduce_task`] accepts [merged segments](crate::spill::segment::merged).
+    #[doc(hidden)]
+    fn reads_merged_segments(&self) -> bool {
+        false
+    }
+
     /// Samples the input of a sorting job to find the first key of each part except the first. A local run of the job
     /// chooses the same keys.
     ///

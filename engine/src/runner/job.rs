@@ -437,6 +437,10 @@ impl Tasks for RunnerJob {
         Ok(PartOutput { side_files, ..made })
     }
 
+    fn reads_merged_segments(&self) -> bool {
+        true
+    }
+
     fn reduce_task(
         &self,
         task: ReduceTask<'_>,

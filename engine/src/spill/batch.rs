@@ -2,12 +2,14 @@
 //!
 //! A job with thousands of map tasks gives each reducer thousands of segments of a few records. Merging them directly
 //! would need a reader for each segment, and several passes over the disk. Instead, a single reader decodes
-//! neighbouring segments into a batch, which is sorted stably and becomes one run.
+//! neighbouring segments into a batch, which is sorted stably and becomes one run. It also takes the
+//! maps of [merged segments](merged), each in its turn.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::runs::{Bytes, Runs};
-use super::segment;
+use super::segment::{self, merged};
 use crate::error::Error;
 use crate::knob;
 use crate::mem::prefetch::{TOUCHED, touch_starts};
@@ -121,6 +123,10 @@ pub(crate) struct Batcher<'r> {
     batch: Batch,
     sorter: Sorter<Entry>,
     reader: Option<segment::Reader<Bytes>>,
+    /// Number of maps added so far.
+    maps: u32,
+    /// The merged segments that are not read to their end, by their next map.
+    merged: BTreeMap<u32, Box<merged::Maps<Bytes>>>,
 }
 
 impl<'r> Batcher<'r> {
@@ -129,37 +135,82 @@ impl<'r> Batcher<'r> {
     pub(crate) fn new(runs: &'r Runs, segments: usize, room: u64) -> Self {
         let small = if segments > knob!(FEW, 0, 2) { knob!(SMALL, input / 64) } else { 0 };
         let full = MAX_BYTES.min(room / 4).max(4 << 10) as usize;
-        let (batch, sorter, reader) = Default::default();
-        Self { runs, added: 0, small, full, room, batch, sorter, reader }
+        let (batch, sorter, reader, merged) = Default::default();
+        Self { runs, added: 0, small, full, room, batch, sorter, reader, maps: 0, merged }
     }
 
-    /// Adds the next segment, which has `len` bytes.
+    /// Adds the segment of the next map, which has `len` bytes.
     pub(crate) fn add(&mut self, segment: Bytes, len: u64, name: Arc<str>) -> Result<(), Error> {
+        // An empty segment consists of just a footer. Anything shorter is damaged, and the reader rejects it.
+        if len == segment::FOOTER_LEN as u64 {
+            return self.next_map();
+        }
         if len > self.small {
             self.flush()?;
             self.runs.add((self.added, 0), segment, (0, len), name);
             self.added += 1;
-            return Ok(());
+            return self.next_map();
         }
         let mut reader = match self.reader.take() {
             Some(reader) => reader.reopen(segment, len, name)?,
             None => segment::Reader::open(segment, 0, len, name)?,
         };
-        if self.batch.bytes.is_empty() {
-            self.batch.bytes.reserve(self.full);
-        }
         while reader.next()? {
-            self.batch.push(reader.key(), reader.value());
-            if self.batch.bytes.len() + self.batch.entries.len() * PAIR_BYTES >= self.full {
-                self.flush()?;
-            }
+            self.push(reader.key(), reader.value())?;
         }
         self.reader = Some(reader);
+        self.next_map()
+    }
+
+    /// Adds a merged segment that begins with the next map.
+    pub(crate) fn add_merged(&mut self, segment: Bytes, len: u64, name: Arc<str>) -> Result<(), Error> {
+        let mut maps = Box::new(merged::Maps::open(segment, len, name)?);
+        match maps.advance()? {
+            Some(first) if first == self.maps => self.add_current(maps)?,
+            first => return Err(maps.misplaced(first.unwrap_or(self.maps)).into()),
+        }
+        self.next_map()
+    }
+
+    /// Counts a map as added. Then adds the following maps, as long as merged segments have them.
+    fn next_map(&mut self) -> Result<(), Error> {
+        self.maps += 1;
+        while let Some(maps) = self.merged.remove(&self.maps) {
+            self.add_current(maps)?;
+            self.maps += 1;
+        }
         Ok(())
     }
 
-    /// Turns the batch into a run. Call it after the last segment.
-    pub(crate) fn flush(&mut self) -> Result<(), Error> {
+    /// Adds the current map of a merged segment, and keeps the segment for its next map.
+    fn add_current(&mut self, mut maps: Box<merged::Maps<Bytes>>) -> Result<(), Error> {
+        maps.for_each(|key, value| self.push(key, value))?;
+        let Some(next) = maps.advance()? else { return Ok(()) };
+        self.merged.insert(next, maps).map_or(Ok(()), |other| Err(other.misplaced(next).into()))
+    }
+
+    #[inline]
+    fn push(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        if self.batch.entries.is_empty() {
+            self.batch.bytes.reserve(self.full);
+        }
+        self.batch.push(key, value);
+        if self.batch.bytes.len() + self.batch.entries.len() * PAIR_BYTES >= self.full {
+            self.flush()?;
+        }
+        Ok(())
+    }
+
+    /// Adds what is left. Call it after the last segment.
+    pub(crate) fn finish(&mut self) -> Result<(), Error> {
+        match self.merged.first_key_value() {
+            Some((map, maps)) => Err(maps.misplaced(*map).into()),
+            None => self.flush(),
+        }
+    }
+
+    /// Turns the batch into a run.
+    fn flush(&mut self) -> Result<(), Error> {
         if self.batch.entries.is_empty() {
             return Ok(());
         }
@@ -185,54 +236,99 @@ impl<'r> Batcher<'r> {
 mod tests {
     use proptest::prelude::*;
 
+    use super::merged::{Merger, Small};
     use super::segment::Writer;
     use super::*;
     use crate::scratch;
 
     type Pair = (Vec<u8>, Vec<u8>);
 
-    /// The merged pairs of these segments, the number of runs, and how many of them went to scratch.
-    fn merged(segments: &[Vec<Pair>], room: u64) -> (Vec<Pair>, u64, u64) {
+    fn segment(pairs: &[Pair]) -> Vec<u8> {
+        let mut writer = Writer::plain(Vec::new());
+        pairs.iter().for_each(|(key, value)| writer.push(key, value).unwrap());
+        writer.finish().unwrap().0
+    }
+
+    fn merged<'s>(segments: impl IntoIterator<Item = (u32, &'s Vec<u8>)>) -> Vec<u8> {
+        let mut merger = Merger::default();
+        segments.into_iter().for_each(|(map, bytes)| merger.push(map, Small::of(bytes).unwrap()).unwrap());
+        merger.finish().unwrap()
+    }
+
+    /// The sorted pairs of these segments, the number of runs, and how many of them went to scratch.
+    fn sorted(segments: Vec<Vec<u8>>, room: u64) -> Result<(Vec<Pair>, u64, u64), Error> {
         let runs = Runs::new(Arc::new(scratch::Memory::default()), 1);
         let mut batcher = Batcher::new(&runs, segments.len(), room);
-        for pairs in segments {
-            let mut writer = Writer::plain(Vec::new());
-            pairs.iter().for_each(|(key, value)| writer.push(key, value).unwrap());
-            let (bytes, summary) = writer.finish().unwrap();
-            batcher.add(Arc::new(bytes), summary.bytes, "segment".into()).unwrap();
+        for bytes in segments {
+            let len = bytes.len() as u64;
+            let add = if merged::is_merged(&bytes) { Batcher::add_merged } else { Batcher::add };
+            add(&mut batcher, Arc::new(bytes), len, "segment".into())?;
         }
-        batcher.flush().unwrap();
-        runs.reduce_to_fan_in(usize::MAX, &|| false).unwrap();
-        let (mut merge, mut all) = (runs.merge(0).unwrap(), Vec::new());
-        while merge.advance().unwrap() {
+        batcher.finish()?;
+        runs.reduce_to_fan_in(usize::MAX, &|| false)?;
+        let (mut merge, mut all) = (runs.merge(0)?, Vec::new());
+        while merge.advance()? {
             all.push((merge.key().to_vec(), merge.value().to_vec()));
         }
-        (all, batcher.added, runs.spilled().0)
+        Ok((all, batcher.added, runs.spilled().0))
     }
 
     #[test]
     fn thousands_of_small_segments_become_one_run_in_memory() {
-        let segments = Vec::from_iter((0..5000u32).map(|n| vec![(vec![n as u8], n.to_be_bytes().to_vec())]));
-        let (pairs, runs, spilled) = merged(&segments, 64 << 20);
-        assert_eq!((pairs.len(), runs, spilled), (5000, 1, 0));
+        let segments = Vec::from_iter((0..5000u32).map(|n| segment(&[(vec![n as u8], n.to_be_bytes().to_vec())])));
+        let of_worker = |worker| merged((0..).zip(&segments).skip(worker).step_by(20));
+        for segments in [Vec::from_iter((0..20).map(of_worker)), segments.clone()] {
+            let (pairs, runs, spilled) = sorted(segments, 64 << 20).unwrap();
+            assert_eq!((pairs.len(), runs, spilled), (5000, 1, 0));
+        }
+    }
+
+    #[test]
+    fn merged_segments_with_a_missing_or_repeated_map_are_rejected() {
+        let one = segment(&[(b"key".to_vec(), Vec::new())]);
+        for (groups, map) in [(&[&[1][..]][..], 1), (&[&[0, 2]], 2), (&[&[0, 2], &[1, 2]], 2), (&[&[0, 0], &[1]], 0)] {
+            let segments = groups.iter().map(|maps| merged(maps.iter().map(|map| (*map, &one))));
+            let error = sorted(segments.collect(), u64::MAX).unwrap_err().to_string();
+            assert!(error.contains(&format!("map {map} is out of place")), "{groups:?}: {error}");
+        }
     }
 
     proptest! {
         #[test]
         fn batches_keep_the_order_of_a_stable_sort(
-            keys in prop::collection::vec(prop::collection::vec("(a{9})?[ab\0]{0,3}", 0..40), 0..60),
+            maps in prop::collection::vec(
+                (prop::collection::vec("(a{9})?[ab\0]{0,3}", 0..40), prop::option::of(0u8..3)), 0..60),
             large in 0usize..60, room in prop_oneof![Just(0), Just(20_000), Just(u64::MAX)],
         ) {
-            let segment = |(n, mut keys): (usize, Vec<String>)| {
+            let (keys, workers): (Vec<_>, Vec<_>) = maps.into_iter().unzip();
+            let pairs = |(n, mut keys): (usize, Vec<String>)| {
                 keys.sort();
                 let padding = if n == large { SMALL as usize } else { 0 };
                 let value = |i: usize| [vec![n as u8, i as u8], vec![0; padding]].concat();
                 Vec::from_iter(keys.into_iter().enumerate().map(|(i, key)| (key.into_bytes(), value(i))))
             };
-            let segments = Vec::from_iter(keys.into_iter().enumerate().map(segment));
-            let mut want = segments.concat();
+            let pairs = Vec::from_iter(keys.into_iter().enumerate().map(pairs));
+            let plain = Vec::from_iter(pairs.iter().map(|pairs| segment(pairs)));
+            // Each worker merges its small segments. The others stay as they are.
+            let worker = |map: u32| workers[map as usize].filter(|_| Small::of(&plain[map as usize]).is_some());
+            let arriving = (0..).zip(&plain).filter_map(|(map, bytes)| match worker(map) {
+                None => Some(bytes.clone()),
+                own if (0..map).any(|earlier| worker(earlier) == own) => None,
+                own => Some(merged((0..).zip(&plain).filter(|(map, _)| worker(*map) == own))),
+            });
+            let mut want = pairs.concat();
             want.sort_by(|a, b| a.0.cmp(&b.0));
-            prop_assert!(merged(&segments, room).0 == want);
+            prop_assert!(sorted(arriving.collect(), room).unwrap().0 == want);
+            prop_assert!(sorted(plain, room).unwrap().0 == want);
+        }
+
+        #[test]
+        fn any_records_in_a_merged_segment_are_read_or_rejected(raw in prop::collection::vec(0u8..6, 0..40)) {
+            let bytes = [segment(&[(vec![0; 4], raw.clone())]), b"GRISTMRG".to_vec()].concat();
+            match sorted(vec![bytes], u64::MAX) {
+                Ok((pairs, ..)) => prop_assert!(pairs.iter().map(|pair| 3 + pair.1.len()).sum::<usize>() <= raw.len()),
+                Err(e) => prop_assert!(e.to_string().contains("malformed record"), "{e}"),
+            }
         }
     }
 }

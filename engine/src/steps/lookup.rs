@@ -172,6 +172,10 @@ impl Tasks for LookupJob {
         job.part_task(MapTask { ranges: &ranges, ..task }, objects, scratch, options, context)
     }
 
+    fn reads_merged_segments(&self) -> bool {
+        self.unloaded.reads_merged_segments()
+    }
+
     fn reduce_task(
         &self,
         task: ReduceTask<'_>,

@@ -29,7 +29,7 @@ use crate::row::Rows;
 use crate::scratch::{self, Mapping, Scratch, Slice};
 use crate::spill::batch::Batcher;
 use crate::spill::runs::Bytes;
-use crate::spill::segment::FOOTER_LEN;
+use crate::spill::segment::merged::is_merged;
 use crate::stats::heavy::HeavyKey;
 
 /// Streamed segments and batches of small segments may together use `1 / IN_MEMORY` of the job's memory. Any excess
@@ -77,7 +77,8 @@ pub struct ReduceTask<'t> {
     pub inputs: &'t [String],
     /// Number of the part.
     pub part: u32,
-    /// Its segments, in the order of the map tasks.
+    /// Its segments, in the order of the map tasks. The engine's own jobs also accept
+    /// [merged segments](crate::spill::segment::merged) that are mapped, each in the place of its first map.
     pub segments: Vec<Segment>,
     /// Name of the scratch file to write.
     pub file: &'t str,
@@ -188,20 +189,22 @@ pub(crate) fn merge(
         if context.stop.load(Relaxed) {
             return Err(Error::Interrupted);
         }
-        if let Some((bytes, len, name)) = fetched(segment, &mut runs.room, &**scratch)? {
-            runs.add(bytes, len, name.into())?;
+        let is_merged = matches!(&segment.bytes, SegmentBytes::Mapped(slice) if is_merged(slice.bytes()));
+        let (bytes, len, name) = fetched(segment, &mut runs.room, &**scratch)?;
+        match is_merged {
+            true => runs.add_merged(bytes, len, name.into())?,
+            false => runs.add(bytes, len, name.into())?,
         }
     }
-    runs.flush()?;
+    runs.finish()?;
     drop(runs);
     let mut report = run.run(store)?.report;
     report.heaviest.iter_mut().for_each(|heavy| heavy.part = part);
     Ok(Report { input_bytes, ..report })
 }
 
-/// Prepares a segment for reads at any offset. A stream is first copied to memory or to scratch. `None` if the segment
-/// is empty.
-fn fetched(segment: Segment, room: &mut u64, scratch: &dyn Scratch) -> Result<Option<(Bytes, u64, String)>, Error> {
+/// Prepares a segment for reads at any offset. A stream is first copied to memory or to scratch.
+fn fetched(segment: Segment, room: &mut u64, scratch: &dyn Scratch) -> Result<(Bytes, u64, String), Error> {
     let Segment { name, bytes, digest } = segment;
     let (bytes, len): (Bytes, u64) = match bytes {
         SegmentBytes::Mapped(slice) => {
@@ -234,9 +237,7 @@ fn fetched(segment: Segment, room: &mut u64, scratch: &dyn Scratch) -> Result<Op
             (bytes, len)
         }
     };
-    // An empty segment consists of just a footer. Anything shorter is damaged, and is passed on so that the reader
-    // rejects it.
-    Ok((len != FOOTER_LEN as u64).then_some((bytes, len, name)))
+    Ok((bytes, len, name))
 }
 
 /// A segment that is being fetched.

@@ -16,6 +16,7 @@ use gristmill_engine::job::{AppJob, Context, Job, Options, Target};
 use gristmill_engine::mem::digest::Digest;
 use gristmill_engine::output::commit::{Manifest, PartEntry, SUCCESS};
 use gristmill_engine::scratch::{Mapping, Memory, Scratch, Slice};
+use gristmill_engine::spill::segment::merged::{Merger, Small};
 use gristmill_engine::stats::heavy::HeavyKey;
 use gristmill_engine::task::{
     self, MapOutput, MapTask, Object, Objects, PartOutput, ReduceTask, Segment, SegmentBytes, TaskInfo, TaskPlan,
@@ -33,6 +34,27 @@ impl Objects for Stored {
     fn map(&self, number: u32) -> io::Result<Arc<dyn Mapping>> {
         Ok(self.0[number as usize].clone())
     }
+}
+
+/// Merges the small segments that are mapped, as a worker does that has these maps.
+fn merged(segments: Vec<Segment>) -> Vec<Segment> {
+    let (mut merger, mut place, mut others) = (Merger::default(), None, Vec::new());
+    for (map, segment) in (0..).zip(segments) {
+        if let SegmentBytes::Mapped(slice) = &segment.bytes
+            && let Some(small) = Small::of(slice.bytes())
+        {
+            merger.push(map, small).unwrap();
+            place.get_or_insert(others.len());
+        } else {
+            others.push(segment);
+        }
+    }
+    if let Some(place) = place {
+        let bytes = merger.finish().unwrap();
+        let bytes = Slice::new(Arc::new(bytes.clone()), 0, bytes.len() as u64).unwrap();
+        others.insert(place, Segment { name: "merged".into(), bytes: SegmentBytes::Mapped(bytes), digest: None });
+    }
+    others
 }
 
 /// A job that is run in tasks.
@@ -125,10 +147,15 @@ impl<'w> Tasks<'w> {
         let (mut files, mut parts, mut heaviest, mut reduced) = (BTreeMap::new(), Vec::new(), Vec::new(), Vec::new());
         for part in 0..self.plan.parts {
             let segment = |(n, map)| self.segment(&file(n), map, part as usize, n % 2 == 1);
-            let out = self.reduce(part, maps.iter().enumerate().map(segment).collect(), run)?;
+            let mut segments = Vec::from_iter(maps.iter().enumerate().map(segment));
+            if part % 2 == 0 {
+                segments = merged(segments);
+            }
+            let input_bytes: u64 = segments.iter().map(Segment::len).sum();
+            let out = self.reduce(part, segments, run)?;
             let bytes = self.scratch.map("part").unwrap().bytes().to_vec();
             assert_eq!((out.bytes, out.digest), (bytes.len() as u64, Digest::of(&bytes)));
-            assert_eq!(out.input_bytes, maps.iter().map(|map| map.segments[part as usize].len).sum::<u64>());
+            assert_eq!(out.input_bytes, input_bytes);
             assert_eq!(out.spilled_runs > 0, out.spilled_bytes > 0);
             heaviest.extend(out.heaviest);
             reduced.push(out.counters);

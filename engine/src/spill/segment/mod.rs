@@ -28,6 +28,7 @@
 //!   `crc` of the last block, so that missing blocks at the end are detected too.
 //! * Version and magic come last, so that a reader recognises a later version even if its footer is longer.
 
+pub mod merged;
 mod reader;
 #[cfg(any(test, feature = "fuzz"))]
 pub(crate) mod sealed;

@@ -266,7 +266,7 @@ impl<R: ReadAt> Reader<R> {
     }
 
     #[cold]
-    fn block_error(&self, fault: Fault) -> Error {
+    pub(super) fn block_error(&self, fault: Fault) -> Error {
         damaged(&self.name, Part::Block, self.block_at, fault)
     }
 }
@@ -299,7 +299,7 @@ struct Record {
 
 /// Decodes the three lengths at `at`. Returns the offset after them, and the lengths.
 #[inline]
-fn lengths(raw: &[u8], at: usize) -> Option<(usize, [usize; 3])> {
+pub(super) fn lengths(raw: &[u8], at: usize) -> Option<(usize, [usize; 3])> {
     let rest = raw.get(at..)?;
     if let Some(&[a, b, c]) = rest.first_chunk()
         && (a | b | c) < 0x80

@@ -48,7 +48,7 @@ enum Effort {
 const PASS_OVER: u32 = 15;
 /// Minimum size of a block that is compressed, in bytes. LZ4 finds few matches in smaller blocks, and must clear an 8
 /// KiB table for each block.
-const MIN_COMPRESSED: usize = 4 << 10;
+pub(super) const MIN_COMPRESSED: usize = 4 << 10;
 
 impl<W: Write> Writer<W> {
     /// Starts a segment; nothing is written before the first block is full.
