@@ -450,7 +450,12 @@ impl rpc::Net for Network {
 /// Serves a request from a reducer or a helper on `worker`, and returns the stream of answers.
 fn answers(worker: Worker<World>, method: Method, request: Bytes) -> BoxStream<'static, Result<Bytes, CallError>> {
     if method == Method::Fetch {
-        return worker.fetch(request);
+        return Box::pin(worker.fetch(request).inspect(|piece| {
+            let piece = piece.clone().ok().and_then(|piece| wire::SegmentPiece::decode(piece).ok());
+            if piece.is_some_and(|piece| piece.merged.iter().any(|count| *count > 1)) {
+                sometimes("small segments are merged");
+            }
+        }));
     }
     Box::pin(futures_util::stream::once(async move {
         let request = wire::HelpRequest::decode(request).map_err(|e| CallError::Refused(e.to_string()))?;

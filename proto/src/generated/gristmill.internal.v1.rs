@@ -2516,6 +2516,9 @@ pub struct FetchRequest {
     /// Incarnation of the worker that is asked.
     #[prost(uint64, tag = "5")]
     pub incarnation: u64,
+    /// The worker may merge small segments that follow each other in `maps`.
+    #[prost(bool, tag = "6")]
+    pub merge: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FinishedMap {
@@ -2534,9 +2537,14 @@ pub struct SegmentPiece {
     /// Length of each segment that begins in this piece. 0: the worker does not have it.
     #[prost(uint64, repeated, tag = "5")]
     pub lengths: ::prost::alloc::vec::Vec<u64>,
-    /// Their digests, computed by the maps that wrote them. 16 bytes for each length.
+    /// Their digests, 16 bytes for each length. Those of segments that are not merged come from their maps. The sum of
+    /// `merged` in the answer, up to and including the segment, is XORed in as a little-endian number.
     #[prost(bytes = "bytes", tag = "6")]
     pub digests: ::prost::bytes::Bytes,
+    /// For each length, the number of requested segments that were merged into it; 0 if it is sent as its map wrote it.
+    /// Empty unless the request allows merging.
+    #[prost(uint32, repeated, tag = "7")]
+    pub merged: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LevelRequest {}

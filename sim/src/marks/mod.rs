@@ -23,6 +23,7 @@ const MARKS: &[&str] = &[
     "a worker has drained",
     "segments are moved to the store",
     "segments are missing",
+    "small segments are merged",
     "a task has two attempts at once",
     "an attempt fails",
     "a task is assigned in a later epoch",

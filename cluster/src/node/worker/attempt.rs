@@ -407,7 +407,8 @@ impl<E: Env> Inner<E> {
         let segments = if reduce.from_manifest {
             self.unless_stopped(controls, self.gather_stored(task, &plan.file, controls)).await??
         } else {
-            self.unless_stopped(controls, self.gather((assignment, task), &plan.indexes, controls)).await??
+            let gathering = self.gather((assignment, task), &plan.indexes, job.reads_merged_segments(), controls);
+            self.unless_stopped(controls, gathering).await??
         };
         let fetched_after_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.env.reached(Point::Fetched);

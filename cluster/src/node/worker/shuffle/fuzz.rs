@@ -27,15 +27,16 @@ pub fn run(data: &[u8]) {
     drop(index::decode(bytes));
     let mut rest = bytes;
     received(std::iter::from_fn(|| wire::SegmentPiece::decode_length_delimited(&mut rest).ok()));
-    served(bytes, 0, size);
+    served(bytes, 0, size, false);
+    served(bytes, 0, size, true);
     let (mut file, segments) = map_file(bytes);
     for (part, want) in (0..).zip(&segments) {
-        assert_eq!(served(&file, part, size).as_ref(), Some(want));
+        assert_eq!(served(&file, part, size, false).as_ref(), Some(want));
     }
     if let Some(at) = file.len().checked_sub(usize::from(*at) + 1) {
         file[at] ^= 1 << (size % 8);
         for (part, want) in (0..).zip(&segments) {
-            assert!(served(&file, part, size).is_none_or(|got| got == *want));
+            assert!(served(&file, part, size, false).is_none_or(|got| got == *want));
         }
     }
 }
@@ -61,10 +62,10 @@ fn scratch_with(file: &[u8]) -> (Memory, String) {
 }
 
 /// The segment that a reducer gets from a worker with this file.
-fn served(file: &[u8], part: u32, size: usize) -> Option<Vec<u8>> {
+fn served(file: &[u8], part: u32, size: usize, merge: bool) -> Option<Vec<u8>> {
     let (files, map) = (Arc::new(MapFiles::new(Arc::new(scratch_with(file).0))), wire::FinishedMap::default());
     assert!(files.intact(0, map).is_none_or(|(segments, _)| file.starts_with(segments.bytes())));
-    let mut pieces = Pieces::new(files, wire::FetchRequest { part, maps: vec![map], ..Default::default() });
+    let mut pieces = Pieces::new(files, wire::FetchRequest { part, maps: vec![map], merge, ..Default::default() });
     received(std::iter::from_fn(|| (!pieces.is_over()).then(|| pieces.next(size)))).into_iter().next()?
 }
 
@@ -76,6 +77,7 @@ fn received(pieces: impl Iterator<Item = wire::SegmentPiece>) -> Vec<Option<Vec<
     let bytes = |kept| match kept {
         Kept::Copied { offset, len, .. } => lane[offset as usize..][..len as usize].to_vec(),
         Kept::InPlace(bytes) => bytes.bytes().to_vec(),
+        Kept::Merged => Vec::new(),
     };
     receiver.segments.into_iter().map(|kept| kept.map(bytes)).collect()
 }

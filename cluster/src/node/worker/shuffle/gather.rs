@@ -1,5 +1,5 @@
 //! Gathers the segments of a reducer. The reducer follows the leader's list of finished maps, and requests its segments from
-//! each worker in bulk, from several workers at a time. It checks each segment against the digest that its map computed.
+//! each worker in bulk, from several workers at a time. It checks each segment against its digest.
 //!
 //! The reducer reports a segment as missing if it is damaged or cannot be fetched. The leader then sends another
 //! location, or reruns the map. Segments on the reducer's own worker are read in place.
@@ -13,6 +13,7 @@ use futures_util::{StreamExt as _, stream};
 use gristmill_engine::knob;
 use gristmill_engine::mem::digest::Digest;
 use gristmill_engine::scratch::{self, Mapping as _, Slice};
+use gristmill_engine::spill::segment::merged;
 use gristmill_engine::task::{Segment, SegmentBytes};
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::failure::Cause;
@@ -37,6 +38,8 @@ const MAX_STORED_SEGMENTS: usize = 64;
 const MAX_REQUESTS: usize = 4;
 /// Fetched segments may use up to `1 / IN_MEMORY` of a task's memory. The rest spills to disk.
 const IN_MEMORY: u64 = 8;
+/// A request for fewer segments than this does not ask the worker to merge them.
+const MIN_MERGED: usize = 8;
 /// Maximum time without data from a worker before the fetch fails.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of failed requests to a worker after which its segments are reported as missing.
@@ -53,6 +56,8 @@ pub(super) enum Kept {
     },
     /// Read in place from the map's output file on this worker.
     InPlace(Slice),
+    /// Inside a merged segment, which is kept in the place of an earlier map.
+    Merged,
 }
 
 impl Kept {
@@ -76,16 +81,20 @@ impl<E: Env> Inner<E> {
         Lanes::new(&paths::attempt(task), knob!(self.options.task_memory / IN_MEMORY, 0, 4096))
     }
 
-    /// Fetches all segments of a part, in the order of the maps. Waits for maps that have not finished.
+    /// Fetches all segments of a part, in the order of the maps. Waits for maps that have not finished. With
+    /// `may_merge`, a merged segment can stand for those of several maps.
     pub(in crate::node::worker) async fn gather(
         &self,
         (assignment, task): (&wire::Assignment, &wire::Task),
         indexes: &Indexes,
+        may_merge: bool,
         controls: &Controls,
     ) -> Result<Vec<Segment>, wire::Failure> {
         let mut has_segments = self.has_segments.listen();
         let mut have = Vec::from_iter((0..assignment.maps).map(|_| None::<(Kept, Arc<Source>)>));
         let (lanes, mut left, mut tries) = (self.lanes(task), have.len(), BTreeMap::new());
+        // The engine may have one merged segment of each request open at the same time.
+        let mut merges_left = knob!(self.options.task_memory / IN_MEMORY / merged::OPEN_BYTES, 0, 2);
         while left > 0 {
             let wanted = self.attempts().wanted(task, |map| have.get(map as usize).is_some_and(Option::is_none));
             if wanted.is_empty() {
@@ -93,11 +102,14 @@ impl<E: Env> Inner<E> {
                 continue;
             }
             let lanes = &lanes;
-            let fetches =
-                Vec::from_iter(requests(wanted, task.partition).into_iter().map(|(source, maps)| async move {
-                    let fetched = self.fetch((assignment.cluster, task, indexes), &source, &maps, lanes).await;
+            let fetches = Vec::from_iter(requests(wanted, task.partition).into_iter().map(|(source, maps)| {
+                let merge = may_merge && merges_left > 0 && maps.len() >= knob!(MIN_MERGED, 1, 2);
+                merges_left -= u64::from(merge);
+                async move {
+                    let fetched = self.fetch((assignment.cluster, task, indexes), &source, (&maps, merge), lanes).await;
                     (source, maps, fetched)
-                }));
+                }
+            }));
             let (mut running, mut pause) = (stream::iter(fetches).buffer_unordered(knob!(MAX_REQUESTS, 1, 2)), false);
             while let Some((source, maps, fetched)) = running.next().await {
                 let Fetched { segments, trouble } = fetched.map_err(of_scratch)?;
@@ -125,7 +137,8 @@ impl<E: Env> Inner<E> {
             }
         }
         controls.fetched.store(true, Relaxed);
-        let named = have.into_iter().flatten().enumerate().map(|(map, (kept, source))| {
+        let own = have.into_iter().flatten().enumerate().filter(|(_, (kept, _))| !matches!(kept, Kept::Merged));
+        let named = own.map(|(map, (kept, source))| {
             let from = if source.is_store() { "the store" } else { &source.address };
             (format!("segment {} of map {map} from {from}", task.partition), kept)
         });
@@ -145,6 +158,7 @@ impl<E: Env> Inner<E> {
                     lanes.get(&lane).and_then(|all| Slice::new(all.clone(), offset, len))
                 }
                 Kept::InPlace(bytes) => Some(bytes),
+                Kept::Merged => None,
             };
             let lost = || failure(Cause::Worker, format!("{name} was fetched, but is missing on this worker's disk"));
             Ok(Segment { bytes: SegmentBytes::Mapped(bytes.ok_or_else(lost)?), name, digest: None })
@@ -165,7 +179,7 @@ impl<E: Env> Inner<E> {
         &self,
         (cluster, task, indexes): (u64, &wire::Task, &Indexes),
         source: &Source,
-        maps: &[wire::FinishedMap],
+        (maps, merge): (&[wire::FinishedMap], bool),
         lanes: &Lanes,
     ) -> Result<Fetched, scratch::Error> {
         if source.incarnation == self.attempts().incarnation() && !source.is_store() {
@@ -174,7 +188,7 @@ impl<E: Env> Inner<E> {
         let mut lane = lanes.take();
         let fetched = match source.is_store() {
             true => self.fetch_stored((cluster, task, indexes), maps, (lanes, &mut lane)).await,
-            false => self.fetch_from((cluster, task), source, maps, (lanes, &mut lane)).await,
+            false => self.fetch_from((cluster, task), source, (maps, merge), (lanes, &mut lane)).await,
         };
         lanes.put(lane);
         fetched
@@ -196,11 +210,12 @@ impl<E: Env> Inner<E> {
         &self,
         (cluster, task): (u64, &wire::Task),
         Source { address, incarnation }: &Source,
-        maps: &[wire::FinishedMap],
+        (maps, merge): (&[wire::FinishedMap], bool),
         (lanes, lane): (&Lanes, &mut Lane),
     ) -> Result<Fetched, scratch::Error> {
         let (job, part, incarnation) = (task.job, task.partition, *incarnation);
-        let request = wire::FetchRequest { job, part, maps: maps.to_vec(), cluster, incarnation }.encode_to_vec();
+        let request =
+            wire::FetchRequest { job, part, maps: maps.to_vec(), cluster, incarnation, merge }.encode_to_vec();
         let mut answers =
             self.env.net().fetch(address, Method::Fetch, request.into(), knob!(STALL_TIMEOUT, 1000, 3000));
         let mut receiver = Receiver::new(lane.number, lane.len(), maps.len());

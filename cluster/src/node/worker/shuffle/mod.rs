@@ -5,9 +5,10 @@
 //!
 //! A job has one segment for each (map, part) pair, often millions in total, so the shuffle batches them. The number of
 //! requests, system calls and thread switches grows with the number of (worker, part) pairs and with the data volume,
-//! but not with the number of segments. The exception is segments in the store, which cost one call each. Riffle
-//! (EuroSys 2018) and Magnet (VLDB 2020) reach the same goal by merging map outputs. That is not done here, because
-//! merging would write all data again, and a merged file would tie the recovery of one map to that of others.
+//! but not with the number of segments. The exception is segments in the store, which cost one call each.
+//!
+//! A worker merges small segments as it sends them. Unlike Riffle (EuroSys 2018) and Magnet (VLDB 2020), it keeps no
+//! merged file. That would write all data again, and tie the recovery of one map to that of others.
 
 #[cfg(feature = "fuzz")]
 pub(super) mod fuzz;

@@ -1,11 +1,14 @@
 //! Answers a reducer's request for its segments from many maps. The answer is a stream of pieces, each filled with as
-//! many segments as fit.
+//! many segments as fit. Small segments that follow each other are merged into one, if the request allows it.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::stream;
+use gristmill_engine::knob;
+use gristmill_engine::mem::digest::Digest;
 use gristmill_engine::scratch::{Mapping as _, Slice};
+use gristmill_engine::spill::segment::merged::{Merger, Small};
 use gristmill_proto::internal::v1 as wire;
 use gristmill_raft::net::BoxStream;
 use prost::Message as _;
@@ -17,6 +20,8 @@ use crate::node::rpc::CallError;
 /// Maximum number of segments in one request. Even a job with large inputs usually has fewer maps, so one request per
 /// worker is enough.
 pub(super) const MAX_SEGMENTS: usize = 32_768;
+/// A merged segment is built in memory, and ends once the segments in it have this many bytes.
+const MERGED_BYTES: usize = 1 << 20;
 
 /// Answers a request for segments. `registration` is the worker's cluster and incarnation.
 pub(in crate::node::worker) fn serve<E: Env>(
@@ -50,32 +55,47 @@ fn checked(request: Bytes, registration: (u64, u64)) -> Result<wire::FetchReques
         request if (request.cluster, request.incarnation) != registration => {
             Err("the requested segments belong to another worker, or to an earlier registration of this one".into())
         }
+        request if request.merge && !request.maps.is_sorted_by(|a, b| a.map < b.map) => {
+            Err("segments can be merged only if their maps are in ascending order".into())
+        }
         request => Ok(request),
     }
+}
+
+/// Mixes the number of segments that an answer has merged so far into a digest. If that number is damaged on its way,
+/// the reducer then rejects the following segments, instead of taking them for those of other maps.
+pub(super) fn with_count(digest: Digest, merged: usize) -> Digest {
+    Digest((u128::from_le_bytes(digest.0) ^ merged as u128).to_le_bytes())
+}
+
+fn is_small((segment, _): &(Slice, Digest)) -> bool {
+    Small::of(segment.bytes()).is_some()
 }
 
 /// The pieces of an answer that are not sent yet.
 pub(super) struct Pieces {
     files: Arc<MapFiles>,
-    job: u64,
-    part: u32,
-    maps: std::vec::IntoIter<wire::FinishedMap>,
+    request: wire::FetchRequest,
+    /// Number of requested segments that were read so far, and how many of them were merged.
+    read: usize,
+    merged: usize,
     /// The remainder of a segment that did not fit into the previous piece.
     rest: Option<Slice>,
 }
 
 impl Pieces {
-    pub(super) fn new(files: Arc<MapFiles>, wire::FetchRequest { job, part, maps, .. }: wire::FetchRequest) -> Self {
-        Self { files, job, part, maps: maps.into_iter(), rest: None }
+    pub(super) fn new(files: Arc<MapFiles>, request: wire::FetchRequest) -> Self {
+        Self { files, request, read: 0, merged: 0, rest: None }
     }
 
     pub(super) fn is_over(&self) -> bool {
-        self.rest.is_none() && self.maps.len() == 0
+        self.rest.is_none() && self.read == self.request.maps.len()
     }
 
     /// The next piece, with up to `size` bytes of segments.
     pub(super) fn next(&mut self, size: usize) -> wire::SegmentPiece {
-        let (mut parts, mut lengths, mut digests, mut len) = (Vec::new(), Vec::new(), Vec::new(), 0);
+        let (mut parts, mut len) = (Vec::new(), 0);
+        let (mut lengths, mut digests, mut merged) = (Vec::new(), Vec::new(), Vec::new());
         while len < size {
             if let Some(segment) = self.rest.take() {
                 let (all, fits) = (segment.bytes().len(), segment.bytes().len().min(size - len));
@@ -84,14 +104,44 @@ impl Pieces {
                 len += fits;
                 continue;
             }
-            let Some(map) = self.maps.next() else { break };
-            let (segment, digest) = self.files.segment(self.job, map, self.part).unzip();
+            let Some(map) = self.request.maps.get(self.read) else { break };
+            let found = self.files.segment(self.request.job, *map, self.request.part);
+            let merges = self.request.merge && found.as_ref().is_some_and(is_small);
+            let (found, count) = match merges.then(|| self.merge()).flatten() {
+                Some((segment, digest, count)) => (Some((segment, digest)), count),
+                None => (found, 0),
+            };
+            (self.read, self.merged) = (self.read + count.max(1), self.merged + count);
+            let (segment, digest) = found.unzip();
             lengths.push(segment.as_ref().map_or(0, |segment| segment.bytes().len() as u64));
-            digests.extend(digest.map_or([0; 16], |digest| digest.0));
+            digests.extend(digest.map_or([0; 16], |digest| with_count(digest, self.merged).0));
+            merged.extend(self.request.merge.then_some(count as u32));
             self.rest = segment;
         }
         let mut content = Vec::with_capacity(len);
         parts.iter().for_each(|(segment, len)| content.extend_from_slice(&segment.bytes()[..*len]));
-        wire::SegmentPiece { content: content.into(), lengths, digests: digests.into() }
+        wire::SegmentPiece { content: content.into(), lengths, digests: digests.into(), merged }
+    }
+
+    /// Merges the next segments, as long as they are small and intact. Returns the merged segment, its digest, and the
+    /// number of segments in it; `None` if there are none. A damaged segment is then sent on its own, so that the
+    /// reducer reports only that map.
+    fn merge(&self) -> Option<(Slice, Digest, usize)> {
+        let wire::FetchRequest { job, part, ref maps, .. } = self.request;
+        let (mut merger, mut copy, mut count, mut len) = (Merger::default(), Vec::new(), 0, 0);
+        for map in &maps[self.read..] {
+            let Some((segment, digest)) = self.files.segment(job, *map, part).filter(is_small) else { break };
+            // Check and merge a copy, because the mapped file could be damaged between two reads.
+            segment.bytes().clone_into(&mut copy);
+            let Some(small) = Small::of(&copy).filter(|_| Digest::of(&copy) == digest) else { break };
+            merger.push(map.map, small).ok()?;
+            (count, len) = (count + 1, len + copy.len());
+            if len >= knob!(MERGED_BYTES, 200, 2000) {
+                break;
+            }
+        }
+        let bytes = (count > 0).then(|| merger.finish().ok())??;
+        let (digest, len) = (Digest::of(&bytes), bytes.len() as u64);
+        Some((Slice::new(Arc::new(bytes), 0, len)?, digest, count))
     }
 }
