@@ -15,6 +15,7 @@ helm() {
 kubectl() {
   case "$*" in
     *port-forward*) while sleep 0.2; do command kubectl "${@/#7070/$(cut -d: -f2 <<<localhost:7070):7070}" || :; done ;;
+    "apply -f backup.yaml") sed "s/:TAG/:$TAG/" backup.yaml | command kubectl apply -f - ;;
     drain*) command kubectl "${@/#NODE/$NODE}" --pod-selector app.kubernetes.io/instance=gristmill ;;
     *) command kubectl "${@/#NODE/$NODE}" ;;
   esac
@@ -35,8 +36,10 @@ fn the_pages_run_as_printed() {
     let namespace = Namespace::absent("gristmill".into(), Folder::new());
     let (mut shell, config) = (Shell::start(PATIENT), std::env::var("KUBECONFIG").unwrap());
     let node = name(namespace.list("nodes").last().unwrap()).to_string();
+    let tag = env!("CARGO_PKG_VERSION");
     let setup = format!(
-        "export KUBECONFIG={config} SMALL={SMALL} NODE={node}; mkdir -p k8s/deploy; ln -s {CHART} k8s/deploy{READER}"
+        "export KUBECONFIG={config} SMALL={SMALL} NODE={node} TAG={tag}; mkdir -p k8s/deploy; \
+         ln -s {CHART} k8s/deploy{READER}"
     );
     assert_eq!(shell.run(&setup).unwrap().code, Some(0));
     for page in ["README", "images", "pools", "access", "operations", "backup", "troubleshooting", "uninstall"] {
