@@ -1,7 +1,9 @@
 //! Checks when the certificates of masters and workers expire. It uses only the public parts of their Secrets.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
+use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{PodSpec, Secret};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use x509_parser::pem::Pem;
@@ -12,11 +14,19 @@ const CHECK: &str = "certificates";
 /// Warn this long before a certificate expires.
 const NOTICE: SignedDuration = SignedDuration::from_hours(30 * 24);
 const RENEW: &str = "renew it: see \"Renew certificates\" in k8s/operations.md";
+/// The pod of `helm test` may not read Secrets. The chart mounts their certificates here, in a folder for each Secret.
+pub(super) const MOUNTED: &str = "/etc/gristmill/certificates";
 
 /// The Secrets that these pods mount as their volume `tls`.
 pub(super) fn secrets_of<'p>(pods: impl Iterator<Item = &'p PodSpec>) -> BTreeSet<String> {
     let volumes = pods.flat_map(|pod| pod.volumes.iter().flatten()).filter(|volume| volume.name == "tls");
     volumes.filter_map(|volume| volume.secret.as_ref()?.secret_name.clone()).collect()
+}
+
+/// The public parts of a Secret, if they are mounted in `folder`.
+pub(super) fn mounted(folder: &Path) -> Option<Secret> {
+    let read = |key: &str| Some((key.to_string(), ByteString(std::fs::read(folder.join(key)).ok()?)));
+    Some(Secret { data: Some([read("tls.crt")?, read("ca.crt")?].into()), ..Secret::default() })
 }
 
 /// Expiry time of the certificates that `secret` stores under `key`. For a chain this is the earliest expiry, because a
@@ -48,20 +58,19 @@ pub(super) fn judge(name: &str, secret: Lookup<Secret>, now: Timestamp) -> Findi
 
 #[cfg(test)]
 mod tests {
-    use k8s_openapi::ByteString;
     use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 
     use super::*;
     use crate::doctor::Verdict;
 
     /// Certificates that expire at the start of these months of 2030.
-    fn pem(months: &[u8]) -> ByteString {
+    fn pem(months: &[u8]) -> String {
         let one = |month: &u8| {
             let mut params = CertificateParams::default();
             params.not_after = date_time_ymd(2030, *month, 1);
             params.self_signed(&KeyPair::generate().unwrap()).unwrap().pem()
         };
-        ByteString(months.iter().map(one).collect::<String>().into())
+        months.iter().map(one).collect()
     }
 
     #[test]
@@ -73,8 +82,11 @@ mod tests {
             (&[9], &[2], Verdict::Bad, "ca.crt of the Secret s expired on 2030-02-01"),
             (&[], &[12], Verdict::Bad, "the Secret s has no certificate in tls.crt"),
         ] {
-            let data = Some([("tls.crt".into(), pem(own)), ("ca.crt".into(), pem(authorities))].into());
-            let secret = Lookup::Found(Secret { data, ..Secret::default() });
+            let folder = tempfile::tempdir().unwrap();
+            assert!(mounted(folder.path()).is_none());
+            std::fs::write(folder.path().join("tls.crt"), pem(own)).unwrap();
+            std::fs::write(folder.path().join("ca.crt"), pem(authorities)).unwrap();
+            let secret = Lookup::Found(mounted(folder.path()).unwrap());
             let found = judge("s", secret, "2030-05-20T00:00:00Z".parse().unwrap());
             assert_eq!((found.verdict, &*found.what), (verdict, what));
         }

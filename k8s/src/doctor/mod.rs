@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::path::Path;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -166,7 +167,11 @@ pub fn examine(client: Client, options: &Options) -> BoxFuture<'_, Vec<Finding>>
         let of_pods = pods.there().into_iter().flatten().filter_map(|pod| pod.spec.as_ref());
         let secrets = certificates::secrets_of(of_pods.chain(of_masters));
         for name in secrets {
-            found.push(certificates::judge(&name, reader.one::<Secret>(&name).await, Timestamp::now()));
+            let secret = match certificates::mounted(&Path::new(certificates::MOUNTED).join(&name)) {
+                Some(secret) => Lookup::Found(secret),
+                None => reader.one::<Secret>(&name).await,
+            };
+            found.push(certificates::judge(&name, secret, Timestamp::now()));
         }
         found.push(judge::masters(masters, &options.name));
         found.extend(judge::pods(pods));

@@ -53,7 +53,7 @@ fn helm_test_has_no_warning_and_leaves_no_pod() {
     cluster.settles(1);
     cluster.upgrade("--set networkPolicy.enabled=true");
     let said = Namespace::done(&cluster, "helm", "test mill --logs", "");
-    assert!(said.contains("good  dns") && !said.contains("warning "), "{said}");
+    assert!(said.contains("good  dns") && said.contains("good  certificates") && !said.contains("warning "), "{said}");
     until("the test's pods to be gone", || cluster.list("pods -l app.kubernetes.io/component=test").is_empty());
 }
 

@@ -6,6 +6,7 @@ labels:
 {{- end }}
 {{- if not .Values.plain }}
 {{- $name := include "gristmill.name" . }}
+{{- $secrets := ternary (list (include "gristmill.masterTls" .) (include "gristmill.workerTls" .) | uniq) list .Values.tls.enabled }}
 {{- if .Values.rbac.create }}
 # The doctor's account changes nothing, and reads no Secret. It is no hook: `helm test --logs` takes every hook for a pod.
 apiVersion: v1
@@ -68,9 +69,21 @@ spec:
         {{- include "gristmill.containerSecurity" . | nindent 8 }}
       volumeMounts:
         - {name: tmp, mountPath: /tmp}
+        {{- range $number, $secret := $secrets }}
+        - {name: certificates-{{ $number }}, mountPath: /etc/gristmill/certificates/{{ $secret }}, readOnly: true}
+        {{- end }}
         {{- include "gristmill.tokenMount" . | nindent 8 }}
   volumes:
     - name: tmp
       emptyDir: {sizeLimit: 16Mi}
+    {{- range $number, $secret := $secrets }}
+    # Only the certificates, without their key. The doctor must also start if the Secret is missing.
+    - name: certificates-{{ $number }}
+      secret:
+        secretName: {{ $secret }}
+        optional: true
+        items: [{key: ca.crt, path: ca.crt}, {key: tls.crt, path: tls.crt}]
+        defaultMode: 288
+    {{- end }}
     {{- include "gristmill.tokenVolume" . | nindent 4 }}
 {{- end }}
