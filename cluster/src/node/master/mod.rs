@@ -204,8 +204,10 @@ impl<E: MasterEnv> MasterNode<E> {
         let mut watch = inner.log.watch();
         let tick = inner.options.leader.tick;
         let mut next_tick = clock::now::<E::Rt>() + tick;
+        let mut is_log_gone = false;
         loop {
-            if let Some(why) = inner.log.ended() {
+            // If openraft's task panics, it closes the watch without reporting an end.
+            if let Some(why) = inner.log.ended().or_else(|| is_log_gone.then(|| "its log has panicked".into())) {
                 inner.step_down();
                 return why;
             }
@@ -213,7 +215,8 @@ impl<E: MasterEnv> MasterNode<E> {
                 inner.step_down();
             }
             inner.update_leadership().await;
-            let event = E::Rt::select3(applied.wait(), watch.changed(), E::Rt::sleep_until(next_tick));
+            let changed = async { is_log_gone = watch.changed().await.is_none() };
+            let event = E::Rt::select3(applied.wait(), changed, E::Rt::sleep_until(next_tick));
             if let Select2::First(()) = E::Rt::select2(stop.wait(), event).await {
                 inner.step_down();
                 return "it was stopped".to_string();
