@@ -162,7 +162,7 @@ impl<'r> Batcher<'r> {
         self.next_map()
     }
 
-    /// Adds a merged segment that begins with the next map.
+    /// Adds a merged segment. Its first map must be the one that follows those added so far.
     pub(crate) fn add_merged(&mut self, segment: Bytes, len: u64, name: Arc<str>) -> Result<(), Error> {
         let mut maps = Box::new(merged::Maps::open(segment, len, name)?);
         match maps.advance()? {
@@ -172,7 +172,7 @@ impl<'r> Batcher<'r> {
         self.next_map()
     }
 
-    /// Counts a map as added. Then adds the following maps, as long as merged segments have them.
+    /// Moves on to the next map. While that map is in a merged segment that was added earlier, adds its pairs too.
     fn next_map(&mut self) -> Result<(), Error> {
         self.maps += 1;
         while let Some(maps) = self.merged.remove(&self.maps) {

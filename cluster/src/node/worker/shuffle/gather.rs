@@ -93,7 +93,7 @@ impl<E: Env> Inner<E> {
         let mut has_segments = self.has_segments.listen();
         let mut have = Vec::from_iter((0..assignment.maps).map(|_| None::<(Kept, Arc<Source>)>));
         let (lanes, mut left, mut tries) = (self.lanes(task), have.len(), BTreeMap::new());
-        // The engine may have one merged segment of each request open at the same time.
+        // Each request with merging can cost the reduce task one read buffer, so memory limits their number.
         let mut merges_left = knob!(self.options.task_memory / IN_MEMORY / merged::OPEN_BYTES, 0, 2);
         while left > 0 {
             let wanted = self.attempts().wanted(task, |map| have.get(map as usize).is_some_and(Option::is_none));
