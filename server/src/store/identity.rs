@@ -42,9 +42,12 @@ pub(crate) async fn show(store: &impl Store, headers: &mut MetadataMap) {
     }
 }
 
-/// Whether a registering worker definitely has a different store. False if it sent no id, as workers of earlier
-/// releases do.
-pub(crate) async fn differs(store: &impl Store, headers: &MetadataMap) -> bool {
-    let Some(theirs) = headers.get(HEADER) else { return false };
-    create(store).await.is_ok_and(|ours| *theirs != *ours)
+/// The reason to refuse a registering worker, if its store lacks the masters' id. Workers of earlier releases send no
+/// header, and are accepted.
+pub(crate) async fn refusal(store: &impl Store, headers: &MetadataMap) -> Option<String> {
+    let theirs = headers.get(HEADER)?;
+    let ours = create(store).await.ok()?;
+    // A worker that starts together with the first master may read the store before the id is written.
+    let doubt = if theirs.is_empty() { "its store has no id yet. If this persists, " } else { "" };
+    (*theirs != *ours).then(|| format!("{doubt}its store is not that of the masters; give all nodes the same --store"))
 }

@@ -148,6 +148,8 @@ fn a_worker_with_another_store_is_refused() {
     let cluster = super::nodes::Cluster::of(1, 0);
     let flags = format!("--data w --store other --listen 127.0.0.1:0 --masters {}", cluster.masters[0].address);
     let mut worker = crate::process::Process::start(&cluster.folder, "w", &format!("worker {flags}"));
-    worker.says("its store is not that of the masters; give all nodes the same --store");
+    worker.says("rejected this worker: its store has no id yet. If this persists, its store is not that");
+    cluster.folder.file("other/.gristmill/store-id", "another store id");
+    worker.says("rejected this worker: its store is not that of the masters; give all nodes the same --store");
     assert!(!worker.has_said(super::nodes::REGISTERED));
 }

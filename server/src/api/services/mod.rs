@@ -223,8 +223,7 @@ impl Master {
 
 impl Workers for Master {
     async fn register(&self, request: Request<wire::Register>) -> Result<Response<wire::Registered>, Status> {
-        if identity::differs(&self.store, request.metadata()).await {
-            let refused = "its store is not that of the masters; give all nodes the same --store".into();
+        if let Some(refused) = identity::refusal(&self.store, request.metadata()).await {
             return Ok(Response::new(wire::Registered { incarnation: 0, refused }));
         }
         self.node.register(request.into_inner()).await.map(Response::new).map_err(of_call)
