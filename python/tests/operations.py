@@ -223,6 +223,10 @@ OF_ROWS = {
     "filter on its own workers": Operation(lambda d, f: d.filter(f(slow_third), require="tests"), thirds),
     "changing filter": Operation(lambda d, f: d.filter(f(raises_value)), lambda x, _: [(k, v + 1) for k, v in x]),
     "with_column": Operation(lambda d, f: d.with_column("v", f(slow_third)), lambda x, _: [(k, v % 3) for k, v in x]),
+    "with_column of a sorted frame": Operation(
+        lambda d, _: d.with_column("v", lambda frame: frame.sort_values("v")[["v"]] % 3, format="pandas", size=7),
+        lambda x, _: [(k, v % 3) for k, v in x],
+    ),
     "skipping with_column": Operation(
         lambda d, f: d.with_column("v", f(checked_third), on_error="skip"), lambda x, _: [(k, v % 3) for k, v in x if v % 11]
     ),

@@ -7,7 +7,7 @@ from types import AsyncGeneratorType, GeneratorType
 from typing import Any, Callable, Iterator, NamedTuple
 
 from gristmill._codec.batches import formatted
-from gristmill._codec.results import of_batch
+from gristmill._codec.results import of_batch, of_group
 from gristmill._codec.tables import fields_of, items_of
 from gristmill._program.failures import Wrong
 from gristmill._program.subscripts import fields_read
@@ -59,6 +59,8 @@ class Function(NamedTuple):
 
     @property
     def results_of(self) -> ResultsOf:
+        if self.method == "map_groups":
+            return functools.partial(of_group, self.format)
         if self.is_batched:
             return functools.partial(of_batch, self.format, self.column)
         return METHODS[self.method] if self.column is None else lambda record, made: ({**fields_of(record), self.column: made},)

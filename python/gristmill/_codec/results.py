@@ -6,9 +6,10 @@ import contextlib
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Iterable, Iterator
 
-from gristmill._codec import arrow, libraries
+from gristmill._codec import arrow, libraries, series
 from gristmill._codec.cells import as_array, is_array
 from gristmill._codec.tables import Whole, fields_of, is_table, records_of, settled
+from gristmill._codec.types import is_record
 from gristmill._program.user_warnings import warn
 from gristmill._program.values import IMMUTABLE, shown
 
@@ -16,6 +17,13 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 RECORDS = IMMUTABLE | {dict, list, tuple}
+
+
+def of_group(format_: str, given: Any, made: Any) -> Iterable[Any]:
+    """Like `of_batch`, but a Series with named cells is one row, as in `groupby.apply` of pandas."""
+    if series.has_named_cells(made):
+        made = [series.as_row(made)]
+    return of_batch(format_, None, given, made)
 
 
 def of_batch(format_: str, column: str | None, given: Any, made: Any) -> Iterable[Any]:
@@ -28,10 +36,16 @@ def of_batch(format_: str, column: str | None, given: Any, made: Any) -> Iterabl
         return (Whole(with_column(given, column, made)),)
     if isinstance(made, Mapping) and made:
         return (Whole(of_columns(made, like if format_ == "numpy" else None)),)
-    if made is None or isinstance(made, (Mapping, str, bytes, int, float)):
+    if made is None or isinstance(made, (Mapping, str, bytes, int, float)) or is_record(made):
         raise TypeError(
             f"a function over batches must return a list of records or a table, not {shown(made)}; for one record, return [record]"
         )
+    if series.has_named_cells(made):
+        raise TypeError(
+            "the function has returned a Series with text labels, which would be lost; "
+            "return [series.to_dict()] for one row, or series.tolist() for a record of each value"
+        )
+
     schema = None if like is None else like.schema
     if type(made) is list or is_table(made):
         return (Whole(made) if type(made) is list else Whole(settled(made), schema),)
@@ -48,6 +62,36 @@ def yielded(results: Iterator[Any], format_: str, schema: pa.Schema | None) -> I
         yield one
 
 
+def unwrapped(name: object, column: Any) -> Any:
+    """Takes the only column out of a table. Any other value is returned unchanged."""
+    if not is_table(column):
+        return column
+
+    # A data frame of pandas keeps its index here, because that says which row each value belongs to.
+    if hasattr(type(column), "iloc"):
+        check_one_column(name, list(column.columns))
+        return column.iloc[:, 0]
+
+    table = settled(column)
+    if hasattr(type(table), "to_series"):
+        check_one_column(name, table.columns)
+        return table.to_series()
+
+    import pyarrow
+
+    table = pyarrow.table(table)
+    check_one_column(name, table.column_names)
+    return table.column(0)
+
+
+def check_one_column(name: object, columns: list[Any]) -> None:
+    if len(columns) != 1:
+        raise TypeError(
+            f"the function has returned a table with the columns {shown(columns)} for the one column {name!r}; "
+            "select one of them, or return the whole table from map_batches"
+        )
+
+
 def length_of(name: object, column: Any) -> int:
     if isinstance(column, (str, bytes, Mapping, set)) or not hasattr(column, "__len__") or getattr(column, "ndim", 1) == 0:
         raise TypeError(
@@ -59,9 +103,12 @@ def length_of(name: object, column: Any) -> int:
 
 def of_columns(columns: Mapping[Any, Any], like: pa.RecordBatch | None) -> Any:
     """Builds a table, or rows if Arrow cannot hold the columns. `like` is the batch that the function received as arrays."""
+    columns = {name: unwrapped(name, column) for name, column in columns.items()}
     lengths = {name: length_of(name, column) for name, column in columns.items()}
     if len(set(lengths.values())) > 1:
         raise ValueError(f"the columns that the function has returned differ in their lengths: {shown(lengths)}")
+
+    columns = series.aligned_with_each_other(columns)
     if arrow.is_installed() and all(type(name) is str for name in columns):
         with contextlib.suppress(TypeError, ValueError):
             return libraries.of_arrays(columns, like)
@@ -70,6 +117,8 @@ def of_columns(columns: Mapping[Any, Any], like: pa.RecordBatch | None) -> Any:
 
 def values_of(column: Any) -> list[Any]:
     """Converts a column to a list. The rows of a matrix stay arrays."""
+    if series.is_series(column):
+        return series.cells_of(column)
     if is_array(column):
         return list(array) if (array := as_array(column)).ndim > 1 else list(array.tolist())
     method = next((name for name in ("to_pylist", "to_list", "tolist") if hasattr(column, name)), None)
@@ -77,8 +126,12 @@ def values_of(column: Any) -> list[Any]:
 
 
 def with_column(given: Any, name: str, made: Any) -> Any:
+    made = unwrapped(name, made)
     if length_of(name, made) != len(given):
         raise ValueError(f"the function has returned {len(made)} values for the column {name!r} of {len(given)} rows")
+    if series.is_series(made):
+        made = series.aligned_with_batch(name, made, given)
+
     if type(given) is not list:
         try:
             column, at = libraries.of_array(name, made), given.schema.get_field_index(name)

@@ -103,9 +103,16 @@ def records_of(given: Any) -> Any:
     """The rows of a table. Any other value is returned unchanged."""
     if is_table(given):
         return rows_of(given)
-    if hasattr(type(given), "iloc") and any(name is not None for name in given.index.names):
+    if hasattr(type(given), "iloc") and has_labels(given.index):
         warn("the index of a Series was left out; to get rows with it, write series.reset_index()")
     return given
+
+
+def has_labels(index: pd.Index) -> bool:
+    """Whether an index says more than the numbers of its rows."""
+    if any(name is not None for name in index.names):
+        return True
+    return len(index) > 0 and index.dtype.kind not in "iu"
 
 
 def items_of(made: Any) -> Any:

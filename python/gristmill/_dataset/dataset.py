@@ -251,7 +251,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         Args:
             name: The name of the column.
             f: A function or a class, as for `map`. It gets a row, and returns its cell.
-            format: With a format of `map_batches`, `f` gets a batch instead. It returns a list, an array or a Series of that length.
+            format: With a format of `map_batches`, `f` gets a batch instead. It returns a list, an array or a Series of that length,
+                or a table of one column. A Series of pandas is aligned by its index.
             size: The rows in each such batch, by default 8192.
             **options: See `Options`.
 
@@ -715,7 +716,8 @@ class Grouped:
         """The records that `f` returns for each group, in key order. Each group keeps the order of its rows, and must fit in memory.
 
         Args:
-            f: As for `map_batches`, with a group for a batch. With `on_error="skip"`, a group is skipped as a whole.
+            f: As for `map_batches`, with a group for a batch. A Series of pandas with text labels is one row.
+                With `on_error="skip"`, a group is skipped as a whole.
             format: As for `map_batches`.
             **options: See `Options`.
 
@@ -729,7 +731,7 @@ class Grouped:
             Oslo  3     0.25
         """
         given, paid = Given(f, "map_groups", True), function_of("map_groups", f, options, known_format(format))
-        call = Call(paid) if paid else batches.MapBatches(f, format)
+        call = Call(paid) if paid else batches.MapBatches(f, format, method="map_groups")
         operators = batches.Marked(), batches.Groups(format), call, batches.Unpack()
         return Dataset(Flow(self._step, operators, given, requires=required(options), is_table=True))
 

@@ -161,8 +161,9 @@ class MapBatches(Each):
 
     resizes = aliases = is_batched = True
 
-    def __init__(self, function: UserFunction, format_: str, column: str | None = None) -> None:
-        self.function, self.functions = Function("map_batches", function, format_, column=column), (function,)
+    def __init__(self, function: UserFunction, format_: str, column: str | None = None, method: str = "map_batches") -> None:
+        self.function = Function(method, function, format_, column=column)
+        self.functions = (function,)
 
     def begin(self) -> None:
         self.keeps_tables = self.out.keeps_tables

@@ -1,0 +1,91 @@
+"""Interprets the index of a pandas Series that a function returns. Its labels say which row or column each value belongs to."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Mapping
+
+from gristmill._codec.tables import columns_of, distinct_names, fields_of
+from gristmill._program.values import shown
+
+if TYPE_CHECKING:
+    import pandas as pd
+
+
+def is_series(value: object) -> bool:
+    return hasattr(type(value), "iloc") and not hasattr(type(value), "columns")
+
+
+def has_named_cells(value: Any) -> bool:
+    """Whether a value is a Series whose labels are names of columns, such as `frame.sum()` or `frame.iloc[0]`."""
+    if not is_series(value) or value.empty or value.index.name is not None:
+        return False
+    return all(isinstance(label, str) for label in value.index)
+
+
+def cells_of(series: pd.Series) -> list[Any]:
+    """Converts a Series to a list. Every value that pandas considers missing becomes None."""
+    return [None if is_missing else cell for cell, is_missing in zip(series.tolist(), series.isna())]
+
+
+def as_row(series: pd.Series) -> dict[str, Any]:
+    distinct_names(series.index)
+    # Unlike `tolist`, `to_dict` also converts NumPy's scalars in a Series of objects.
+    row: dict[str, Any] = series.to_dict()
+    for name in series.index[series.isna()]:
+        row[name] = None
+    return row
+
+
+def aligned_with_batch(name: str, series: pd.Series, batch: Any) -> pd.Series:
+    """Orders a new column like the rows of its batch, as `frame[name] = series` does. A batch's labels are its row numbers."""
+    import pandas
+
+    index = series.index
+    row_numbers = pandas.RangeIndex(len(batch))
+    if index.equals(row_numbers):
+        return series
+
+    has_row_numbers = index.dtype.kind in "iu" and index.sort_values().equals(row_numbers)
+    if has_row_numbers and index.name is None:
+        return series.sort_index()
+    if is_column_of(batch, index):
+        return series
+    if has_row_numbers:
+        return series.sort_index()
+
+    raise ValueError(
+        f"the index of the Series for the column {name!r} does not match the rows of the batch: {shown(index[:3].tolist())}; "
+        "keep the batch's index, or return series.to_numpy() if the values are in the order of the rows"
+    )
+
+
+def is_column_of(batch: Any, index: pd.Index) -> bool:
+    """Whether an index repeats a column of the batch in its order, as that of `prices.loc[frame["item"]]` does."""
+    labels = cells_of(index)
+    if type(batch) is not list:
+        return any(column.to_pylist() == labels for column in batch.columns if not column.type.num_fields)
+
+    for cells in columns_of([fields_of(row) for row in batch]).values():
+        # Comparing an array with a label would give an array.
+        if all(getattr(cell, "ndim", 0) == 0 and cell == label for cell, label in zip(cells, labels)):
+            return True
+    return False
+
+
+def aligned_with_each_other(columns: Mapping[Any, Any]) -> Mapping[Any, Any]:
+    """Gives all Series among these equally long columns the same order, as `pandas.DataFrame(columns)` does."""
+    indexes = {name: column.index for name, column in columns.items() if is_series(column)}
+    if not indexes:
+        return columns
+
+    first, *others = indexes.values()
+    if all(index.equals(first) for index in others):
+        return columns
+
+    if not all(index.is_unique and index.isin(first).all() for index in indexes.values()):
+        raise ValueError(
+            f"the Series of the columns {shown(list(indexes))} have different indexes; "
+            "return a data frame, or use series.to_numpy() if the values are in the same order"
+        )
+    labels = first.sort_values()
+    return {name: column.reindex(labels) if name in indexes else column for name, column in columns.items()}
