@@ -161,7 +161,8 @@ impl<E: MasterEnv> MasterNode<E> {
         let name = who.name.to_string();
         if request.all && self.is_token(who.session) {
             let what = "a machine token cannot end other sessions";
-            return Err(refused(Code::Denied, what, "log in with `gristmill login`"));
+            let denial = refused(Code::Denied, what, "log in with `gristmill login`");
+            return Err(self.audited(who, "Access/Logout", &who.name, denial));
         }
         let sessions = match request.all {
             true => self.inner.log.read_stale(|replica| replica.state.access().sessions_of(&name).count()),
@@ -203,7 +204,8 @@ impl<E: MasterEnv> MasterNode<E> {
         self.confirm().await?;
         if who.session == 0 || self.is_token(who.session) {
             let what = "changing a password requires a login with that password";
-            return Err(refused(Code::Denied, what, "log in with `gristmill login`"));
+            let denial = refused(Code::Denied, what, "log in with `gristmill login`");
+            return Err(self.audited(who, "Access/ChangePassword", &who.name, denial));
         }
         check_length(&new)?;
         if old == new {
@@ -250,7 +252,9 @@ impl<E: MasterEnv> MasterNode<E> {
         // with users.
         self.inner.passwords.begin_attempt(&format!(" registers from {from}"), from)?;
         if !self.inner.log.read_stale(|replica| replica.state.access().registration()) {
-            return Err(refused(Code::Denied, "registration is disabled", "ask an administrator for a user"));
+            let denial = refused(Code::Denied, "registration is disabled", "ask an administrator for a user");
+            self.refusal("", "", from, "Access/Register", &name, &denial);
+            return Err(denial);
         }
         let verifier = self.inner.passwords.verifier(password).await?;
         let user = wire::UserRecord { name: name.clone(), verifier, ..Default::default() };

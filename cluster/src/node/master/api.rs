@@ -262,7 +262,7 @@ impl<E: MasterEnv> MasterNode<E> {
     /// # Errors
     /// Fails if the job has ended, `who` may not cancel it, or this master does not lead.
     pub async fn cancel(&self, who: &Principal, job: &str, reason: String) -> Result<api::JobStatus, ApiError> {
-        self.changeable(who, job).await?;
+        self.changeable(who, job).await.map_err(|error| self.audited(who, "Jobs/Cancel", job, error))?;
         let number = self.number(job)?;
         let is_archived = || self.inner.state().job(number).is_none();
         if !is_archived() {

@@ -101,6 +101,15 @@ impl<E: MasterEnv> MasterNode<E> {
         self.refusal(&who.name, &session(who), &who.from, action, target, why);
     }
 
+    /// Records an error if it denies access, and returns it. Commands that the replicated state rejects are audited
+    /// there.
+    pub fn audited(&self, who: &Principal, action: &str, target: &str, error: ApiError) -> ApiError {
+        if matches!(error, ApiError::Refused { code: Code::Denied, .. }) {
+            self.denied(who, action, target, &error);
+        }
+        error
+    }
+
     /// Records an action that does not go through the replicated log.
     pub fn done(&self, who: &Principal, action: &str, target: &str) {
         let (user, session, from) = (who.name.to_string(), session(who), who.from.to_string());

@@ -206,7 +206,8 @@ impl<E: MasterEnv> MasterNode<E> {
         self.confirm().await?;
         let user = if user.is_empty() { &who.name } else { user };
         if *user != *who.name && !who.rights.has(Right::UsersRead) {
-            return Err(refused(Code::Denied, "seeing another user's sessions needs the right users.read", ""));
+            let denial = refused(Code::Denied, "seeing another user's sessions needs the right users.read", "");
+            return Err(self.audited(who, "Users/Sessions", user, denial));
         }
         let sessions = self.inner.access(|access| access.sessions_of(user).map(|record| session(record)).collect());
         Ok(api::SessionsResponse { sessions })
@@ -240,7 +241,8 @@ impl<E: MasterEnv> MasterNode<E> {
         self.confirm().await?;
         if who.is_account() {
             let what = "a service account cannot create tokens";
-            return Err(refused(Code::Denied, what, "log in with `gristmill login`"));
+            let denial = refused(Code::Denied, what, "log in with `gristmill login`");
+            return Err(self.audited(who, "Users/CreateToken", &who.name, denial));
         }
         if who.session == 0 {
             return Err(refused(
@@ -251,7 +253,8 @@ impl<E: MasterEnv> MasterNode<E> {
         }
         if self.is_token(who.session) {
             let what = "a machine token cannot create other tokens";
-            return Err(refused(Code::Denied, what, "log in with `gristmill login`"));
+            let denial = refused(Code::Denied, what, "log in with `gristmill login`");
+            return Err(self.audited(who, "Users/CreateToken", &who.name, denial));
         }
         let ttl_s = if request.ttl_s == 0 { TOKEN_S } else { request.ttl_s };
         let random = random::<E::Rt, 32>();

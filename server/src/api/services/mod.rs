@@ -317,7 +317,8 @@ impl Jobs for Master {
                 "job {} belongs to {}; reading its result needs the right data.read.any",
                 job.id, job.principal
             );
-            return Err(Status::permission_denied(what));
+            let denial = ApiError::Refused { code: Kind::Denied, message: what, next_step: String::new() };
+            return Err(of_api(self.node.audited(&who, "Jobs/Result", &job.id, denial)));
         }
         self.files.result(&who, &job, part).await.map(Response::new)
     }
