@@ -15,6 +15,7 @@ use tonic::Streaming;
 
 use super::api::data_client::DataClient;
 use super::api::jobs_client::JobsClient;
+use super::api::part_header::Concatenation;
 use super::api::put_request::Part;
 use super::{Client, Error, ErrorKind, answered_within, api};
 
@@ -87,7 +88,8 @@ impl Client {
     }
 
     /// Begins to download the output of a completed job: its parts in order, as stored. Compressed parts can be
-    /// decompressed as one stream. Parquet parts cannot be concatenated: download each with [`Client::result_part`].
+    /// decompressed as one stream. The download fails if the parts do not form one file, as with several parts of
+    /// Parquet. Then get each with [`Client::result_part`].
     pub async fn result(&self, job: &str) -> Result<Download, Error> {
         self.parts(job, None).await
     }
@@ -129,11 +131,21 @@ pub struct Download(pub(crate) Streaming<api::Chunk>);
 impl Download {
     /// The next piece, after its checksum was verified; `None` at the end. After an error, begin the download again.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
+        let Some(chunk) = self.next_chunk().await? else { return Ok(None) };
+        if chunk.part.is_some_and(|part| part.concatenation() == Concatenation::Invalid) {
+            let message = "the parts of this result do not form one file; get each by its number, counted from 0";
+            return Err(Error::new(ErrorKind::State, message));
+        }
+        Ok(Some(chunk.content))
+    }
+
+    /// Like [`Download::next`], for a caller that keeps the parts of a result apart.
+    pub(crate) async fn next_chunk(&mut self) -> Result<Option<api::Chunk>, Error> {
         let Some(piece) = self.0.message().await? else { return Ok(None) };
         if piece.crc32c.is_some_and(|crc32c| crc32c != crc32c::crc32c(&piece.content)) {
             return Err(Error::new(ErrorKind::Damaged, "the received data is damaged (wrong checksum); try again"));
         }
-        Ok(Some(piece.content))
+        Ok(Some(piece))
     }
 
     /// The rest of the content in memory. Fails with [`Limit`](ErrorKind::Limit) if it has more than `max_bytes`.

@@ -3288,6 +3288,71 @@ pub struct Chunk {
     /// CRC-32C of `content`.
     #[prost(fixed32, optional, tag = "2")]
     pub crc32c: ::core::option::Option<u32>,
+    /// Set by `Jobs.Result` on the first piece of each part. An empty part has one empty piece.
+    #[prost(message, optional, tag = "3")]
+    pub part: ::core::option::Option<PartHeader>,
+}
+/// Describes a part of a job's output.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PartHeader {
+    /// Path within the output, such as "day=3/part-00000.csv.gz".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Size as stored.
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    /// The same for all parts of a response.
+    #[prost(enumeration = "part_header::Concatenation", tag = "3")]
+    pub concatenation: i32,
+}
+/// Nested message and enum types in `PartHeader`.
+pub mod part_header {
+    /// What a client gets if it writes all parts of the response to one file.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Concatenation {
+        Unspecified = 0,
+        /// A valid file with all data. Compressed parts can be decompressed as one stream.
+        Exact = 1,
+        /// A file with all rows that repeats the header of CSV, or lacks the values in the names of partition folders.
+        Inexact = 2,
+        /// No valid file: the parts are Parquet files, or have different codecs.
+        Invalid = 3,
+    }
+    impl Concatenation {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "CONCATENATION_UNSPECIFIED",
+                Self::Exact => "CONCATENATION_EXACT",
+                Self::Inexact => "CONCATENATION_INEXACT",
+                Self::Invalid => "CONCATENATION_INVALID",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "CONCATENATION_UNSPECIFIED" => Some(Self::Unspecified),
+                "CONCATENATION_EXACT" => Some(Self::Exact),
+                "CONCATENATION_INEXACT" => Some(Self::Inexact),
+                "CONCATENATION_INVALID" => Some(Self::Invalid),
+                _ => None,
+            }
+        }
+    }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LogsRequest {
@@ -3752,8 +3817,7 @@ pub mod jobs_client {
             req.extensions_mut().insert(GrpcMethod::new("gristmill.v1.Jobs", "Retry"));
             self.inner.unary(req, path, codec).await
         }
-        /// Returns the output of a completed job: its parts in order, as stored. Compressed parts can be decompressed as one
-        /// stream.
+        /// Returns the output of a completed job: its parts in order, as stored. `Chunk.part` marks where each part begins.
         pub async fn result(
             &mut self,
             request: impl tonic::IntoRequest<super::ResultRequest>,
@@ -3906,8 +3970,7 @@ pub mod jobs_server {
             >
             + std::marker::Send
             + 'static;
-        /// Returns the output of a completed job: its parts in order, as stored. Compressed parts can be decompressed as one
-        /// stream.
+        /// Returns the output of a completed job: its parts in order, as stored. `Chunk.part` marks where each part begins.
         fn result(
             &self,
             request: tonic::Request<super::ResultRequest>,

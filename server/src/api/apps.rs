@@ -351,7 +351,7 @@ impl Service for Apps {
             return Err(Status::invalid_argument("a digest must have 32 bytes"));
         }
         let name = Name::new(commit::app_file(&digest)).map_err(status)?;
-        self.data.download(&who, vec![name], (0, u64::MAX)).map(Response::new)
+        self.data.download(&who, name, (0, u64::MAX)).map(Response::new)
     }
 
     async fn push(&self, request: Request<api::PushAppRequest>) -> Result<Response<api::PushAppResponse>, Status> {

@@ -2,12 +2,13 @@
 //!
 //! Pages call the same services as API clients do, inside this process and through the same guard. `session` identifies
 //! the user by a cookie that is sent only to these pages. `pages` renders pages, and `live` updates open ones.
-//! `actions` handles forms, and `submit` handles the form for new jobs. File uploads and downloads go through the
-//! routes of `http`.
+//! `actions` handles forms, and `submit` handles the form for new jobs. `download` sends a job's result. Other
+//! files are uploaded and downloaded through the routes of `http`.
 //!
 //! A Content-Security-Policy blocks foreign scripts and content, and only pages of this origin may make changes.
 
 mod actions;
+mod download;
 mod live;
 pub mod local;
 mod pages;

@@ -17,7 +17,7 @@ use tonic::{Code, Status};
 
 use super::live::{Snapshot, Subject, followed};
 use super::session::Visit;
-use super::{as_file, document, forwarded, query, submit, to};
+use super::{as_file, document, download, forwarded, query, submit, to};
 use crate::dates::now_ms;
 use crate::trace::Trace;
 use crate::ui::job::{Preview, Profile, attempts};
@@ -54,7 +54,7 @@ struct Named {
     /// Name of a file.
     name: String,
     task: String,
-    part: String,
+    part: Option<u32>,
     next: String,
     /// Heading of the column by which a table is sorted.
     by: String,
@@ -83,13 +83,7 @@ pub(super) async fn get(visit: Visit, parts: &[&str], request: Request) -> Resul
             let whole = forwarded(&visit, Method::GET, &file_route(&named.name, ""), Body::empty()).await?;
             Ok(as_file(whole, &named.name))
         }
-        ["jobs", id, "result"] => {
-            let part = if named.part.is_empty() { String::new() } else { format!("?part={}", encoded(&named.part)) };
-            let address = format!("/v1/jobs/{}/result{part}", encoded(id));
-            let whole = forwarded(&visit, Method::GET, &address, Body::empty()).await?;
-            let part = if named.part.is_empty() { "result" } else { &named.part };
-            Ok(as_file(whole, &format!("{id}-{part}")))
-        }
+        ["jobs", id, "result"] => download::result(&visit, id, named.part).await,
         ["jobs", id, "events"] => {
             let address = format!("/v1/jobs/{}/events", encoded(id));
             Ok(as_file(forwarded(&visit, Method::GET, &address, Body::empty()).await?, &format!("{id}-events.jsonl")))

@@ -109,7 +109,7 @@ impl<E: MasterEnv> MasterNode<E> {
                 format!("{name} is shorter than its task has reported"),
             ));
         }
-        let chunk = api::Chunk { crc32c: Some(crc32c::crc32c(&content)), content: content.into() };
+        let chunk = api::Chunk { crc32c: Some(crc32c::crc32c(&content)), content: content.into(), part: None };
         Ok(api::ReadResponse { chunk: Some(chunk), part_bytes, ended: false })
     }
 }

@@ -1,14 +1,18 @@
 //! Sends files of the store to clients: for `Data.Get`, `Jobs.Result` and `Apps.GetFile`.
 
+use std::path::Path;
 use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_cluster::control::rights::Principal;
 use gristmill_cluster::store::{Error, Kind, Name, READ, Store as _, read};
-use gristmill_engine::output::commit::{Manifest, SUCCESS};
+use gristmill_engine::codec::Compression;
+use gristmill_engine::output::commit::{Manifest, PartEntry, SUCCESS};
 use gristmill_engine::output::table::MAX_MANIFEST;
+use gristmill_engine::row::OutputFormat;
 use gristmill_proto::v1 as api;
+use gristmill_proto::v1::part_header::Concatenation;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::Stream;
@@ -32,6 +36,14 @@ const SMALL_READ: u64 = 128 << 10;
 /// Memory that a parsed manifest and its text take together, as a multiple of its stored size.
 const MANIFEST_GROWTH: u64 = 3;
 
+/// The objects that a download sends.
+enum Content {
+    /// A range (offset and length) of one file.
+    File(Name, (u64, u64)),
+    /// Parts of an output, by their paths within it.
+    Parts { output: Name, paths: Vec<String>, concatenation: Concatenation },
+}
+
 /// A download in progress. Access is checked again during the transfer.
 struct Download {
     data: Data,
@@ -53,13 +65,22 @@ impl Download {
         self.data.node.is_still_here(&self.who).await.map_err(of_api)
     }
 
-    /// Sends at most `length` bytes of an object, from `offset`.
+    /// Sends at most `length` bytes of an object, from `offset`. The first chunk carries `header`.
     ///
     /// # Errors
     /// The store fails, the object changes during the transfer, the user loses access, or the client disconnects.
-    async fn send(&mut self, name: &Name, (offset, length): (u64, u64)) -> Result<(), Status> {
+    async fn send(
+        &mut self,
+        name: &Name,
+        (offset, length): (u64, u64),
+        mut header: Option<api::PartHeader>,
+    ) -> Result<(), Status> {
         let store = &self.data.store.clone();
         let meta = patiently(|| store.head(name)).await.0.map_err(status)?;
+        if let Some(header) = &mut header {
+            header.bytes = meta.len;
+        }
+
         let (mut at, end) = (offset, meta.len.min(offset.saturating_add(length)));
         let changed =
             |how: &str| status(Error::new(Kind::Changed, format!("{name} {how} while it was read; read it again")));
@@ -77,21 +98,40 @@ impl Download {
             at += bytes.len() as u64;
             while !bytes.is_empty() {
                 let content = bytes.split_to(PIECE.min(bytes.len()));
-                let chunk = api::Chunk { crc32c: Some(crc32c::crc32c(&content)), content };
-                self.to.send(Ok(chunk)).await.map_err(|_| Status::cancelled("the client has hung up"))?;
+                self.send_chunk(content, header.take()).await?;
             }
         }
+        if header.is_some() {
+            self.send_chunk(Bytes::new(), header).await?;
+        }
+
         let now = patiently(|| store.head(name)).await.0.map_err(status)?;
         if now.version == meta.version { Ok(()) } else { Err(changed("was replaced")) }
     }
 
-    /// Sends the same range of each object. The stream ends with the first error.
-    async fn run(mut self, names: Vec<Name>, range: (u64, u64)) {
-        for name in names {
-            if let Err(status) = self.send(&name, range).await {
-                let _ = self.to.send(Err(status)).await;
-                break;
+    async fn send_chunk(&self, content: Bytes, part: Option<api::PartHeader>) -> Result<(), Status> {
+        let chunk = api::Chunk { crc32c: Some(crc32c::crc32c(&content)), content, part };
+        self.to.send(Ok(chunk)).await.map_err(|_| Status::cancelled("the client has hung up"))
+    }
+
+    async fn send_all(&mut self, content: Content) -> Result<(), Status> {
+        match content {
+            Content::File(name, range) => self.send(&name, range, None).await,
+            Content::Parts { output, paths, concatenation } => {
+                for path in paths {
+                    let name = output.join(&path).map_err(status)?;
+                    let header = api::PartHeader { name: path, bytes: 0, concatenation: concatenation.into() };
+                    self.send(&name, (0, u64::MAX), Some(header)).await?;
+                }
+                Ok(())
             }
+        }
+    }
+
+    /// Sends the content. The stream ends with the first error.
+    async fn run(mut self, content: Content) {
+        if let Err(status) = self.send_all(content).await {
+            let _ = self.to.send(Err(status)).await;
         }
         // Queued chunks still use memory, so hold the budget reservations until the client has received all chunks.
         let _ = self.to.reserve_many(WAITING).await;
@@ -103,12 +143,16 @@ fn busy(what: &str) -> Status {
 }
 
 impl Data {
-    /// Starts a download that sends the same `range` (offset and length) of each object.
-    pub(crate) fn download(&self, who: &Principal, names: Vec<Name>, range: (u64, u64)) -> Result<Pieces, Status> {
+    /// Starts the download of a `range` (offset and length) of a file.
+    pub(crate) fn download(&self, who: &Principal, name: Name, range: (u64, u64)) -> Result<Pieces, Status> {
+        self.start_download(who, Content::File(name, range))
+    }
+
+    fn start_download(&self, who: &Principal, content: Content) -> Result<Pieces, Status> {
         let stream = self.budgets.streams.take(&who.name, 1).ok_or_else(|| busy("sends too many files at a time"))?;
         let ((to, receive), data, who) = (mpsc::channel(WAITING), self.clone(), who.clone());
         let download = Download { data, who, checked_at: Instant::now(), to, memory: None, _stream: stream };
-        tokio::spawn(download.run(names, range));
+        tokio::spawn(download.run(content));
         Ok(Box::pin(ReceiverStream::new(receive)))
     }
 
@@ -154,9 +198,25 @@ impl Data {
                 std::slice::from_ref(manifest.parts.get(part as usize).ok_or_else(none)?)
             }
         };
-        let names: Result<Vec<Name>, Error> = parts.iter().map(|part| output.join(&part.name)).collect();
-        self.download(who, names.map_err(status)?, (0, u64::MAX))
+        let paths = parts.iter().map(|part| part.name.clone()).collect();
+        self.start_download(who, Content::Parts { output, paths, concatenation: concatenation(parts) })
     }
+}
+
+fn concatenation(parts: &[PartEntry]) -> Concatenation {
+    let codec = |part: &PartEntry| Compression::of(Path::new(&part.name));
+    if let [first, _, ..] = parts {
+        let format = OutputFormat::of_part(&first.name);
+        if format == Some(OutputFormat::Parquet) || parts.iter().any(|part| codec(part) != codec(first)) {
+            return Concatenation::Invalid;
+        }
+        if format == Some(OutputFormat::Csv) {
+            return Concatenation::Inexact;
+        }
+    }
+
+    let has_folders = parts.iter().any(|part| part.name.contains('/'));
+    if has_folders { Concatenation::Inexact } else { Concatenation::Exact }
 }
 
 async fn manifest(store: &Shared, name: &Name) -> Result<Manifest, Error> {

@@ -319,7 +319,7 @@ impl api::data_server::Data for Data {
         // Check that the file exists before streaming, so that a missing file fails the call itself and not the stream.
         patiently(|| self.store.head(&name)).await.0.map_err(status)?;
         let length = if request.length == 0 { u64::MAX } else { request.length };
-        self.download(&who, vec![name], (request.offset, length)).map(Response::new)
+        self.download(&who, name, (request.offset, length)).map(Response::new)
     }
 
     async fn remove(

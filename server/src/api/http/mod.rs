@@ -22,6 +22,7 @@ use axum::routing::{MethodFilter, get, on};
 use bytes::{BufMut as _, Bytes, BytesMut};
 use gristmill_proto::prost::Message as _;
 use gristmill_proto::v1 as api;
+use gristmill_proto::v1::part_header::Concatenation;
 use gristmill_proto::v1::put_request::Part;
 use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MessageDescriptor, MethodDescriptor, SerializeOptions};
 use serde_json::{Map, Value, json};
@@ -126,10 +127,14 @@ async fn answered(
     // later error can only be reported in the body.
     let mut answers = client.server_streaming(request, at, Raw).await?.into_inner();
     let first = answers.message().await?;
+    if let (Answer::Bytes, Some(first)) = (route.answer, &first) {
+        content(first.clone())?;
+    }
+
     let all = tokio_stream::iter(first.map(Ok)).chain(answers);
     let call = call.clone();
     let (kind, body) = match route.answer {
-        Answer::Bytes => ("application/octet-stream", Body::from_stream(all.map(move |part| content(&call, part?)))),
+        Answer::Bytes => ("application/octet-stream", Body::from_stream(all.map(|chunk| content(chunk?)))),
         _ if events => ("text/event-stream", Body::from_stream(all.map(move |part| event(&call, part)))),
         _ => ("application/x-ndjson", Body::from_stream(all.map(move |part| line(&call, part)))),
     };
@@ -319,12 +324,15 @@ fn value(call: &MethodDescriptor, bytes: Bytes) -> Result<Value, Status> {
     message.serialize_with_options(serde_json::value::Serializer, &options).map_err(|e| broken(&e))
 }
 
-/// Extracts the file content from an encoded chunk message.
-fn content(call: &MethodDescriptor, part: Bytes) -> Result<Bytes, Status> {
+/// Extracts the file content from an encoded chunk. Fails if the chunks of this response do not form one file.
+fn content(chunk: Bytes) -> Result<Bytes, Status> {
     let broken = |e| Status::internal(format!("the answer cannot be decoded: {e}"));
-    let message = DynamicMessage::decode(call.output(), part).map_err(broken)?;
-    let content = message.get_field_by_name("content");
-    Ok(content.and_then(|content| content.as_bytes().cloned()).unwrap_or_default())
+    let chunk = api::Chunk::decode(chunk).map_err(broken)?;
+    if chunk.part.is_some_and(|part| part.concatenation() == Concatenation::Invalid) {
+        let message = "the parts of this result do not form one file; get each with ?part=N, counted from 0";
+        return Err(Status::failed_precondition(message));
+    }
+    Ok(chunk.content)
 }
 
 /// One message of a stream as a line of JSON, or the error that ended the stream.

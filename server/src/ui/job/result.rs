@@ -22,8 +22,6 @@ pub(super) fn result(view: &View<'_>) -> Markup {
         return html! {};
     }
     let output = job.spec.as_ref().map_or("", |spec| &spec.output);
-    let app = job.spec.as_ref().and_then(|spec| spec.app.as_ref());
-    let is_split = app.is_some_and(|app| app.arguments.iter().any(|flag| flag == "--split-by-key"));
     let offers_files = view.leads_on() && !matches!(view.preview, Some(Preview::Refused(_)));
     html! {
         div.title {
@@ -41,7 +39,6 @@ pub(super) fn result(view: &View<'_>) -> Markup {
                 }
             }
         }
-        @if is_split && offers_files { p.hint { "The output has a folder for each key. The download joins all parts, without their keys." } }
         @match view.preview {
             Some(Preview::Lines(lines)) => { pre.preview tabindex="0" aria-label="First lines" { (lines) } }
             Some(Preview::Refused(why)) => { p.notice { (why) } }

@@ -1,7 +1,9 @@
-//! `job result`: downloads the output of a job through any master, and decompresses it on this machine unless `--raw`
-//! is given.
+//! `job result`: downloads the output of a job through any master. Unless `--raw` is given, a second thread
+//! decompresses each part, and prints it as `cat` does.
 
 use std::io::{self, Read, Write};
+use std::path::Path;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use bytes::Bytes;
 use clap::ArgMatches;
@@ -14,86 +16,141 @@ use gristmill_engine::steps::conversion_of;
 use super::data::each_piece;
 use crate::cli::client::{Client, block_on, finish};
 use crate::cli::output::{Failure, stdout};
-use crate::client::Download;
+use crate::client::{Download, ErrorKind};
 
 /// Size of the buffer for decompressed data, in bytes.
 const BUFFER: usize = 256 << 10;
-/// Maximum number of downloaded pieces that are queued for the decompressor.
+/// Maximum number of downloaded pieces of a part that are queued for the printer.
 const PIECES: usize = 4;
 
 pub(super) fn result(client: &Client, job: &str, of: &ArgMatches) -> Result<(), Failure> {
     let part = of.get_one::<u32>("part").copied();
     let status = finish(client.status(job))?;
-    let is_raw = of.get_flag("raw");
-    let format = status.steps.last().and_then(|last| conversion_of(&last.name)).filter(|_| !is_raw);
-    let is_packed = !is_raw && format != Some(OutputFormat::Parquet);
-    let codec = node::compression(status.spec.unwrap_or_default().compress()).filter(|_| is_packed);
-    // The output of a format conversion has one part per map task. Fetch and print those parts one by one.
-    let parts = match (part, format) {
-        (None, Some(_)) => (0..status.maps.unwrap_or_default().total).map(Some).collect(),
-        _ => vec![part],
+    let name = format!("the result of job {job}");
+    if of.get_flag("raw") {
+        let download = finish(client.parts(job, part))?;
+        let mut out = Printer::new(stdout::open()?, None);
+        block_on(each_piece(download, &mut |piece| Ok(out.push(piece)?)))?;
+        return Ok(out.end_part(&name)?);
+    }
+
+    let format = status.steps.last().and_then(|last| conversion_of(&last.name));
+    let job_codec = match format {
+        Some(OutputFormat::Parquet) => None,
+        _ => node::compression(status.spec.unwrap_or_default().compress()),
     };
-    let (mut out, name) = (Printer::new(stdout::open()?, format), format!("the result of job {job}"));
+    let out = Printer::new(stdout::open()?, format);
+    let (sender, receiver) = sync_channel(1);
+    let printing = std::thread::spawn(move || print(&receiver, &name, out));
+
+    let fetcher = Fetcher { client, job, job_codec, parts: sender };
+    let fetched = block_on(fetcher.fetch(part));
+    drop(fetcher);
+
+    let printed = printing.join().unwrap_or_else(|_| Err(Failure::Bug("the decompressor panicked".into())));
+    match fetched {
+        // Sending to a printer that has failed fails too. Report the printer's own error.
+        Err(Failure::Output(_)) => printed.and(fetched),
+        fetched => fetched.and(printed),
+    }
+}
+
+/// Downloads parts, and passes them to the printer.
+struct Fetcher<'f> {
+    client: &'f Client,
+    job: &'f str,
+    /// The codec of a part that comes without its name.
+    job_codec: Option<Compression>,
+    parts: SyncSender<Part>,
+}
+
+impl Fetcher<'_> {
+    async fn fetch(&self, part: Option<u32>) -> Result<(), Failure> {
+        let mut download = self.client.parts(self.job, part).await?;
+        let mut pieces = None;
+        while let Some(chunk) = download.next_chunk().await? {
+            if let Some(header) = &chunk.part {
+                pieces = Some(self.begin_part(Compression::of(Path::new(&header.name)))?);
+            }
+            match &pieces {
+                Some(pieces) => send(pieces, chunk.content)?,
+                None => {
+                    drop(download);
+                    return self.fetch_by_number(part).await;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes a call for each part. Masters of earlier releases do not mark where a part begins.
+    async fn fetch_by_number(&self, part: Option<u32>) -> Result<(), Failure> {
+        if part.is_some() {
+            return self.forward(self.client.parts(self.job, part).await?).await;
+        }
+
+        for number in 0.. {
+            match self.client.result_part(self.job, number).await {
+                Err(error) if error.kind() == ErrorKind::NotFound => break,
+                download => self.forward(download?).await?,
+            }
+        }
+        // A result that was removed meanwhile ends the loop too.
+        self.client.result_part(self.job, 0).await?;
+        Ok(())
+    }
+
+    async fn forward(&self, mut download: Download) -> Result<(), Failure> {
+        let pieces = self.begin_part(self.job_codec)?;
+        while let Some(piece) = download.next().await? {
+            send(&pieces, piece)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the sender for the next part's pieces. The part ends when that sender is dropped.
+    fn begin_part(&self, codec: Option<Compression>) -> Result<SyncSender<Bytes>, Failure> {
+        let (sender, pieces) = sync_channel(PIECES);
+        send(&self.parts, Part { codec, pieces, piece: Bytes::new() })?;
+        Ok(sender)
+    }
+}
+
+fn send<T>(printer: &SyncSender<T>, item: T) -> Result<(), Failure> {
+    printer.send(item).map_err(|_| Failure::Output("the decompressor stopped before the end of the result".into()))
+}
+
+fn print<W: Write>(parts: &Receiver<Part>, name: &str, mut out: Printer<W>) -> Result<(), Failure> {
+    let damaged = |e: io::Error| Failure::Output(e.to_string());
+    let mut buffer = vec![0; BUFFER];
     for part in parts {
-        out = print(finish(client.parts(job, part))?, codec, &name, out)?;
-        out.end_part(&name)?;
+        let mut reader: Box<dyn Read> = match part.codec {
+            Some(codec) => Box::new(Decoder::new(codec, Box::new(part), name.into()).map_err(damaged)?),
+            None => Box::new(part),
+        };
+        loop {
+            match reader.read(&mut buffer).map_err(damaged)? {
+                0 => break,
+                n => out.push(&buffer[..n])?,
+            }
+        }
+        out.end_part(name)?;
     }
     Ok(())
 }
 
-fn print<W: Write + Send + 'static>(
-    download: Download,
+/// A part as stored, which can be read while it is downloaded.
+struct Part {
     codec: Option<Compression>,
-    name: &str,
-    mut out: Printer<W>,
-) -> Result<Printer<W>, Failure> {
-    let Some(codec) = codec else {
-        return block_on(each_piece(download, &mut |piece| Ok(out.push(piece)?))).map(|()| out);
-    };
-    let (send, receive) = std::sync::mpsc::sync_channel::<Bytes>(PIECES);
-    let name = name.to_string();
-    let unpacking = std::thread::spawn(move || unpack(codec, name, Pieces { receive, piece: Bytes::new() }, out));
-    // If the decompressor fails, sending to it fails too. The match below reports the decompressor's own error instead.
-    let brought = block_on(each_piece(download, &mut |piece| {
-        let taken = send.send(Bytes::copy_from_slice(piece));
-        taken.map_err(|_| Failure::Output("the decompressor stopped before the end of the result".into()))
-    }));
-    drop(send);
-    let unpacked = unpacking.join().unwrap_or_else(|_| Err(Failure::Bug("the decompressor panicked".into())));
-    match (brought, unpacked) {
-        (Err(Failure::Output(_)), unpacked) => unpacked,
-        (brought, unpacked) => brought.and(unpacked),
-    }
-}
-
-fn unpack<W: Write>(
-    codec: Compression,
-    name: String,
-    pieces: Pieces,
-    mut out: Printer<W>,
-) -> Result<Printer<W>, Failure> {
-    let damaged = |e: io::Error| Failure::Output(e.to_string());
-    let mut decoder = Decoder::new(codec, Box::new(pieces), name.into()).map_err(damaged)?;
-    let mut buffer = vec![0; BUFFER];
-    loop {
-        match decoder.read(&mut buffer) {
-            Ok(0) => return Ok(out),
-            Ok(n) => out.push(&buffer[..n])?,
-            Err(e) => return Err(damaged(e)),
-        }
-    }
-}
-
-/// Adapts a channel of downloaded pieces to `Read`.
-struct Pieces {
-    receive: std::sync::mpsc::Receiver<Bytes>,
+    pieces: Receiver<Bytes>,
+    /// The unread rest of the latest piece.
     piece: Bytes,
 }
 
-impl Read for Pieces {
+impl Read for Part {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.piece.is_empty() {
-            match self.receive.recv() {
+            match self.pieces.recv() {
                 Ok(piece) => self.piece = piece,
                 Err(_) => return Ok(0),
             }
