@@ -6,7 +6,8 @@
 //! `chunk` for dictionary columns. `categories` detects when a row group must end because a dictionary would outgrow
 //! its indices. `packed` splits a batch into rows that can be sorted, `groups` splits it by key, and `edit` builds
 //! batches from other batches. `dictionary`, `metadata` and `partition` preserve a table's dictionaries, metadata and
-//! partition values. `evolve` adds columns to a table, and `moments` parses dates and times.
+//! partition values. `evolve` adds columns to a table, and `moments` parses dates and times. `float_order` keeps files
+//! with floats readable for older tools.
 
 mod batch;
 mod build;
@@ -15,6 +16,7 @@ mod chunk;
 mod dictionary;
 mod edit;
 mod evolve;
+mod float_order;
 mod groups;
 mod layout;
 mod metadata;

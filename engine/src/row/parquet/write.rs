@@ -17,6 +17,7 @@ use parquet::schema::types::ColumnDescPtr;
 use super::categories::{Categories, narrow_limit};
 use super::chunk::DictionaryChunk;
 use super::dictionary::trimmed;
+use super::float_order::{Destination, drop_bounds_with_nan};
 use super::{Batch, Layout, partition};
 use crate::codec::Compression;
 use crate::row::Value;
@@ -75,7 +76,7 @@ impl Chunks {
 /// Writer of one file.
 pub(crate) struct Writer<W: Write + Send> {
     layout: Layout,
-    file: SerializedFileWriter<W>,
+    file: SerializedFileWriter<Destination<W>>,
     properties: WriterProperties,
     /// The chunks of the open row group, and its number of rows.
     chunks: Vec<Chunks>,
@@ -99,7 +100,7 @@ impl<W: Write + Send> Writer<W> {
         };
         let properties =
             WriterProperties::builder().set_compression(codec).set_dictionary_page_size_limit(DICTIONARY_BYTES).build();
-        let file = ArrowWriter::try_new(to, layout.schema.clone(), Some(properties.clone()));
+        let file = ArrowWriter::try_new(Destination::new(to), layout.schema.clone(), Some(properties.clone()));
         let (mut file, _) = file.and_then(ArrowWriter::into_serialized_writer).map_err(failed)?;
         // The `parquet` crate stores the metadata only inside its serialised Arrow schema, which readers without Arrow
         // ignore. So also write each entry on its own.
@@ -123,7 +124,7 @@ impl<W: Write + Send> Writer<W> {
 
     /// The underlying writer. The caller may drain the bytes written so far.
     pub(crate) fn destination(&mut self) -> &mut W {
-        self.file.inner_mut()
+        &mut self.file.inner_mut().inner
     }
 
     /// An estimate of the file's size in bytes. It is an overestimate, because unfinished pages are counted
@@ -216,7 +217,12 @@ impl<W: Write + Send> Writer<W> {
             waiting.iter().try_for_each(|batch| own.add(field, batch.column(n)))?;
             match own {
                 Chunks::Plain(all) => {
-                    all.into_iter().try_for_each(|writer| writer.close()?.append_to_row_group(&mut group))
+                    for writer in all {
+                        let mut chunk = writer.close()?;
+                        drop_bounds_with_nan(chunk.close_mut())?;
+                        chunk.append_to_row_group(&mut group)?;
+                    }
+                    Ok(())
                 }
                 Chunks::Dictionary(chunk, column) => {
                     let codec = self.properties.compression(column.path());
@@ -229,7 +235,11 @@ impl<W: Write + Send> Writer<W> {
 
     pub(crate) fn finish(mut self) -> io::Result<W> {
         self.write_rows().and_then(|()| self.end_group())?;
-        self.file.into_inner().map_err(failed)
+
+        let columns = self.file.schema_descr().num_columns();
+        self.file.inner_mut().begin_footer();
+        let destination = self.file.into_inner().map_err(failed)?;
+        destination.finish(columns)
     }
 }
 

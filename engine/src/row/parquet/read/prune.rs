@@ -22,11 +22,17 @@ fn may_hold(condition: &Condition, file: &ArrowReaderMetadata, group: usize) -> 
     let (column, order) = (group.column(leaf), file.metadata().file_metadata().column_order(leaf));
     // Old writers computed bounds by comparing all values as signed numbers or signed bytes, so their bounds are valid
     // only for signed numbers. See `Statistics` in parquet.thrift.
-    let is_number =
-        matches!(column.column_type(), Physical::INT32 | Physical::INT64 | Physical::FLOAT | Physical::DOUBLE);
-    let is_ordered =
-        !column.statistics()?.is_min_max_deprecated() && matches!(order, ColumnOrder::TYPE_DEFINED_ORDER(_));
-    (is_ordered || (is_number && column.column_descr().sort_order() == SortOrder::SIGNED)).then_some(())?;
+    let is_signed = match column.column_type() {
+        Physical::FLOAT | Physical::DOUBLE => true,
+        Physical::INT32 | Physical::INT64 => column.column_descr().sort_order() == SortOrder::SIGNED,
+        _ => false,
+    };
+    let has_known_order = matches!(order, ColumnOrder::TYPE_DEFINED_ORDER(_) | ColumnOrder::IEEE_754_TOTAL_ORDER);
+    let is_ordered = !column.statistics()?.is_min_max_deprecated() && has_known_order;
+    if !is_ordered && !is_signed {
+        return None;
+    }
+
     let (least, most) = (statistics.row_group_mins([group]).ok()?, statistics.row_group_maxes([group]).ok()?);
     let bound = |array| values::cell(statistics.arrow_field(), array, 0, 1).unwrap_or(Value::Null);
     (!least.is_empty() && !most.is_empty()).then(|| condition.may_hold(&bound(&*least), &bound(&*most)))
