@@ -12,6 +12,8 @@ use crate::auth::Secret;
 pub const NAMES: &str = "GRISTMILL_SECRETS";
 /// Replacement for a masked value.
 const STARS: &str = "***";
+/// Ends a text that the engine has truncated.
+const ELLIPSIS: &str = "…";
 /// Minimum length in bytes for masking a fragment of a secret value. Shorter fragments would also match unrelated text.
 const MIN_PIECE: usize = 6;
 
@@ -43,7 +45,8 @@ impl JobSecret {
 pub(super) struct Mask(Arc<[String]>);
 
 impl Mask {
-    /// Creates a mask that hides each value and each line of a value, both verbatim and JSON-escaped.
+    /// Creates a mask that hides each value and each line of a value, verbatim, and escaped as in JSON or in the
+    /// engine's messages.
     pub(super) fn new<'v>(values: impl IntoIterator<Item = &'v str>) -> Self {
         let lines = |value: &'v str| value.lines().map(str::trim).filter(|line| line.len() >= MIN_PIECE);
         let plain = values.into_iter().flat_map(|value| lines(value).chain([value])).filter(|text| !text.is_empty());
@@ -51,7 +54,8 @@ impl Mask {
             let quoted = serde_json::Value::from(text).to_string();
             quoted[1..quoted.len() - 1].to_string()
         };
-        let mut all = Vec::from_iter(plain.flat_map(|text| [escaped(text), text.into()]));
+        let forms = |text: &str| [escaped(text), text.as_bytes().escape_ascii().to_string(), text.into()];
+        let mut all = Vec::from_iter(plain.flat_map(forms));
         // One value may contain another, so replace the longest first.
         all.sort_by_cached_key(|text| (Reverse(text.len()), text.clone()));
         all.dedup();
@@ -62,20 +66,47 @@ impl Mask {
         self.0.is_empty()
     }
 
+    /// Replaces each value, and the beginning of a value that an ellipsis cuts short.
     pub(super) fn text<'t>(&self, text: &'t str) -> Cow<'t, str> {
         let replace = |text: Cow<'t, str>, value: &String| match text.contains(value) {
             true => text.replace(value, STARS).into(),
             false => text,
         };
-        self.0.iter().fold(text.into(), replace)
+        let text = self.0.iter().fold(text.into(), replace);
+        if self.is_empty() || !text.contains(ELLIPSIS) {
+            return text;
+        }
+
+        let pieces: Vec<String> = text.split(ELLIPSIS).map(|piece| self.mask_end(piece)).collect();
+        pieces.join(ELLIPSIS).into()
     }
 
     /// Like [`Mask::text`], for a text that may have been truncated in the middle of a value.
     pub(super) fn cut_text(&self, text: &str) -> String {
-        let text = self.text(text);
+        self.mask_end(&self.text(text))
+    }
+
+    /// Replaces the end of a text if a value begins with it.
+    fn mask_end(&self, text: &str) -> String {
         let begins_value = |at: &usize| self.0.iter().any(|value| value.starts_with(&text[*at..]));
         let mut starts = text.char_indices().map(|(at, _)| at).filter(|at| text.len() - at >= MIN_PIECE);
         starts.find(begins_value).map_or_else(|| text.to_string(), |at| format!("{}{STARS}", &text[..at]))
+    }
+
+    /// Replaces a whole key if it contains any fragment of a value. The engine has already truncated the key, and may
+    /// have encoded it for sorting, so the value itself cannot be searched for.
+    pub(super) fn key(&self, key: Vec<u8>) -> Vec<u8> {
+        // A descending sort inverts the bytes of its keys.
+        let inverted: Vec<u8> = key.iter().map(|byte| !byte).collect();
+        if self.has_fragment(&key) || self.has_fragment(&inverted) { STARS.into() } else { key }
+    }
+
+    fn has_fragment(&self, key: &[u8]) -> bool {
+        self.0.iter().any(|value| {
+            let length = value.len().min(MIN_PIECE);
+            let mut fragments = value.as_bytes().windows(length);
+            fragments.any(|fragment| key.windows(length).any(|piece| piece == fragment))
+        })
     }
 
     /// Like [`Mask::text`], for bytes that need not be UTF-8.
@@ -107,5 +138,16 @@ mod tests {
         }
         assert_eq!(mask.bytes(b"\xffabc\xfe"), b"\xff***\xfe");
         assert_eq!([mask.cut_text("é: first li"), mask.cut_text("é: fir")], ["é: ***", "é: fir"]);
+    }
+
+    #[test]
+    fn truncated_values_are_masked() {
+        let mask = Mask::new(["sk-é-0123456789"]);
+        assert_eq!(mask.text("at 'key=sk-é-01…', and 'other…'"), "at 'key=***…', and 'other…'");
+        assert_eq!(mask.text(r"at sk-\xc3\xa9-0…"), "at ***…");
+
+        assert_eq!(mask.key(b"\x02012345\xff6789".into()), b"***");
+        assert_eq!(mask.key(b"456789".map(|byte| !byte).into()), b"***");
+        assert_eq!(mask.key(b"item 123".into()), b"item 123");
     }
 }

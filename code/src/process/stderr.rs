@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use gristmill_engine::runner::Counters;
 use gristmill_engine::stats::counters;
 
-/// Longest line that is kept, in bytes. The rest is dropped.
+/// Longest line that is kept, in bytes. An ellipsis replaces the rest, by which a worker finds a truncated secret.
 const LONGEST: usize = 4 << 10;
 /// Number of most recent lines that are kept for the error message.
 const KEPT: usize = 20;
@@ -55,9 +55,15 @@ impl StderrLog {
         if self.line.is_empty() {
             return;
         }
-        let line = String::from_utf8_lossy(&std::mem::take(&mut self.line)).into_owned();
+        let is_cut = self.line.len() >= LONGEST;
+        let mut line = String::from_utf8_lossy(&std::mem::take(&mut self.line)).into_owned();
+        if is_cut {
+            line.truncate(line.floor_char_boundary(LONGEST - '…'.len_utf8()));
+            line.push('…');
+        }
+
         match self.prefix.as_ref().and_then(|prefix| line.strip_prefix(prefix)) {
-            Some(told) if self.parse_report(told, line.len() >= LONGEST) => {}
+            Some(told) if self.parse_report(told, is_cut) => {}
             _ => self.word(line, show),
         }
     }

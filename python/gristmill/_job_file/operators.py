@@ -13,6 +13,7 @@ from gristmill._codec.tables import as_arrow, is_table
 from gristmill._codec.types import is_record
 from gristmill._operators.base import Each, Operator
 from gristmill._operators.groups import joined
+from gristmill._program.masking import masked
 from gristmill._task.output import field
 from gristmill._task.pairs import SCALARS, pairs_of, records_or_pairs, with_key
 from gristmill._task.writer import Record, Records, UserFunction
@@ -31,7 +32,7 @@ class Setting(NamedTuple):
 
     def skip(self, operator: Operator, error: Exception, record: Record, offset: int | None = None) -> None:
         """Reports a record as bad. The reason names the exception and the line of the job file that raised it."""
-        what = traceback.format_exception_only(type(error), error)[0].strip().splitlines()[0][:500]
+        what = masked(traceback.format_exception_only(type(error), error)[0]).strip().splitlines()[0][:500]
         lines = [line for frame, line in traceback.walk_tb(error.__traceback__) if frame.f_code.co_filename == self.file]
         operator.task.scope.skip((f"{what} ({self.name}, line {lines[-1]})" if lines else what, field(record), offset))
 

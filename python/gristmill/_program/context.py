@@ -162,7 +162,7 @@ def status(text: object) -> None:
         >>> gm.from_list(["rye"]).map(load).count()
         1
     """
-    line = " ".join(str(text).splitlines())[:MAX_STATUS]
+    line = " ".join(masked(str(text)).splitlines())[:MAX_STATUS]
     scope = CALL.get() or running
     if scope and scope.show:
         scope.show(line)

@@ -8,6 +8,7 @@ import os
 from typing import Any, Mapping
 
 from gristmill._program import user_warnings
+from gristmill._program.masking import truncated
 
 # Maximum records that an interpreter sends per job, and maximum characters of each.
 MAX_RECORDS, MAX_TEXT = 10_000, 16_000
@@ -49,9 +50,13 @@ class Forwarder(logging.Handler):
         except Exception:
             return self.handleError(record)
         fields = {name: value for name, value in vars(record).items() if name not in ("args", "exc_info", "msg", "message")}
-        fields = {name: value if type(value) in (int, float, bool, type(None)) else str(value)[:MAX_TEXT] for name, value in fields.items()}
-        data = json.dumps({"log": {**fields, "msg": record.message[:MAX_TEXT]}, "n": self.sent, "is_handled": is_handled(record.name)})
-        user_warnings.unsent.append(f"{record.levelname}: {' '.join(record.message[:MAX_TEXT].split())}\n{data}".encode("utf-8", "replace"))
+        fields = {
+            name: value if type(value) in (int, float, bool, type(None)) else truncated(str(value), MAX_TEXT)
+            for name, value in fields.items()
+        }
+        message = truncated(record.message, MAX_TEXT)
+        data = json.dumps({"log": {**fields, "msg": message}, "n": self.sent, "is_handled": is_handled(record.name)})
+        user_warnings.unsent.append(f"{record.levelname}: {' '.join(message.split())}\n{data}".encode("utf-8", "replace"))
 
 
 def forward(given: Mapping[str, int]) -> None:

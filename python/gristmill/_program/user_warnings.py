@@ -9,6 +9,8 @@ import warnings
 from types import FrameType
 from typing import Any, Sequence
 
+from gristmill._program.masking import truncated
+
 # Maximum warnings that an interpreter sends per job, and maximum characters of each.
 MAX_WARNINGS, MAX_TEXT = 100, 4000
 # The job's warnings so far, and the frames not yet sent. Frames are queued instead of written directly, because a finalizer may issue a
@@ -85,7 +87,8 @@ def forward() -> None:
         frame: FrameType | None = sys._getframe()
         while frame and frame.f_code.co_filename != filename:
             frame = frame.f_back
-        text, module = str(message)[:MAX_TEXT], frame and frame.f_globals.get("__name__")
+        text = truncated(str(message), MAX_TEXT)
+        module = frame and frame.f_globals.get("__name__")
         data = json.dumps([text, list(map(name_of, category.__mro__)), filename, lineno, module or filename])
         if data not in seen and len(seen) < MAX_WARNINGS:
             seen.add(data)

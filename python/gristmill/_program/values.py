@@ -5,6 +5,8 @@ from __future__ import annotations
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 
+from gristmill._program.masking import masked
+
 # Types that marshal preserves. It silently turns some other types into bytes.
 PLAIN: set[type] = {int, str, float, bool, bytes, type(None)}
 IMMUTABLE: set[type] = PLAIN | {Decimal, date, datetime, time, timedelta}
@@ -12,7 +14,7 @@ IMMUTABLE: set[type] = PLAIN | {Decimal, date, datetime, time, timedelta}
 
 def shown(value: object, most: int = 200) -> str:
     try:
-        text = repr(value)
+        text = masked(repr(value))
     except Exception:  # Raised by a class of the job.
         text = object.__repr__(value)
     return text if len(text) <= most else text[:most] + "..."

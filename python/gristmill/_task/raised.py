@@ -7,17 +7,22 @@ import json
 import pickle
 import traceback
 import zlib
-from typing import Any, Iterator
+from typing import Any, Iterator, Mapping
 
 from gristmill._codec.classes import dumps
 from gristmill._program.failures import Wrong
-from gristmill._program.masking import masked
+from gristmill._program.masking import masked, truncated
 
 # Maximum compressed size in bytes. Applies separately to the exception and to the input record that caused it. A cluster stores at most 256
 # KiB for these two and the traceback together.
 MAX_BYTES = 64 << 10
 # Maximum characters of the traceback.
 MAX_TRACEBACK = 8000
+# Maximum characters of the message, if the exception cannot be pickled as it is.
+MAX_MESSAGE = 2000
+# Maximum depth and length of the collections in such an exception that are searched for parts that can be pickled.
+MAX_LEVELS = 3
+MAX_ITEMS = 100
 # The modules that call user functions. They keep the current record in a local variable named `record`.
 CALLERS = tuple(f"gristmill.{name}" for name in ("_operators.", "_calls.attempts", "_calls.concurrent"))
 
@@ -67,16 +72,54 @@ def unpacked(data: str | None) -> Any:
         return None
 
 
+def message_of(error: object) -> str | None:
+    """The text of an exception, or None if its `__str__` fails."""
+    try:
+        return str(error)
+    except Exception:
+        return None
+
+
+def picklable(value: Any, levels: int = MAX_LEVELS) -> Any:
+    """A value in which None replaces each part that cannot be pickled.
+
+    Such a part is not dropped, because a class may need it to exist, as `urllib.error.HTTPError` does with its open file.
+    """
+    if unpacked(packed([value])):
+        return value
+    if not isinstance(value, (Mapping, list, tuple)) or levels == 0 or len(value) > MAX_ITEMS:
+        return None
+
+    if isinstance(value, Mapping):
+        return {picklable(key, 0): picklable(item, levels - 1) for key, item in value.items()}
+    items = [picklable(item, levels - 1) for item in value]
+    if hasattr(value, "_make"):
+        return value._make(items)
+    return items if isinstance(value, list) else tuple(items)
+
+
 def forms(error: BaseException) -> Iterator[str | None]:
-    """Yields pickles of the exception, the most faithful first."""
-    # An attribute that cannot be pickled becomes None instead of being dropped. A class may need it to exist, as `urllib.error.HTTPError`
-    # does with its open file.
-    blank = {name: None for name in vars(error) if not name.startswith("__")}
-    kept = {name: value for name, value in vars(error).items() if packed(value)}
-    for form in (error, Rebuilt(type(error), error.args, {**blank, **kept})):
-        data = packed(form)
-        yield data if str(unpacked(data)).encode(errors="replace") == masked(str(error).encode(errors="replace")) else None
-    yield packed(Rebuilt(type(error), (masked(str(error))[:2000],), blank))
+    """Yields pickles of the exception that can be printed, the most faithful first."""
+    message = message_of(error) or ""
+    expected = masked(message.encode(errors="replace"))
+
+    def has_message(data: str | None) -> bool:
+        copy = unpacked(data)
+        text = None if copy is None else message_of(copy)
+        return text is not None and text.encode(errors="replace") == expected
+
+    if has_message(data := packed(error)):
+        yield data
+
+    attributes = {name: picklable(value) for name, value in vars(error).items()}
+    if has_message(data := packed(Rebuilt(type(error), picklable(error.args), attributes))):
+        yield data
+
+    blank = {name: None for name in attributes if not name.startswith("__")}
+    for kept in (attributes, blank):
+        data = packed(Rebuilt(type(error), (truncated(message, MAX_MESSAGE),), kept))
+        if message_of(unpacked(data)) is not None:
+            yield data
 
 
 def described(error: BaseException, lines: list[str], at: object) -> str:

@@ -69,7 +69,7 @@ def described(error: BaseException, at: object = None, name: str = "", raises: b
     whole = traceback.TracebackException.from_exception(error)
     without_ours(whole)
     frames, words = whole.stack, []
-    what = str(error)
+    what = raised.message_of(error) or ""
     if not isinstance(error, Wrong):
         last = list(whole.format_exception_only())
         lines = (last[-1] if isinstance(error, SyntaxError) else last[0]).strip().splitlines()

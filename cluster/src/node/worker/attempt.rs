@@ -26,6 +26,7 @@ use crate::control::limits::{ERROR_BYTES, FETCHED_PPM};
 use crate::control::{commit, counters};
 use crate::node::env::Env;
 use crate::node::point::Point;
+use crate::node::secrets::Mask;
 use crate::node::{clock, objects, side_files, spec, spool};
 use crate::store::{self, Name, Store as _};
 use gristmill_engine::error::Error;
@@ -114,8 +115,8 @@ fn number_of(task: &wire::Task) -> u32 {
     task.attempt.map_or(0, |attempt| attempt.counter as u32)
 }
 
-fn heavy(HeavyKey { key, values, part }: HeavyKey) -> api::HeavyKey {
-    api::HeavyKey { key: key.into(), values, part }
+fn heavy(HeavyKey { key, values, part }: HeavyKey, mask: &Mask) -> api::HeavyKey {
+    api::HeavyKey { key: mask.key(key).into(), values, part }
 }
 
 /// A point in time, by the runtime's clock.
@@ -504,7 +505,7 @@ impl<E: Env> Inner<E> {
             length: made.bytes,
             input_bytes: made.input_bytes,
             spilled_bytes: made.spilled_bytes,
-            heaviest: made.heaviest.into_iter().map(heavy).collect(),
+            heaviest: made.heaviest.into_iter().map(|key| heavy(key, &controls.log.mask())).collect(),
             output_records,
             output_bytes,
             counters: on_wire(made.counters, &controls.log.mask()).collect(),
