@@ -12,6 +12,7 @@ import gristmill as gm
 import pytest
 from conftest import PATIENCE, choose
 from gristmill._client.progress import Progress
+from gristmill._task import profile as sampler
 
 
 @pytest.mark.one_version
@@ -87,3 +88,20 @@ def test_logs_reach_the_handlers_of_the_caller(place: str, options: dict[str, in
     mine = sorted((record.n, record.getMessage(), record.funcName) for record in caplog.records if record.name == "mine")
     assert mine == [(n, "the same\nfor all", "talks") for n in (0, 1, 1)]
     assert caplog.text.count("ZeroDivisionError") == 1
+
+
+def test_a_generator_may_yield_while_its_stack_is_sampled() -> None:
+    class Frame:
+        """Loses its caller after the first look at it, as the frame of a generator does when it yields."""
+
+        f_globals = {"__name__": "gristmill._operators.each"}
+        f_code = compile("", "each.py", "exec")
+
+        def __init__(self, *callers: Frame) -> None:
+            self.callers = iter(callers)
+
+        @property
+        def f_back(self) -> Frame | None:
+            return next(self.callers, None)
+
+    assert sampler.found_in(Frame(Frame())) == (sampler.OTHER, "")

@@ -28,7 +28,7 @@ WORK = {
 }
 PASSERS = tuple(f"_calls.{name}" for name in ("actors", "copies", "journal", "outcomes", "window"))
 # Time in these modules is attributed to their caller.
-CODECS = ("arrow", "cells", "classes", "keys", "libraries", "results", "tables", "tags", "types", "values")
+CODECS = ("arrow", "cells", "classes", "keys", "libraries", "results", "series", "tables", "tags", "types", "values")
 HELPERS = ("_program.", "_task.pairs", *(f"_codec.{name}" for name in CODECS))
 # Which of READING and WRITING is reported as shuffle time for the current task, or "" for neither. None between tasks.
 shuffling: str | None = None
@@ -101,8 +101,9 @@ def found_in(frame: FrameType | None) -> tuple[str, str] | None:
     if not frame:
         return None
     module, caller = module_of(frame), frame
-    while caller.f_back and caller.f_globals is frame.f_globals:
-        caller = caller.f_back
+    # Read `f_back` only once. The sampled thread runs on, and a generator's frame loses its caller when it yields.
+    while (outer := caller.f_back) and caller.f_globals is frame.f_globals:
+        caller = outer
     if module in PASSERS or (module == "_task.streams" and module_of(caller).startswith("_calls.")):
         return None if frame.f_code.co_name in ("ask", "receive") else (PASSING, "")
     work = WORK.get(frame.f_code.co_name) or WORK.get(module, OTHER)
