@@ -284,3 +284,31 @@ def test_a_folder_is_written_only_with_the_rights_of_all_prefixes_inside(tmp_pat
             # Its name begins like that of `team`, and the prefix inside it is writable.
             succeeds("data", "rm", "-r", "s3://results/te", "--context=nested")
         assert gm.read_text("s3://results/*/**/part-*").collect() == ["gold"] * 2
+
+
+def test_waiting_for_a_detached_job_keeps_the_cluster_chosen(store: Path) -> None:
+    gm.connect("test", python=PYTHON, detach=True)
+    assert gm.from_list(["rye"]).write_text("ann/first-detached").bad_records == 0
+    assert gm.from_list(["oats"]).write_text("ann/second-detached").bad_records == 0
+    assert (store / "ann/second-detached/_SUCCESS").exists() and os.listdir() == []
+
+
+@pytest.mark.one_version
+def test_a_stream_runs_as_the_user_of_its_place(store: Path) -> None:
+    def log_in(user: str) -> None:
+        succeeds("login", "--context=test", "--password-stdin", user, input="a secret of their own\n")
+
+    add_user("cleo")
+    (store / "cleo").mkdir(exist_ok=True)
+    (store / "cleo/private").write_text("rye\n")
+    lines = gm.read_text("cleo/private").map(str.upper)
+    with acting_as("cleo"):
+        for _ in range(2):
+            with gm.connect("test", python=PYTHON):
+                assert list(lines.stream()) == ["RYE"]
+            succeeds("logout", "--context=test")
+            log_in("cleo")
+
+        with gm.connect("test", python=PYTHON):
+            log_in("ann")
+            assert list(lines.stream()) == ["RYE"]

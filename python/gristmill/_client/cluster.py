@@ -7,12 +7,14 @@ import re
 import weakref
 from typing import Any, Mapping, Sequence
 
-from gristmill._client.errors import ClusterError, failure
+from gristmill._client.errors import ClusterError, JobError, failure
 from gristmill._client.progress import Progress
 from gristmill._client.session import LOCK, Report, Session, current_folder
 
 # How many parts a stream may compute ahead of its reader: `AHEAD` per worker slot, but at least `MIN_AHEAD`.
 AHEAD, MIN_AHEAD = 2, 16
+# The cluster feature level that supports streams. Matches cluster/src/control/limits.rs.
+STREAMS_LEVEL = 7
 
 
 def choosing(variables: Mapping[str, str]) -> dict[str, str]:
@@ -31,6 +33,8 @@ class Cluster:
         # Extra sessions. Each serves one stream at a time.
         self.spares: list[Session] = []
         self.level: int | None = None
+        # The cluster's address and the user's name, which all sessions must share.
+        self.identity: list[str] | None = None
         self.begin()
 
     def connected(self) -> tuple[Session, str]:
@@ -41,11 +45,29 @@ class Cluster:
         session = Session(self.variables)
         try:
             folder: str = session.ask({"cluster": {"connect": self.flags}}, Progress(False))
+            self.check_identity(session.ask({"cluster": "identity"}, Progress(False)))
         except BaseException:
             session.close()
             raise
         weakref.finalize(self, session.close).atexit = False
         return session, folder
+
+    def check_identity(self, identity: list[str]) -> None:
+        if self.identity is None:
+            self.identity = identity
+        if identity != self.identity:
+            address, user = self.identity
+            raise ClusterError(f"the login or the context has changed since you connected to {address} as {user}; call connect again")
+
+    def can_stream(self) -> bool:
+        """Whether a stream can get a session. After another login, only the main session still acts as this connection's user."""
+        if self.has_level(STREAMS_LEVEL) is False:
+            return False
+        try:
+            self.spare()
+        except JobError:
+            return False
+        return True
 
     def spare(self) -> Session:
         """Returns an idle extra session for a stream, so that the main session stays free for actions inside the loop over the stream."""
@@ -60,8 +82,16 @@ class Cluster:
         self.garbage: list[str] = []
 
     def is_current(self) -> bool:
-        """Whether a new connection with the same flags would reach this cluster, as the same user."""
-        return choosing(os.environ) == choosing(self.variables) and self.ask("reconnect")
+        """Whether a new connection with the same flags would reach this cluster, as the same user. If so, adopts the new login."""
+        if choosing(os.environ) != choosing(self.variables) or not self.session.is_alive() or not self.ask("reconnect"):
+            return False
+
+        # The extra sessions have the earlier login. An open stream keeps its session, but no later stream gets it.
+        for session in self.spares:
+            if not session.is_lent:
+                session.close()
+        self.spares = []
+        return True
 
     def ask(self, request: object, progress: Progress | None = None) -> Any:
         with LOCK:

@@ -67,8 +67,7 @@ class Detached(Result):
 
     @functools.cached_property
     def _ended(self) -> Result:
-        with vars(self)["_place"]:
-            return result_of(str(self.job))
+        return result_at(vars(self)["_place"], str(self.job))
 
 
 @without_our_frames
@@ -85,7 +84,11 @@ def result_of(job: str) -> Result:
         ...     gm.result_of(job).output.collect()
         ['rye']
     """
-    place = places.current()
+    return result_at(places.current(), job)
+
+
+@without_our_frames
+def result_at(place: places.Place, job: str) -> Result:
     if not place._cluster:
         raise RuntimeError("only a job on a cluster can be found again; call connect first")
     with Progress(place._shows_progress) as progress:

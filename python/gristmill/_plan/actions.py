@@ -33,8 +33,6 @@ from gristmill._worker import plan
 
 # Maximum records that `on_error` may skip per job, unless the place sets `skip_bad_records`.
 SKIPPED = 1000
-# The cluster feature level that supports streams. Matches cluster/src/control/limits.rs.
-STREAMS_LEVEL = 7
 
 
 @dataclass
@@ -60,6 +58,8 @@ class Action:
     streams: bool = False
     # The sources for which the last job reads only the files that have not been added to its output table yet.
     only_new: list[Files] = field(default_factory=list)
+    # Whether this program commits a sink after the last job.
+    feeds_sink: bool = False
 
     def counters(self) -> dict[str, int]:
         return sums_of(self.reports.values())
@@ -132,7 +132,7 @@ class Action:
         self.has_shared |= planner.has_shared
         folder = None if output else (cluster or shared()).path("result")
         arguments, self.reports = output or ["--pairs", f"--output={folder}"], {}
-        can_stream = streams and not self.place._is_attached and not (cluster and cluster.has_level(STREAMS_LEVEL) is False)
+        can_stream = streams and not self.place._is_attached and (cluster is None or cluster.can_stream())
         stream = Stream(planner.inputs) if can_stream else None
         with meeting_classes() as met:
             for name, source in planner.inputs.items():
@@ -210,6 +210,7 @@ class Action:
             "joins_files": self.joins_files and (not here or bool(paid) or shows_tasks),
             "shows_tasks": shows_tasks,
             "is_strict": is_strict,
+            "feeds_sink": self.feeds_sink,
             "take": take,
             "samples": bool(seeds) or any(one.draws for one in planner.operators()),
             "calls": here and here.calls,

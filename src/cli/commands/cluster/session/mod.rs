@@ -48,6 +48,8 @@ pub(crate) enum Request {
     /// Reconnects, using the current contexts and logins. Replies whether they still refer to the same cluster and
     /// user. If they do not, the old connection is kept.
     Reconnect,
+    /// Returns the address of the cluster and the name of the user.
+    Identity,
     /// Lists the workers and pools that the user may see.
     Workers,
     /// Returns the size of each file in a folder, by name.
@@ -138,6 +140,7 @@ impl Connection {
         match request {
             Request::Connect(_) => Ok(json!(self.folder)),
             Request::Reconnect => self.reconnect().map(Value::Bool),
+            Request::Identity => Ok(json!([self.address, self.user])),
             Request::Level => until_cancelled(async { Ok(level(client).await) }),
             Request::Workers => until_cancelled(async { Ok(workers(client).await) }),
             Request::Sizes(folder) => until_cancelled(async {
