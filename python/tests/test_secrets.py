@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import json
+import logging
 import os
 import traceback
+import warnings
 from pathlib import Path
 from typing import Any, Iterator
 
 import gristmill as gm
 import pytest
-from conftest import PYTHON, command, files_in, serving, succeeds
+from conftest import PYTHON, acting_as, command, files_in, serving, succeeds, wait_until
 
 pytestmark = pytest.mark.one_version
 # No escaping changes this part. It is random, because jobs ship this file.
@@ -102,3 +105,36 @@ def test_mistakes_with_secrets_are_refused_at_once(home: Path) -> None:
     ]:
         done = command("serve", "--data=node", "--listen=127.0.0.1:0", "--processes=isolated", *flags)
         assert (done.returncode, why in done.stderr) == (2, True), done.stderr
+
+
+def test_no_part_of_a_value_survives_in_a_truncated_text_or_a_heavy_key(home: Path, recwarn: pytest.WarningsRecorder) -> None:
+    def cut_at(limit: int) -> str:
+        return os.environ["KEY"].rjust(limit + 3, "x")
+
+    def leak(_: str) -> None:
+        print(cut_at(4096), flush=True)
+        logging.warning(cut_at(16_000))
+        warnings.warn(cut_at(4000), stacklevel=1)
+        raise ValueError
+
+    with connect(secrets="KEY"):
+        assert gm.from_list([200]).map(cut_at).map(leak, on_error="skip").write_json("ann/cut").bad_records == 1
+        texts = gm.from_list([0, 60] * 4, parts=2).map(cut_at)
+        for shuffled in (texts.distinct(), texts.sort_by(str, reverse=True), texts.map(lambda text: (text, 1)).group_by_key()):
+            result = shuffled.map(len).write_text("ann/lengths", overwrite=True)
+            assert {key for key, _ in result.profile.hottest_keys} <= {"***"}
+
+    kept = [path for path in files_in(home) if {"raft", "history", "logs", "_bad"}.intersection(path.parts)]
+    assert [path for path in kept if path.is_file() and CORE[:8].encode() in path.read_bytes()] == []
+
+
+def test_a_denied_submission_is_audited(home: Path) -> None:
+    def refusals() -> str:
+        with acting_as("admin"):
+            events = map(json.loads, succeeds("audit", "--context=keys", "--output=json").splitlines())
+        return " ".join(event["refused"] or "" for event in events if (event["user"], event["action"]) == ("ann", "Jobs/Submit"))
+
+    for arguments in (["ann/in", "--secret=FORBIDDEN"], ["admin/private"]):
+        assert command("submit", "streaming", *arguments, "--output=ann/denied", "--mapper=cat", "--context=keys").returncode != 0
+    wait_until(lambda: "may not read admin/private" in refusals())
+    assert "no secret FORBIDDEN" in refusals()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from pathlib import Path
 from typing import Any, Callable, Iterator
 
@@ -10,6 +11,8 @@ import gristmill as gm
 import numpy as np
 import pyarrow as pa
 import pytest
+from conftest import choose, command
+from test_examples import example, write_json
 
 
 def sink_of(write: Callable[[Iterator[Any]], Any]) -> Any:
@@ -85,3 +88,32 @@ def test_foreach_drops_what_its_function_returns(options: dict[str, Any]) -> Non
     assert sorted(os.listdir()) == ["a", "b"] and names.bad_records == 1
     with pytest.raises(gm.TaskError, match="is a generator"):
         names.foreach(lambda name: (yield name), **options)
+
+
+@pytest.mark.one_version
+def test_the_job_of_a_sink_cannot_be_retried(request: pytest.FixtureRequest) -> None:
+    with choose("cluster", request), pytest.raises(gm.TaskError) as raised:
+        gm.from_list([0]).write_to(sink_of(next))
+
+    job = re.findall(r"job (\S+) has not completed", str(raised.value))[0]
+    retry = command("job", "retry", job, "--context=test")
+    assert retry.returncode != 0 and "run that program again" in retry.stderr
+
+
+@pytest.mark.one_version
+def test_the_example_for_delta_refuses_tables_that_plain_files_would_corrupt() -> None:
+    from deltalake import DeltaTable, write_deltalake
+
+    first = pa.table({"n": [1], "day": [1]})
+    write_deltalake("plain", first)
+    write_deltalake("mapped", first, configuration={"delta.columnMapping.mode": "name"})
+    write_deltalake("partitioned", first, partition_by="day")
+    write_deltalake("checked", first)
+    DeltaTable("checked").alter.add_constraint({"positive": "n > 0"})
+    write_json("in", [{"n": -5, "day": 2}])
+
+    for name in ("mapped", "partitioned", "checked"):
+        with pytest.raises(SystemExit, match="use write_deltalake"):
+            example("delta_append.py", "in", os.path.abspath(name))
+    example("delta_append.py", "in", os.path.abspath("plain"))
+    assert sorted(DeltaTable("plain").to_pyarrow_table()["n"].to_pylist()) == [-5, 1]

@@ -258,6 +258,10 @@ impl Runner for Functions {
         self.file.flags.attempts
     }
 
+    fn needs_submitter(&self) -> bool {
+        self.file.flags.plan.as_ref().is_some_and(|plan| plan.feeds_sink)
+    }
+
     fn parses(&self) -> bool {
         true
     }

@@ -133,6 +133,12 @@ pub trait Job: Send + Sync {
         None
     }
 
+    /// Whether the job has an effect only once the program that submitted it commits the output. A cluster refuses to
+    /// retry such a job, because nobody would commit.
+    fn needs_submitter(&self) -> bool {
+        false
+    }
+
     /// Codec of the parts, if the job sets it. [`Options::compress`] overrides it.
     fn compression(&self) -> Option<Compression> {
         None

@@ -372,6 +372,10 @@ impl Job for RunnerJob {
         self.compression
     }
 
+    fn needs_submitter(&self) -> bool {
+        self.runner.needs_submitter()
+    }
+
     fn notes(&self) -> Vec<String> {
         self.notes.clone()
     }

@@ -172,6 +172,11 @@ pub trait Runner: Send + Sync {
     /// Maximum number of attempts per task; at least one.
     fn attempts(&self, stage: Stage) -> u32;
 
+    /// See [`Job::needs_submitter`](crate::job::Job::needs_submitter).
+    fn needs_submitter(&self) -> bool {
+        false
+    }
+
     /// Called after an attempt has failed. If the runner has switched to a way of running tasks that avoids this
     /// failure, returns a description of it. The task then restarts, and the failure does not use up an attempt.
     fn precaution(&self, attempt: &Attempt<'_>) -> Option<&'static str> {

@@ -209,7 +209,9 @@ class Writers(Base[T]):
         try:
             cast = [] if schema is None else [batches.Cast(storable(schema), [])]
             write = Write(sink, at_least(1, size, "size"), known_format(format))
-            receipts = list(self._run(self._action(Given(sink.write, "write_to", True)), *cast, write, UNKEYED).values())
+            action = self._action(Given(sink.write, "write_to", True))
+            action.feeds_sink = True
+            receipts = list(self._run(action, *cast, write, UNKEYED).values())
         except BaseException:
             awaited(sink.abort())  # type: ignore[func-returns-value]
             raise

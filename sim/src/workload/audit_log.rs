@@ -1,4 +1,5 @@
-//! The audit log must have an event for each change that a master has acknowledged, and for each failed login (invariant 22).
+//! The audit log must have an event for each change that a master has acknowledged, for each failed login, and for each
+//! denied submission (invariant 22).
 
 use gristmill_proto::v1 as api;
 
@@ -23,8 +24,13 @@ impl User {
     }
 
     /// Expects an audit event for a rejected call made by another user.
-    pub(super) fn expect_audited_refusal(&self, action: &'static str, user: &str) {
-        self.users.ledger().audited.push(Audited { user: user.into(), action, target: user.into(), is_refusal: true });
+    pub(super) fn expect_audited_refusal(&self, action: &'static str, user: &str, target: &str) {
+        self.users.ledger().audited.push(Audited {
+            user: user.into(),
+            action,
+            target: target.into(),
+            is_refusal: true,
+        });
     }
 }
 

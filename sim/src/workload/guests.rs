@@ -134,7 +134,7 @@ impl User {
         for _ in 0..GUESSES {
             match self.attempt(&Me, login(name, &second)).await? {
                 Err((Limit, _)) => return Ok(()),
-                Err((Unauthenticated, _)) => self.expect_audited_refusal("Access/Login", name),
+                Err((Unauthenticated, _)) => self.expect_audited_refusal("Access/Login", name, name),
                 answer => return self.expect(false, "an old password is not rejected", answer),
             }
             times.push(now());

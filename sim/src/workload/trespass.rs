@@ -96,7 +96,8 @@ impl User {
             set(&mut request, path, text.replace('~', name));
             let request: api::SubmitRequest = request.transcode_to().expect("it is of this type");
             match self.attempt(&guest, request.clone()).await {
-                Err(_) | Ok(Err((Code::Denied | Code::Unauthenticated, _))) => {}
+                Ok(Err((Code::Denied, _))) => self.expect_audited_refusal("Jobs/Submit", name, ""),
+                Err(_) | Ok(Err((Code::Unauthenticated, _))) => {}
                 Ok(Err(_)) if !is_name || ESCAPING.contains(&text) => {}
                 Ok(answer) => self
                     .users

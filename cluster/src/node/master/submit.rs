@@ -72,7 +72,7 @@ impl<E: MasterEnv> MasterNode<E> {
         let mut spec = request.spec.ok_or_else(|| refused(Code::Invalid, "the submission has no job", ""))?;
         let mut each = Some(&mut spec);
         while let Some(one) = each {
-            self.may_run(who, one)?;
+            self.may_run(who, one).map_err(|error| self.audited(who, "Jobs/Submit", &one.output, error))?;
             self.complete(one).await?;
             each = one.then.as_deref_mut();
         }
@@ -85,7 +85,7 @@ impl<E: MasterEnv> MasterNode<E> {
             match self.check_store(&spec).await {
                 // Check the key again: an earlier request with the same key may have been accepted meanwhile, and its
                 // job may have written the output. Then the error does not apply.
-                Err(refused) if is_new() => return Err(refused),
+                Err(refused) if is_new() => return Err(self.audited(who, "Jobs/Submit", &spec.output, refused)),
                 _ => {}
             }
         }
@@ -182,19 +182,37 @@ impl<E: MasterEnv> MasterNode<E> {
         }
     }
 
+    /// See [`Job::needs_submitter`](gristmill_engine::job::Job::needs_submitter).
+    async fn needs_submitter(&self, job: &api::JobStatus) -> bool {
+        let Some(app) = job.spec.as_ref().and_then(|spec| spec.app.clone()) else { return false };
+        let env = self.inner.env.clone();
+        let ask = move || {
+            let built = env.apps().job(&app.name, &app.arguments, Files::Elsewhere);
+            built.is_ok_and(|job| job.needs_submitter())
+        };
+        self.inner.env.blocking(ask).await.unwrap_or(false)
+    }
+
     /// `Jobs.Retry`.
     ///
     /// # Errors
-    /// Fails if the job neither failed nor was cancelled, `who` may not run it, or this master does not lead.
+    /// Fails if the job neither failed nor was cancelled, needs the program that submitted it, `who` may not run it, or
+    /// this master does not lead.
     pub async fn retry(&self, who: &Principal, job: &str, key: String) -> Result<api::SubmitResponse, ApiError> {
-        let status = self.changeable(who, job).await?;
+        let audited = |error| self.audited(who, "Jobs/Retry", job, error);
+        let status = self.changeable(who, job).await.map_err(audited)?;
         if !status.parent.is_empty() {
             let message = format!("job {job} is a pass of job {}", status.parent);
             return Err(refused(Code::State, message, "retry that job"));
         }
         // The new job belongs to the caller, who needs the rights to run it.
         let sequence = std::iter::successors(status.spec.as_ref(), |spec| spec.then.as_deref());
-        sequence.into_iter().try_for_each(|spec| self.may_run(who, spec))?;
+        sequence.into_iter().try_for_each(|spec| self.may_run(who, spec)).map_err(audited)?;
+        if self.needs_submitter(&status).await {
+            let message = format!("job {job} writes to a sink, which only the program that submitted it can commit");
+            return Err(refused(Code::State, message, "run that program again"));
+        }
+
         let number = self.number(job)?;
         if self.inner.state().job(number).is_some() {
             let retry = wire::RetryJob { job: number, key: key.clone() };

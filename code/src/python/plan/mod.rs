@@ -61,6 +61,9 @@ pub(crate) struct Plan {
     /// Whether the result depends on how the input is split into tasks.
     #[serde(default)]
     pub(crate) shows_tasks: bool,
+    /// Whether the job belongs to `write_to`, whose caller commits the sink.
+    #[serde(default)]
+    pub(crate) feeds_sink: bool,
     /// The argument of `take`: tasks may stop after this many records.
     take: Option<u64>,
     /// Whether the Dataset seeds random number generators with the task's number, as `sample` does.
