@@ -216,3 +216,43 @@ def test_files_are_bounded(place: str, format_: str, is_table: bool) -> None:
     assert numbers(write(f"{place}/size", parts=1, partition_by="odd", max_file_size="64KiB", append=True).output) == list(range(5000))
     sizes = [path.stat().st_size for path in sorted(Path(place, "size/odd=1").iterdir())]
     assert len(sizes) > 2 and min(sizes[:-1]) > 50 << 10 and max(sizes) <= (70 if format_ == "parquet" else 64) << 10
+
+
+def test_a_lookup_table_never_counts_as_added() -> None:
+    os.mkdir("logs")
+    write_json("logs/1", [{"n": 1, "user": "ann"}])
+    Path("users.csv").write_text("user,city\nann,Oslo\n")
+    events = gm.read_json("logs")
+    users = gm.read_csv("users.csv")
+    cached = gm.read_json("logs").cache()
+    cached.count()
+
+    for joined in (
+        events.join(users, on="user"),
+        users.right_join(events, on="user").drop("city"),
+        cached.join(users, on="user"),
+        users.join(cached, on="user"),
+        gm.from_list([{"n": 1, "user": "ann"}]).left_join(users, on="user"),
+    ):
+        for only_new in (joined, True):
+            with pytest.raises(ValueError, match="several sources"):
+                joined.write_parquet("table", append=True, only_new=only_new)
+
+    for n in (1, 2):
+        write_json(f"logs/{n}", [{"n": n, "user": "ann"}])
+        named = users.join(events, on="user").write_parquet("table", append=True, only_new=events)
+        listed = events.join(gm.from_list([{"user": "ann"}]), on="user").write_parquet("other", append=True, only_new=True)
+    assert numbers(named.output) == numbers(listed.output) == [1, 2]
+
+
+def test_the_command_line_records_no_file_whose_rows_it_would_miss() -> None:
+    Path("in").write_text("a\nb\n")
+    Path("job.py").write_text("def map(line):\n    yield line, 1\n")
+    Path("join.py").write_text("inputs = ['a', 'b']\nsteps = [step(map=lambda _, line: [(line, 1)], join=lambda key, a, b: [(key, a)])]\n")
+    for arguments, message in [
+        (["job.py", "in", "--limit=1"], "--limit leaves unread"),
+        (["join.py", "--input=a=in", "--input=b=in"], "name those that grow"),
+    ]:
+        done = command("run", "python", *arguments, "--output=table", "--append", "--only-new")
+        assert done.returncode == 2 and message in done.stderr
+        assert not os.path.exists("table")

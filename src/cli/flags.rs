@@ -14,6 +14,7 @@ use gristmill_engine::codec::Compression;
 use gristmill_engine::codec::charset::Encoding;
 use gristmill_engine::input::Input;
 use gristmill_engine::job::{MAX_PARTS, Options};
+use gristmill_engine::steps::Graph;
 use rustix::fs::Access;
 
 use super::location;
@@ -146,6 +147,19 @@ impl AppendFlags {
     /// Whether the job adds to a table.
     pub(crate) fn appends(&self) -> bool {
         self.append || self.replace_partitions
+    }
+
+    /// Refuses `--only-new` without a name in a job that joins several inputs. A lookup table would count as added
+    /// after the first run, and later rows would find no match.
+    pub(crate) fn check_joins(&self, graph: &Graph) -> Result<(), Failure> {
+        let has_join = graph.steps.iter().any(|step| step.join.is_some());
+        match &graph.inputs[..] {
+            [first, _, ..] if has_join && self.only_new.iter().any(|name| name == ALL_INPUTS) => {
+                let name = &first.name;
+                Err(Failure::Usage(format!("the job joins its inputs; name those that grow, as in --only-new={name}")))
+            }
+            _ => Ok(()),
+        }
     }
 }
 

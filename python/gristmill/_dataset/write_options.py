@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Sequence, TypedDict
 
 from gristmill._dataset.arguments import at_least
 from gristmill._dataset.base import Base
-from gristmill._plan.graph import Files, Flow, flows_of, jobs_before
+from gristmill._plan.graph import Files, Flow, Step, flows_of, jobs_before
 
 if TYPE_CHECKING:
     from gristmill._dataset.dataset import Dataset
@@ -33,7 +33,7 @@ class WriteOptions(TypedDict, total=False):
     only_new: bool | Dataset[Any] | Sequence[Dataset[Any]]
     """With `append`: whether to read only files that no earlier job added to the output.
 
-    With several sources, pass the Datasets that grow.
+    With several sources, pass the Datasets that grow, as they are before any join.
     """
     max_file_rows: int | None
     """Maximum rows per file. Not for `write_text`."""
@@ -66,19 +66,40 @@ def sources_read_once(flow: Flow, only_new: object) -> list[Files]:
     """The sources of a flow to which the option `only_new` applies."""
     if only_new is False:
         return []
-    chosen = all_files = files_of(flow)
-    if only_new is not True:
+
+    all_files = files_of(flow)
+    if only_new is True:
+        if len(all_files) > 1 or has_other_source(flow):
+            raise ValueError("the job has several sources; name those that grow, as in only_new=events, and do not cache them")
+        chosen = all_files
+    else:
         datasets: Sequence[Any] = only_new if isinstance(only_new, (list, tuple)) else [only_new]
-        if not all(isinstance(one, Base) for one in datasets):
+        if not all(isinstance(dataset, Base) for dataset in datasets):
             raise TypeError(f"only_new takes True, or the Datasets whose files grow, not {only_new!r}")
-        chosen = [files for one in datasets for files in files_of(one._flow)]
-    elif len(all_files) > 1:
-        raise ValueError("the job has several sources of files; name those that grow, as in only_new=events")
+        if any(has_other_source(dataset._flow) for dataset in datasets):
+            raise ValueError("the Dataset of only_new has several sources; pass the one that grows, as it is before any join or cache")
+        chosen = [files for dataset in datasets for files in files_of(dataset._flow)]
+
     if not chosen or any(files not in all_files for files in chosen):
         raise ValueError("only_new needs files that this job reads, by read_parquet or a similar function, and without a cache between")
     if any(files in chosen for earlier in jobs_before(flow, True) for files in files_of(earlier)):
         raise ValueError("with only_new, the job cannot have cache or limit between the new files and the writer")
     return chosen
+
+
+def has_other_source(last: Flow) -> bool:
+    """Whether it is unclear which files of a flow grow. A lookup table that counted as added would match no later rows."""
+    if not files_of(last):
+        return False
+
+    for flow in flows_of(last):
+        if flow.hides_files:
+            return True
+        if isinstance(flow.source, Step) and flow.source.how:
+            left, right = flow.parents()
+            if not set(files_of(right)) <= set(files_of(left)):
+                return True
+    return False
 
 
 def files_of(last: Flow) -> list[Files]:

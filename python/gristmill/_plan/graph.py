@@ -72,6 +72,8 @@ class Flow:
     requires: tuple[str, ...] = ()
     # Whether its records may be rows of tables. Storing the flow does not change this.
     is_table: bool = False
+    # Whether its stored source was computed from files.
+    hides_files: bool = False
 
     def __post_init__(self) -> None:
         if self.parents() and not (isinstance(self.source, Step) and self.source.reduce):
@@ -83,6 +85,7 @@ class Flow:
 
     def replace_by(self, stored: Stored) -> None:
         """Makes the flow read `stored`. This frees its parents and their files, unless the user still references them."""
+        self.hides_files = any(isinstance(flow.source, Files) or flow.hides_files for flow in flows_of(self))
         self.source, self.operators, self.given, self.is_cached, self.take, self.requires = stored, (VALUES,), None, False, None, ()
 
 

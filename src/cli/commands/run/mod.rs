@@ -67,6 +67,11 @@ impl UnlistedJob {
         }) {
             flags.threads = Some(1);
         }
+        if !flags.table.only_new.is_empty() && matches.try_contains_id("job.limit").unwrap_or(false) {
+            let message = "--only-new would record files that --limit leaves unread; try the job with another output";
+            return Err(Failure::Usage(message.into()));
+        }
+
         let request = Request::new(matches, flags.has_inputs()).map_err(Failure::Usage)?;
         flags.check(request.keep.is_some())?;
         let job = entry.job(matches, Files::Here)?;
@@ -192,8 +197,9 @@ impl PreparedJob {
     /// The job's steps, if any.
     fn steps(&self, context: &Context<'_>) -> Result<Option<Steps>, Failure> {
         let steps = self.job.steps(&self.options, context)?;
-        if steps.is_none() {
-            self.request.without_steps().map_err(Failure::Usage)?;
+        match &steps {
+            Some(steps) => self.flags.table.check_joins(&steps.graph)?,
+            None => self.request.without_steps().map_err(Failure::Usage)?,
         }
         Ok(steps)
     }

@@ -290,6 +290,8 @@ fn spec(
     }
     if app.steps.is_empty() {
         request.without_steps().map_err(Failure::Usage)?;
+    } else if let Ok(graph) = app.steps.parse() {
+        flags.table.check_joins(&graph)?;
     }
     app.files = super::app::bring(&flags.at, (entry, with_steps.as_ref().unwrap_or(of)), app.files)?;
     let named =
