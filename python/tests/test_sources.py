@@ -5,9 +5,11 @@ from __future__ import annotations
 import os
 import re
 import tracemalloc
+from pathlib import Path
 
 import gristmill as gm
 import pyarrow as pa
+import pyarrow.csv as csv
 import pyarrow.dataset as ds
 import pyarrow.orc
 import pyarrow.parquet as pq
@@ -51,6 +53,29 @@ def test_a_dataset_may_have_a_file_system_of_fsspec() -> None:
     pq.write_table(TABLE, "in")
     rows = gm.read_dataset(ds.dataset("in", filesystem=fsspec.filesystem("dir", path=os.getcwd(), target_protocol="file")))
     assert rows.map(lambda row: (gm.input_file(), row["n"])).sum_by_key().collect() == [("in", sum(range(1000)))]
+
+
+def test_a_dataset_of_csv_keeps_the_options_of_its_format() -> None:
+    for content, options in [
+        ("a,b\ncafé,1\n".encode("utf-16"), {"read_options": csv.ReadOptions(encoding="utf-16")}),
+        ("a,b\nÃ©,1\n".encode("latin-1"), {"read_options": csv.ReadOptions(encoding="latin-1")}),
+        (b"a,b\n1,2\n3\n", {"parse_options": csv.ParseOptions(invalid_row_handler=lambda _: "skip")}),
+    ]:
+        Path("in").write_bytes(content)
+        dataset = ds.dataset("in", format=ds.CsvFileFormat(**options))
+        assert gm.read_dataset(dataset).to_arrow() == dataset.to_table()
+
+    assert gm.read_dataset(dataset).map(lambda _: gm.input_file()).collect() == dataset.files
+    assert gm.read_dataset(dataset, ["a"], filters=ds.field("b") > 2).to_arrow() == dataset.to_table(["a"], ds.field("b") > 2)
+
+
+def test_a_column_of_a_dataset_may_be_a_nested_field() -> None:
+    pq.write_table(pa.table({"id": [100], "user": [{"id": 1, "home": {"city": "Oslo"}}]}), "in")
+    dataset = ds.dataset("in")
+    for columns in (["user.id"], ["user.home.city", "id"]):
+        assert gm.read_dataset(dataset, columns).to_arrow() == dataset.to_table(columns)
+    with pytest.raises(ValueError, match="'id' is repeated"):
+        gm.read_dataset(dataset, ["id", "user.id"])
 
 
 def test_a_dataset_with_a_filter_of_its_own_is_refused() -> None:

@@ -1,4 +1,8 @@
-"""Reads a pyarrow dataset. The calling program lists its fragments, and tasks scan them."""
+"""Reads a pyarrow dataset. The calling program lists its fragments, and tasks scan them.
+
+CSV is scanned by the calling program. pyarrow keeps a format's `encoding` and `invalid_row_handler` only as C++ callbacks, which a dataset
+neither pickles nor reveals (`FileFormat.wrap` in its _dataset.pyx).
+"""
 
 from __future__ import annotations
 
@@ -35,12 +39,27 @@ def file_systems_of(fragments: Sequence[list[ds.FileFragment]]) -> list[FileSyst
     return [next(filter(None, (fragment.filesystem for fragment in own)), None) for own in fragments]
 
 
-def records_of(fragments: Sequence[list[ds.FileFragment]]) -> Iterator[bytes]:
-    """Pickles the fragments of each leaf, as input records for `Scan`."""
+def pieces_of(fragments: Sequence[list[ds.FileFragment]]) -> list[tuple[int, ds.FileFragment]]:
+    """Divides the fragments of all leaves for the tasks. Each piece comes with the number of its leaf."""
     most = -(-MIN_TASKS // max(sum(map(len, fragments)), 1))
-    for number, own in enumerate(fragments):
-        for piece in (piece for fragment in own for piece in divided(fragment, most)):
-            Pickler(file := io.BytesIO(), number).dump(piece)
+    pieces = []
+    for number, of_leaf in enumerate(fragments):
+        for fragment in of_leaf:
+            pieces += [(number, piece) for piece in divided(fragment, most)]
+    return pieces
+
+
+def records_of(pieces: list[tuple[int, ds.FileFragment]], scan: Scan) -> Iterator[bytes]:
+    """The input records of `Scan`. Each is a pickled fragment, or a pickled pair of a path and a batch that was read here."""
+    from pyarrow.dataset import CsvFileFormat
+
+    for number, piece in pieces:
+        if isinstance(piece.format, CsvFileFormat):
+            for batch in scan.batches_of(piece, scan.columns):
+                yield pickle.dumps((piece.path, arrow.serialised(batch).to_pybytes()))
+        else:
+            file = io.BytesIO()
+            Pickler(file, number).dump(piece)
             yield file.getvalue()
 
 
@@ -80,31 +99,55 @@ def rows_at_a_time(fragment: ds.FileFragment) -> int:
 
 
 class Scan(Operator):
-    """The first operator of a chain. It takes pairs whose values are pickled fragments, and emits their rows."""
+    """The first operator of a chain. It takes pairs whose values come from `records_of`, and emits their rows."""
 
     label, gives_tables, is_external = "read_dataset", True, True
+    # The columns as the user wrote them. Plans of earlier releases lack them.
+    columns: list[str] | None = None
 
-    def __init__(self, file_systems: list[FileSystem], schema: pa.Schema, chosen: pa.Schema, filter_: ds.Expression | None) -> None:
-        """`schema` is the dataset's full schema, and `chosen` is the schema of the columns to read."""
-        self.file_systems, self.schema, self.chosen, self.filter = file_systems, schema, chosen, filter_
+    def __init__(
+        self, file_systems: list[FileSystem], scanner: ds.Scanner, columns: list[str] | None, filter_: ds.Expression | None
+    ) -> None:
+        self.file_systems = file_systems
+        self.schema = scanner.dataset_schema
+        # The schema of the result, in which the column "user.id" is named "id".
+        self.chosen = scanner.projected_schema
+        self.columns = columns
+        self.filter = filter_
         self.has_rows = False
 
+    def batches_of(self, fragment: ds.FileFragment, columns: list[str] | None) -> Iterator[pa.RecordBatch]:
+        # Disable threads and read-ahead, so that a slow function applies backpressure to the scan.
+        batches = fragment.to_batches(
+            schema=self.schema,
+            columns=columns,
+            filter=self.filter,
+            batch_size=rows_at_a_time(fragment),
+            batch_readahead=0,
+            use_threads=False,
+        )
+        return filter(len, batches)
+
     def write(self, pairs: Records) -> None:
-        scope, position = self.task.scope, self.task.position
+        columns = self.columns or self.chosen.names
+        if getattr(self.out, "end", None) == "count":
+            columns = []
+
         for _, data in pairs:
-            fragment = Unpickler(data, self.file_systems).load()
-            position.has_files, scope.file = position.has_files or scope.file not in (None, fragment.path), fragment.path
-            # Disable threads and read-ahead, so that a slow function applies backpressure to the scan.
-            for batch in fragment.to_batches(
-                schema=self.schema,
-                columns=[] if getattr(self.out, "end", None) == "count" else self.chosen.names,
-                filter=self.filter,
-                batch_size=rows_at_a_time(fragment),
-                batch_readahead=0,
-                use_threads=False,
-            ):
-                if len(batch):
+            piece = Unpickler(data, self.file_systems).load()
+            if isinstance(piece, tuple):
+                path, stream = piece
+                self.begin_file(path)
+                self.pass_on(arrow.parsed(stream))
+            else:
+                self.begin_file(piece.path)
+                for batch in self.batches_of(piece, columns):
                     self.pass_on(batch)
+
+    def begin_file(self, path: str) -> None:
+        if self.task.scope.file not in (None, path):
+            self.task.position.has_files = True
+        self.task.scope.file = path
 
     def pass_on(self, batch: pa.RecordBatch) -> None:
         self.has_rows = True

@@ -10,7 +10,7 @@ from gristmill._client.errors import without_our_frames
 from gristmill._client.paths import Path, Paths, listed, located
 from gristmill._client.session import LOCK, shared
 from gristmill._codec import libraries
-from gristmill._codec.tables import is_table, records_of, settled
+from gristmill._codec.tables import distinct_names, is_table, records_of, settled
 from gristmill._connectors import fragments
 from gristmill._connectors.files import OpenFiles
 from gristmill._dataset.arguments import at_least, column_names
@@ -185,8 +185,8 @@ def read_dataset(
     """The rows of a dataset of pyarrow, such as a table of Delta Lake, or files of ORC or Feather. Tasks read its files with pyarrow.
 
     Args:
-        dataset: A `pyarrow.dataset.Dataset`. One that does not consist of files is copied at once, as by `from_list`.
-        columns: Reads only these columns.
+        dataset: A `pyarrow.dataset.Dataset`. Files of CSV, and data that is not in files, are copied at once, as by `from_list`.
+        columns: Reads only these columns. As in pyarrow, "user.id" gives that field of a struct as the column `id`.
         filters: As for `read_parquet`, or an expression of pyarrow.
 
     Examples:
@@ -203,18 +203,22 @@ def read_dataset(
         advice = "call its to_pyarrow_dataset()" if hasattr(dataset, "to_pyarrow_dataset") else "pyarrow.dataset.dataset(...) makes one"
         raise TypeError(f"expected a dataset of pyarrow, not {type(dataset).__name__}; {advice}")
     filter_ = None if filters is None else pyarrow.parquet.filters_to_expression(filters)
-    scanner, leaves = dataset.scanner(columns=column_names(columns) or None, filter=filter_), fragments.leaves_of(dataset)
+    names = column_names(columns) or None
+    scanner = dataset.scanner(columns=names, filter=filter_)
+    distinct_names(scanner.projected_schema.names)
+
+    leaves = fragments.leaves_of(dataset)
     if not all(isinstance(leaf, pyarrow.dataset.FileSystemDataset) for leaf in leaves):
         return from_list(scanner.to_reader())
     # Called only for its error: it raises if the dataset has its own filter, which reading the fragments would ignore.
     dataset.get_fragments()
     # Prune fragments by the filter only if a leaf has the full schema. A leaf of a union may lack the filter's columns.
     found = [list(leaf.get_fragments(filter_ if leaf.schema == dataset.schema else None)) for leaf in leaves]
-    scan = fragments.Scan(fragments.file_systems_of(found), dataset.schema, scanner.projected_schema, filter_)
-    with LOCK:
-        listed_ = stored.of_values(list(fragments.records_of(found)), fragments.MAX_TASKS)
+    scan = fragments.Scan(fragments.file_systems_of(found), scanner, names, filter_)
+    pieces = fragments.pieces_of(found)
+    listed_ = stored.of_iterator(fragments.records_of(pieces, scan), min(len(pieces), fragments.MAX_TASKS))
     # Wrap the flow in another one. Its source is a `Stored`, so `cache` would wrongly assume that its records are already stored.
-    return Dataset(Flow(Flow(listed_, (scan,), is_table=True)))
+    return Dataset(Flow(Flow(listed_, (scan,), is_table=True, hides_files=True)))
 
 
 def from_list(records: Iterable[T], *, parts: int = 8) -> Dataset[T]:
