@@ -347,3 +347,42 @@ def test_folders_that_tools_have_made_are_no_sources(monkeypatch: pytest.MonkeyP
     monkeypatch.setattr("sys.path", [os.getcwd()])
     found = [name for name, path in importable({"target", "tools"}) if path.startswith(os.getcwd())]
     assert found == files_below("tools", is_generated) == ["tools/own.py"]
+
+
+@pytest.mark.each_version
+def test_functions_that_a_loop_or_a_factory_makes_share_no_calls() -> None:
+    for name in ("small", "large"):
+        Path(f"{name}.py").write_text(f"def predict(_): return {name!r}")
+    code = """
+import functools, small, large
+gm.local(checkpoint="kept", threads=1)
+
+def show(function):
+    print(*gm.from_list([0]).map(function, version="1"))
+
+def made_with(module):
+    class Closure:
+        def __call__(self, n): return module.predict(n)
+    class Attribute:
+        predict = staticmethod(module.predict)
+        def __call__(self, n): return self.predict(n)
+    class Derived(Closure): pass
+    return [Closure, Attribute(), Derived(), functools.partial(lambda model, n: model.predict(n), module)]
+
+def helper(n): return model.predict(n)
+def named(n):
+    open("called", "w").close()
+    return helper(n)
+
+for model in (small, large):
+    class Looped:
+        name = model.__name__
+        def __call__(self, n): return self.name
+    for function in [lambda n: model.predict(n), named, Looped(), *made_with(model)]:
+        show(function)
+"""
+    for is_first in (True, False):
+        Path("called").unlink(missing_ok=True)
+        with script(code) as caller:
+            assert caller.communicate()[0].split() == ["small"] * 7 + ["large"] * 7
+        assert os.path.exists("called") == is_first

@@ -2,22 +2,16 @@
 
 from __future__ import annotations
 
-import functools
 import sys
-import types
 from typing import Iterator, Mapping, NamedTuple
 
 from gristmill._calls.function import Function
-from gristmill._checkpoint import fingerprints
+from gristmill._checkpoint import fingerprints, versions
 from gristmill._client.checkpoints import Checkpoint, Identity, completed_jobs, digest
 from gristmill._client.stored import Stored
 from gristmill._operators.base import Each
 from gristmill._plan.planner import Planner
-from gristmill._program.bytecode import cells_of, operands
-from gristmill._program.modules import is_installed
 from gristmill._worker import plan, released
-
-METHODS = (types.MethodType, types.BuiltinMethodType, types.MethodWrapperType)
 
 
 class Saving(NamedTuple):
@@ -33,34 +27,6 @@ class Saving(NamedTuple):
     is_numbered: bool
 
 
-def name_of(value: object) -> str:
-    return f"{getattr(value, '__module__', '')}.{getattr(value, '__qualname__', '')}"
-
-
-def vouched(value: object, outer: tuple[int, ...] = ()) -> object:
-    """The values that identify a function with the option `version`: its name and captured values, but not its code."""
-
-    def inner(*values: object) -> list[object]:
-        return [vouched(one, (*outer, id(value))) for one in values]
-
-    if id(value) in outer or isinstance(value, (type, types.ModuleType)):
-        return name_of(value)
-    if isinstance(value, functools.partial):
-        return inner(value.func, *value.args), value.keywords
-    if isinstance(value, METHODS):
-        return value.__name__, inner(value.__self__)
-    if not isinstance(value, types.FunctionType):
-        # Identify an instance of a user class by its attributes, unless a library base class may hold other state.
-        is_plain = hasattr(value, "__dict__") and not any(is_installed(base.__module__) for base in type(value).__mro__[:-1])
-        return (name_of(type(value)), list(vars(value)), inner(*vars(value).values())) if is_plain else value
-    code, values = value.__code__, {name: cell.cell_contents for name, cell in cells_of(value)}
-    values.update({**(value.__kwdefaults__ or {}), "": value.__defaults__})
-    # A lambda has no name, so identify it by its code and the globals that it reads, such as loop variables.
-    is_lambda = code.co_name == "<lambda>"
-    values.update((name, value.__globals__.get(name)) for name in operands(code, "LOAD_GLOBAL") if is_lambda)
-    return code if is_lambda else name_of(value), inner(*(own for _, own in sorted(values.items())))
-
-
 def identity_of(function: Function) -> tuple[object, ...]:
     """The fields of a function that determine the results of its calls."""
     own = function.method, function.call, function.format, function.arguments, function.version
@@ -68,7 +34,10 @@ def identity_of(function: Function) -> tuple[object, ...]:
 
 
 def versioned_key(function: Function, seeds: Mapping[str, int]) -> str:
-    return fingerprints.of_values(function.method, vouched(function.call), *identity_of(function)[2:], sorted(seeds.items()))
+    from gristmill._plan import shipping
+
+    call = versions.identity_of(function.call)
+    return fingerprints.of_values(function.method, call, *identity_of(function)[2:], sorted(seeds.items()), pickled=shipping.pickled)
 
 
 def functions_of(planner: Planner, is_numbered: bool) -> Iterator[tuple[str, fingerprints.Function]]:

@@ -26,7 +26,7 @@ pub(super) const PROGRAMS: Programs = package!(
     "": "__init__";
     "_calls/": "__init__" "actor" "actors" "attempts" "awaiting" "concurrent" "copies" "function" "helpers" "journal"
         "outcomes" "window";
-    "_checkpoint/": "__init__" "fingerprints" "source_files";
+    "_checkpoint/": "__init__" "fingerprints" "source_files" "versions";
     "_client/": "__init__" "arrow_results" "attached" "checkpoints" "cluster" "display" "errors" "paths" "places"
         "profile" "progress" "sequence" "session" "stored" "stream";
     "_codec/": "__init__" "arrow" "batches" "cells" "classes" "columns" "keys" "large_group" "libraries" "nearest"

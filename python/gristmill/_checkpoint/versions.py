@@ -1,0 +1,150 @@
+"""Identifies a function that has the option `version`: by its name and the values that it captures, but not by its code.
+
+Saved calls are found by a digest of this identity. So a part of it that is empty is left out, and the others keep their form across releases.
+"""
+
+from __future__ import annotations
+
+import dis
+import functools
+import sys
+import traceback
+import types
+from typing import Any, Iterator
+
+from gristmill._checkpoint import fingerprints
+from gristmill._program.bytecode import cells_of, operands
+from gristmill._program.modules import is_installed
+
+METHODS = (types.MethodType, types.BuiltinMethodType, types.MethodWrapperType)
+# The customary variables of modules. Like a module's own name, they need not be spelt out in an identity.
+ALIASES = {"gm": "gristmill", "np": "numpy", "pa": "pyarrow", "pd": "pandas", "pl": "polars"}
+
+
+def name_of(value: object) -> str:
+    return f"{getattr(value, '__module__', '')}.{getattr(value, '__qualname__', '')}"
+
+
+def identity_of(function: object) -> object:
+    looped = loop_variables()
+    identities = Identities(looped)
+    identity = identities.of(function)
+    if not looped:
+        return identity
+
+    # A loop at the top of a script makes a different function in each round, as an enclosing function does in each call.
+    walk = fingerprints.Walk(fingerprints.Main(None, {}))
+    walk.depend("", function)
+    walk.run()
+    names = sorted(looped.intersection(walk.globals) - identities.globals)
+    if not names:
+        return identity
+    return identity, [identities.of(walk.globals[name], name) for name in names]
+
+
+def loop_variables() -> set[str]:
+    """The globals that are assigned by the `for` loops in which this call is made."""
+    names: set[str] = set()
+    for frame, _ in traceback.walk_stack(sys._getframe()):
+        if is_installed(frame.f_globals.get("__name__")):
+            continue
+
+        instructions = list(dis.get_instructions(frame.f_code))
+        stores = [store for store in instructions if store.opname in ("STORE_NAME", "STORE_GLOBAL")]
+        for loop in instructions:
+            if loop.opname == "FOR_ITER" and loop.offset <= frame.f_lasti < loop.argval:
+                names.update(store.argval for store in stores if loop.offset < store.offset < loop.argval)
+    return names
+
+
+class Identities:
+    def __init__(self, looped: set[str]) -> None:
+        """`looped` is the result of `loop_variables`."""
+        self.looped = looped
+        # The names of the globals that are part of an identity so far.
+        self.globals: set[str] = set()
+        # The ids of the values that are being identified, to end cycles.
+        self.open: set[int] = set()
+
+    def of(self, value: object, variable: str = "builtins") -> object:
+        """`variable` is the name by which code refers to the value."""
+        if isinstance(value, types.ModuleType):
+            is_implied = ALIASES.get(variable, variable) == value.__name__
+            return name_of(value) if is_implied else ("module", value.__name__)
+        if id(value) in self.open:
+            return name_of(value)
+
+        self.open.add(id(value))
+        identity = self.of_object(value)
+        self.open.remove(id(value))
+        return identity
+
+    def of_object(self, value: object) -> object:
+        if isinstance(value, type):
+            return self.of_class(value)
+        if isinstance(value, functools.partial):
+            return [self.of(part) for part in (value.func, *value.args)], value.keywords
+        if isinstance(value, METHODS):
+            return value.__name__, [self.of(value.__self__)]
+        if isinstance(value, types.FunctionType):
+            return self.of_function(value)
+
+        # Identify an instance of a user class by its attributes, unless a library base class may hold other state.
+        if not hasattr(value, "__dict__") or any(is_installed(base.__module__) for base in type(value).__mro__[:-1]):
+            return value
+        return self.of(type(value)), list(vars(value)), [self.of(part, name) for name, part in vars(value).items()]
+
+    def of_function(self, function: types.FunctionType) -> object:
+        code = function.__code__
+        values = captured_by(function)
+        # A lambda has no name, so identify it by its code and the globals that it reads.
+        is_lambda = code.co_name == "<lambda>"
+        if is_lambda:
+            for name in operands(code, "LOAD_GLOBAL"):
+                values[name] = function.__globals__.get(name)
+                self.globals.add(name)
+
+        identities = [self.of(value, name) for name, value in sorted(values.items())]
+        return code if is_lambda else name_of(function), identities
+
+    def of_class(self, cls: type) -> object:
+        """A class that its module defines once is identified by its name. Any other also by the values that went into it."""
+        found: Any = sys.modules.get(cls.__module__)
+        for name in cls.__qualname__.split("."):
+            found = getattr(found, name, None)
+        is_unique = found is cls and cls.__qualname__ not in self.looped
+        if is_unique or not cls.__flags__ & fingerprints.HEAP_TYPE:
+            return name_of(cls)
+
+        parts = [self.of(base) for base in cls.__bases__ if base is not object]
+        parts += [(name, self.of(value, name)) for name, value in values_in(cls)]
+        return (name_of(cls), parts) if parts else name_of(cls)
+
+
+def captured_by(function: types.FunctionType) -> dict[str, Any]:
+    """A function's closure and defaults, by name. The positional defaults have the name ""."""
+    values = {name: cell.cell_contents for name, cell in cells_of(function)}
+    values.update(function.__kwdefaults__ or {})
+    values[""] = function.__defaults__
+    return values
+
+
+def values_in(cls: type) -> Iterator[tuple[str, Any]]:
+    """The attributes of a class. In place of each method that its body defines, the values that the method captures."""
+    for name, attribute in sorted(vars(cls).items()):
+        if isinstance(attribute, (staticmethod, classmethod)):
+            attribute = attribute.__func__
+        elif isinstance(attribute, property):
+            attribute = attribute.fget
+        elif isinstance(attribute, functools.cached_property):
+            attribute = attribute.func
+
+        is_special = name in fingerprints.IGNORED or (name.startswith("__") and not callable(attribute))
+        if is_special or name.startswith("__annotate"):
+            continue
+        if not (isinstance(attribute, types.FunctionType) and attribute.__qualname__.startswith(f"{cls.__qualname__}.")):
+            yield name, attribute
+            continue
+        for variable, value in sorted(captured_by(attribute).items()):
+            if value is not None and value is not cls:
+                yield variable, value
