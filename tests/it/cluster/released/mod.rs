@@ -24,15 +24,17 @@ const FORMAT_1: Sample = Sample { version: 1, made_ms: 1_797_721_000_000, addres
 const FORMAT_2: Sample = Sample { version: 2, made_ms: 1_798_332_790_000, address: "127.0.0.1:20102" };
 const FORMAT_3: Sample = Sample { version: 3, made_ms: 1_798_547_947_000, address: "127.0.0.1:20103" };
 const FORMAT_4: Sample = Sample { version: 4, made_ms: 1_798_690_705_000, address: "127.0.0.1:20104" };
-/// Serializes the two tests that start the format 4 node, because its address is fixed.
+const FORMAT_5: Sample = Sample { version: 5, made_ms: 1_798_921_446_000, address: "127.0.0.1:20105" };
+/// Serializes the tests that start the nodes of formats 4 and 5, because their addresses are fixed.
 #[cfg(feature = "scripts")]
-static FORMAT_4_TURN: std::sync::Mutex<()> = std::sync::Mutex::new(());
+static TURN: std::sync::Mutex<()> = std::sync::Mutex::new(());
 /// The password of `admin` in all samples.
 const PASSWORD: &str = "compat-admin-password-2";
 
 /// Flags of the sample's node.
 fn flags(sample: &Sample) -> String {
-    format!("--name stone-{} --processes isolated --password-cost 8KiB,1", sample.version)
+    let secret = if sample.version >= 5 { "--secret SHOP_KEY,file=shop-key,role=analyst" } else { "" };
+    format!("--name stone-{} --processes isolated --password-cost 8KiB,1 {secret}", sample.version)
 }
 
 /// Unpacks the sample, and sets the clock back to its time, because its tokens have expired since.
@@ -189,7 +191,7 @@ fn a_checkpoint_of_format_3_gives_the_same_output() {
 #[cfg(all(feature = "parquet", feature = "scripts"))]
 #[test]
 fn a_node_of_format_4_starts_with_its_unfinished_job() {
-    let (_turn, folder) = (gristmill::engine::sync::lock(&FORMAT_4_TURN), unpacked(&FORMAT_4));
+    let (_turn, folder) = (gristmill::engine::sync::lock(&TURN), unpacked(&FORMAT_4));
     let (_node, at) = started(&FORMAT_4, &folder);
     let by_day = json(&folder, &format!("job show {} {at}", folder.read("by-day.job").trim()));
     assert_eq!((&by_day["bad_records"], &by_day["counters"]["rows:read"]), (&1.into(), &3.into()));
@@ -210,20 +212,25 @@ fn with_python_3_11(mut command: Command) -> Command {
     command
 }
 
+/// Runs the sample's unfinished job to its end, with a worker of the pool `big` that has these flags too.
 #[cfg(feature = "scripts")]
-#[test]
-#[ignore = "needs Python 3.11, which .ci/tools installs"]
-fn the_stored_functions_of_a_dataset_of_format_4_run() {
-    let (_turn, mut folder) = (gristmill::engine::sync::lock(&FORMAT_4_TURN), unpacked(&FORMAT_4));
+fn finish_waiting_job(sample: &Sample, worker_flags: &str) -> Folder {
+    let _turn = gristmill::engine::sync::lock(&TURN);
+    let mut folder = unpacked(sample);
     // The job cannot continue until its old worker's lease expires, so use a short lease.
     folder.times = crate::program::BRIEF;
-    let _node = Node::start_at(&folder, FORMAT_4.address, "", "serve", "node", &flags(&FORMAT_4));
-    let at = format!("--at {}", FORMAT_4.address);
+    let start = |name: &str, arguments: &str| {
+        let command = with_python_3_11(folder.gristmill(&format!("{arguments} --data {name} --store store")));
+        crate::process::Process::of(command, folder.path().join(format!("{name}.log")))
+    };
+
+    let address = sample.address;
+    let mut node = start("node", &format!("serve --listen {address} {}", flags(sample)));
+    node.ready();
+    let at = format!("--at {address}");
     assert_eq!(login(&folder, "admin", PASSWORD, &at).code, Some(0));
-    let flags = "--data big --store store --listen 127.0.0.1:0 --processes isolated --capability pool:big";
-    let worker =
-        folder.gristmill(&format!("worker --masters {} --node-secret node/node-secret {flags}", FORMAT_4.address));
-    let _worker = crate::process::Process::of(with_python_3_11(worker), folder.path().join("big.log"));
+    let flags = "--node-secret node/node-secret --listen 127.0.0.1:0 --processes isolated --capability pool:big";
+    let _worker = start("big", &format!("worker --masters {address} {flags} {worker_flags}"));
 
     // Unpacking the sample changed the version of the job's input, so the job fails and must be retried.
     let job = folder.read("waited.job");
@@ -231,7 +238,42 @@ fn the_stored_functions_of_a_dataset_of_format_4_run() {
     assert!(failed.err.contains("has changed"), "{failed:?}");
     let retry = out(&folder, &format!("job retry {} {at}", job.trim()));
     out(&folder, &format!("job watch {} {at}", retry.trim()));
+    folder
+}
+
+#[cfg(feature = "scripts")]
+#[test]
+#[ignore = "needs Python 3.11, which .ci/tools installs"]
+fn the_stored_functions_of_a_dataset_of_format_4_run() {
+    let folder = finish_waiting_job(&FORMAT_4, "");
     assert_eq!(folder.out("cat store/out/waited"), "2026-03-01\t3\n2026-03-02\t7\n");
+}
+
+#[cfg(all(feature = "parquet", feature = "scripts"))]
+#[test]
+#[ignore = "needs Python 3.11, which .ci/tools installs"]
+fn a_stored_join_of_format_5_runs_in_its_pool_with_its_secret() {
+    let folder = finish_waiting_job(&FORMAT_5, "--secret SHOP_KEY,file=shop-key");
+    let rows = folder.out("run sort store/ann/waited -q");
+    let expected = [
+        r#"{"item":"oats","total":3,"day":"2026-03-01"}"#,
+        r#"{"item":"rye","total":4,"day":"2026-03-01"}"#,
+        r#"{"item":"wheat","total":20,"day":"2026-03-02"}"#,
+    ];
+    assert_eq!(Vec::from_iter(rows.lines()), expected);
+}
+
+/// Runs a script of a sample with today's package, and returns what it printed.
+#[cfg(feature = "scripts")]
+fn run_script(folder: &Folder, name: &str) -> String {
+    fs::rename(folder.path().join("store"), folder.path().join("files")).unwrap();
+    let mut script = folder.command(crate::tools::python("usual"));
+    script.arg(name).env("GRISTMILL_PROGRAM", crate::program::program());
+    script.env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/python"));
+
+    let done = ended(script.output().unwrap());
+    assert_eq!(done.code, Some(0), "{done:?}");
+    done.out
 }
 
 /// A later release may repeat the calls, but must not fail on the checkpoint or misread it.
@@ -239,11 +281,44 @@ fn the_stored_functions_of_a_dataset_of_format_4_run() {
 #[test]
 fn saved_calls_of_format_4_give_the_same_result() {
     let folder = unpacked(&FORMAT_4);
-    fs::rename(folder.path().join("store"), folder.path().join("files")).unwrap();
-    let mut script = folder.command(crate::tools::python("usual"));
-    script.arg("paid.py").env("GRISTMILL_PROGRAM", crate::program::program());
-    let done = ended(script.env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/python")).output().unwrap());
-    assert_eq!(done.out, "[('rye', 6), ('oats', 3), ('wheat', 12), ('barley', 9)]\n", "{}", done.err);
+    assert_eq!(run_script(&folder, "paid.py"), "[('rye', 6), ('oats', 3), ('wheat', 12), ('barley', 9)]\n");
+}
+
+#[cfg(feature = "scripts")]
+#[test]
+fn saved_calls_of_format_5_with_a_version_are_reused() {
+    let folder = unpacked(&FORMAT_5);
+    assert_eq!(run_script(&folder, "paid.py"), "[('rye', 7), ('oats', 10), ('wheat', 16), ('barley', 22)]\n");
+    assert!(!folder.path().join("called-taxed").exists());
+}
+
+#[cfg(all(feature = "parquet", feature = "scripts"))]
+#[test]
+fn a_table_of_format_5_gets_only_the_new_file() {
+    let folder = unpacked(&FORMAT_5);
+    // The table knows its inputs by the paths that they had when the sample was made.
+    let here = folder.path().canonicalize().unwrap();
+    let manifest = folder.read("local-sales/_SUCCESS").replace("/tmp/5", here.to_str().unwrap());
+    folder.file("local-sales/_SUCCESS", manifest);
+
+    folder.file("logs/2026-03-03.json", r#"{"day": "2026-03-03", "item": "barley", "sold": "6"}"#);
+    assert_eq!(run_script(&folder, "nightly.py"), "barley:6 oats:1 rye:2 wheat:4\n");
+}
+
+#[cfg(all(feature = "parquet", feature = "scripts"))]
+#[test]
+fn a_node_of_format_5_starts_with_its_table_and_its_role() {
+    let _turn = gristmill::engine::sync::lock(&TURN);
+    let folder = unpacked(&FORMAT_5);
+    let (_node, at) = started(&FORMAT_5, &folder);
+    assert!(out(&folder, &format!("role list {at}")).contains("analyst"));
+
+    assert_eq!(login(&folder, "ann", "compat-ann-password-1", &at).code, Some(0));
+    let jobs = json(&folder, &format!("jobs {at}"));
+    let append = jobs.as_array().unwrap().iter().find(|job| job["output"] == "ann/sales").unwrap();
+    let rows = out(&folder, &format!("job result {} {at}", append["id"].as_str().unwrap()));
+    assert_eq!(rows.lines().count(), 3);
+    assert_eq!(rows, folder.out("cat local-sales"));
 }
 
 #[test]
@@ -264,7 +339,7 @@ fn outputs_are_readable() {
 #[test]
 fn backups_are_restored() {
     let ann = &[("ann", "compat-ann-password-1")][..];
-    for (sample, others) in [(FORMAT_1, ann), (FORMAT_2, &[]), (FORMAT_3, &[]), (FORMAT_4, &[])] {
+    for (sample, others) in [(FORMAT_1, ann), (FORMAT_2, &[]), (FORMAT_3, &[]), (FORMAT_4, &[]), (FORMAT_5, ann)] {
         let folder = unpacked(&sample);
         let node = Node::start(&folder, "serve", "restored", &format!("{} --restore", flags(&sample)));
         let at = format!("--at {}", node.address);
