@@ -1,10 +1,9 @@
-# Runs .ci/run for each change. CONTRIBUTING.md says what the runner needs.
+# Runs .ci/run for main and for releases. CONTRIBUTING.md says what the runner needs, and how to keep pull requests off it.
 name: CI
 
 on:
   push:
     branches: [main]
-  pull_request:
   workflow_call:
     inputs:
       full:
@@ -17,12 +16,9 @@ permissions:
 
 concurrency:
   group: ci-${{ github.ref }}
-  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
   run:
-    # Code from forks must not run as root on a machine of ours.
-    if: github.event_name != 'pull_request' || github.event.pull_request.head.repo.full_name == github.repository
     # The tests on Kubernetes need cgroup v1, and GitHub's own runners have v2.
     runs-on: [self-hosted, linux, x64]
     timeout-minutes: ${{ inputs.full && 360 || 120 }}
