@@ -1,4 +1,4 @@
-"""The places that tests run their jobs in. The script `python/tests/run` starts these tests."""
+"""The places that tests run their jobs in."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import contextlib
 import os
 import random
 import re
+import shutil
 import subprocess
 import sys
 import time
@@ -13,6 +14,7 @@ from collections import defaultdict
 from pathlib import Path
 from typing import Any, Callable, Iterator
 
+import environment  # noqa: F401
 import gristmill as gm
 import pytest
 from gristmill._client import places
@@ -32,6 +34,9 @@ def chance_for(purpose: object) -> random.Random:
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    if not shutil.which(PROGRAM):
+        raise pytest.UsageError(f"{PROGRAM} is missing; build it once with: cargo test --workspace --no-run")
+
     config.addinivalue_line("markers", "one_version: a slow test of the engine's behaviour, which runs with only one version of Python")
     config.addinivalue_line("markers", "each_version: a test of something that differs among the versions of Python")
     config.addinivalue_line("markers", "all_cases: each of its cases runs, whatever --cases says")

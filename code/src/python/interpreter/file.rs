@@ -14,7 +14,7 @@ use gristmill_engine::sync::lock;
 use super::attached::Attached;
 use super::flags::Flags;
 use super::kept::Kept;
-use super::package::PROGRAMS;
+use super::package;
 use super::pool::{Channel, Interpreter, Pool};
 use super::reports::{Defined, Notes};
 use crate::process::folder::Folder;
@@ -75,7 +75,7 @@ pub(crate) struct Loaded {
 
 impl File {
     pub(crate) fn new(flags: Flags, files: Files<'_>, trial: Option<Arc<Trial>>) -> Result<Self, String> {
-        let mut installation = Installation::new(&flags.script, PROGRAMS, files)?;
+        let mut installation = Installation::new(&flags.script, package::programs()?, files)?;
         installation.user.clone_from(&flags.user);
         let checkpoint = flags.checkpoint.as_ref().map(|folder| checkpoint_in(folder, &flags));
         let resident = || Interpreters { pool: Pool::resident(), ..Interpreters::default() };

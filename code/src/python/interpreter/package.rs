@@ -1,7 +1,15 @@
 //! The Python package, embedded in this program for its interpreters.
 
+use std::path::Path;
+use std::sync::LazyLock;
+use std::{env, fs, io};
+
 use crate::process::python_path;
 use crate::python::install::installation::Programs;
+
+/// Names the folder `python` of a clone, whose package then replaces the embedded one. The package's tests set it, so
+/// that an edit needs no new build.
+const SOURCES: &str = "GRISTMILL_PYTHON_SOURCES";
 
 /// The main script of an interpreter. It needs the `__main__` guard because processes that `multiprocessing` spawns
 /// import it again.
@@ -22,7 +30,32 @@ macro_rules! package {
 }
 
 /// The main script of an interpreter, followed by the files of the package.
-pub(super) const PROGRAMS: Programs = package!(
+pub(super) fn programs() -> Result<Programs, String> {
+    static PROGRAMS: LazyLock<Result<Programs, String>> = LazyLock::new(|| {
+        let Some(root) = env::var_os(SOURCES) else { return Ok(EMBEDDED) };
+        let mut files = vec![("harness.py", HARNESS), python_path::SITE];
+        read_folder(Path::new(&root), "gristmill", &mut files)
+            .map_err(|e| format!("cannot read the package in {SOURCES}={}: {e}", root.display()))?;
+        Ok(files.leak())
+    });
+    PROGRAMS.clone()
+}
+
+/// Adds the Python files below a folder, with their paths from `root`.
+fn read_folder(root: &Path, folder: &str, files: &mut Vec<(&str, &str)>) -> io::Result<()> {
+    for entry in fs::read_dir(root.join(folder))? {
+        let entry = entry?;
+        let name = format!("{folder}/{}", entry.file_name().display());
+        if entry.file_type()?.is_dir() {
+            read_folder(root, &name, files)?;
+        } else if name.ends_with(".py") {
+            files.push((name.leak(), fs::read_to_string(entry.path())?.leak()));
+        }
+    }
+    Ok(())
+}
+
+const EMBEDDED: Programs = package!(
     "": "__init__";
     "_calls/": "__init__" "actor" "actors" "attempts" "awaiting" "concurrent" "copies" "function" "helpers" "journal"
         "outcomes" "window";
