@@ -19,7 +19,8 @@ RELEASED = """Aggregate AsFolders AsLines AsRows Batches ByColumns Call Cast Com
 Item Join Keyed KeyedValues Limit Map MapBatches MapValues Paired Params Ranges Read Reduce Replay Sample Skipped SortKeyed Sorted Store
 Summary Unkeyed Unpack Values WithCount WithOne WithPath best_values by_first class_of empty_cache fill_cache first first_of_group frozen
 greatest group largest least one reduce_group reduced same shared sum_group with_best with_value
-Close Complete Drop Examples Groups JoinRows Marked Open Release Rename Select Side Unseen WithColumn WithKeys""".split()
+Close Complete Drop Examples Groups JoinRows Marked Open Release Rename Select Side Unseen WithColumn WithKeys
+MapGroups OpenFiles Scan Shard Write""".split()
 
 
 def test_no_name_of_a_plan_is_lost() -> None:
@@ -53,7 +54,7 @@ def test_plans_have_only_such_names(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize("version, advice", [(4, "too old.*install the package"), (plan.VERSION + 1, "newer.*upgrade the cluster")])
 def test_another_release_is_told_what_to_install(version: int, advice: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(plan, "UNSHARED", version)
+    monkeypatch.setattr(plan, "USUAL", version)
     with pytest.raises(gm.TaskError, match=advice):
         gm.from_list([1]).map(abs).collect()
 

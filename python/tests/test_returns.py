@@ -29,6 +29,7 @@ def rows_of(frame: pd.DataFrame) -> list[dict[str, Any]]:
     return pa.Table.from_pandas(frame, preserve_index=False).to_pylist()
 
 
+@pytest.mark.filterwarnings("ignore:The inplace keyword")
 @pytest.mark.parametrize("name", COLUMNS)
 def test_a_new_column_is_what_pandas_assigns(sales: gm.Dataset[Any], name: str) -> None:
     expected = SALES.to_pandas()
@@ -44,6 +45,7 @@ def test_a_series_that_a_column_labels_keeps_its_order(sales: gm.Dataset[Any]) -
     ages = pd.Series({"ann": 34, "bo": 51})
     assert cells(lambda frame: ages.loc[frame["user"]]) == [51, 34, 51, 34]
     assert cells(lambda frame: frame.set_index("day")["sold"]) == [100, 1, 200, 2]
+    assert cells(lambda frame: frame.set_index(["user", "day"])["sold"]) == [100, 1, 200, 2]
 
 
 @pytest.mark.one_version
@@ -75,9 +77,15 @@ def test_a_series_with_named_cells_is_the_row_of_its_group(sales: gm.Dataset[Any
     assert sales.group_by("user").map_groups(lambda frame: frame["sold"] * 2, format="pandas").collect() == [2, 4, 200, 400]
 
 
+def test_a_tuple_of_cells_is_not_silently_taken_for_records(sales: gm.Dataset[Any]) -> None:
+    with pytest.warns(gm.GristmillWarning, match="for one record"):
+        sales.group_by("user").map_groups(lambda frame: (frame["user"].iloc[0], len(frame)), format="pandas").collect()
+
+
 @pytest.mark.parametrize(
     "method, function, message",
     [
+        ("with_column", lambda frame: frozenset(frame["sold"]), "a column is a list"),
         ("with_column", lambda frame: frame, "a table with the columns"),
         ("with_column", lambda frame: frame.groupby("user")["sold"].rolling(1).sum(), "does not match the rows"),
         ("with_column", lambda frame: frame.set_index("user").sort_index()["sold"], "does not match the rows"),

@@ -76,6 +76,10 @@ def test_a_column_of_a_dataset_may_be_a_nested_field() -> None:
         assert gm.read_dataset(dataset, columns).to_arrow() == dataset.to_table(columns)
     with pytest.raises(ValueError, match="'id' is repeated"):
         gm.read_dataset(dataset, ["id", "user.id"])
+    with pytest.raises(ValueError, match="a scan of its own"):
+        gm.read_dataset(dataset, ["id", "__fragment_index"])
+    with pytest.raises(TypeError, match="a list of names"):
+        gm.read_dataset(dataset, {"key": ds.field("id")})
 
 
 def test_a_dataset_with_a_filter_of_its_own_is_refused() -> None:

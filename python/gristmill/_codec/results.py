@@ -23,6 +23,8 @@ def of_group(format_: str, given: Any, made: Any) -> Iterable[Any]:
     """Like `of_batch`, but a Series with named cells is one row, as in `groupby.apply` of pandas."""
     if series.has_named_cells(made):
         made = [series.as_row(made)]
+    elif type(made) is tuple and format_ != "list" and not all(isinstance(item, (dict, tuple)) for item in made):
+        warn("each item of a tuple that map_groups returns is a record; for one record, return [record]")
     return of_batch(format_, None, given, made)
 
 
@@ -93,7 +95,7 @@ def check_one_column(name: object, columns: list[Any]) -> None:
 
 
 def length_of(name: object, column: Any) -> int:
-    if isinstance(column, (str, bytes, Mapping, set)) or not hasattr(column, "__len__") or getattr(column, "ndim", 1) == 0:
+    if isinstance(column, (str, bytes, Mapping, set, frozenset)) or not hasattr(column, "__len__") or getattr(column, "ndim", 1) == 0:
         raise TypeError(
             f"the function must return a list of records or a table, but its column {name!r} is {shown(column)}; "
             "a column is a list, an array or a Series with a value for each row. For one row, return [row]"

@@ -61,6 +61,9 @@ def aligned_with_batch(name: str, series: pd.Series, batch: Any) -> pd.Series:
 
 def is_column_of(batch: Any, index: pd.Index) -> bool:
     """Whether an index repeats a column of the batch in its order, as that of `prices.loc[frame["item"]]` does."""
+    if index.nlevels > 1:
+        return all(is_column_of(batch, index.get_level_values(level)) for level in range(index.nlevels))
+
     labels = cells_of(index)
     if type(batch) is not list:
         return any(column.to_pylist() == labels for column in batch.columns if not column.type.num_fields)

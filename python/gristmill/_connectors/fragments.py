@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 MIN_TASKS, MAX_TASKS = 32, 1024
 # Maximum number of rows decoded at a time. For Parquet, also the target size of those rows in bytes.
 ROWS, BYTES = 32_768, 2 << 20
+# Columns that pyarrow offers beside those of the schema, and whose values depend on the whole scan.
+POSITIONS = ("__fragment_index", "__batch_index", "__last_in_fragment")
 
 
 def leaves_of(dataset: ds.Dataset) -> list[ds.Dataset]:
@@ -102,16 +104,20 @@ class Scan(Operator):
     """The first operator of a chain. It takes pairs whose values come from `records_of`, and emits their rows."""
 
     label, gives_tables, is_external = "read_dataset", True, True
-    # The columns as the user wrote them. Plans of earlier releases lack them.
-    columns: list[str] | None = None
+    plan_version = 10
 
     def __init__(
-        self, file_systems: list[FileSystem], scanner: ds.Scanner, columns: list[str] | None, filter_: ds.Expression | None
+        self,
+        file_systems: list[FileSystem],
+        schema: pa.Schema,
+        chosen: pa.Schema,
+        filter_: ds.Expression | None,
+        columns: list[str] | None = None,
     ) -> None:
+        """`schema` is that of the dataset, and `chosen` that of the result. `columns` may have "user.id", which `chosen` names "id"."""
         self.file_systems = file_systems
-        self.schema = scanner.dataset_schema
-        # The schema of the result, in which the column "user.id" is named "id".
-        self.chosen = scanner.projected_schema
+        self.schema = schema
+        self.chosen = chosen
         self.columns = columns
         self.filter = filter_
         self.has_rows = False

@@ -731,7 +731,7 @@ class Grouped:
             Oslo  3     0.25
         """
         given, paid = Given(f, "map_groups", True), function_of("map_groups", f, options, known_format(format))
-        call = Call(paid) if paid else batches.MapBatches(f, format, method="map_groups")
+        call = Call(paid) if paid else batches.MapGroups(f, format)
         operators = batches.Marked(), batches.Groups(format), call, batches.Unpack()
         return Dataset(Flow(self._step, operators, given, requires=required(options), is_table=True))
 

@@ -203,9 +203,15 @@ def read_dataset(
         advice = "call its to_pyarrow_dataset()" if hasattr(dataset, "to_pyarrow_dataset") else "pyarrow.dataset.dataset(...) makes one"
         raise TypeError(f"expected a dataset of pyarrow, not {type(dataset).__name__}; {advice}")
     filter_ = None if filters is None else pyarrow.parquet.filters_to_expression(filters)
+    if isinstance(columns, dict):
+        raise TypeError("columns must be a list of names; to compute or rename a column, use with_column or rename")
+
     names = column_names(columns) or None
     scanner = dataset.scanner(columns=names, filter=filter_)
     distinct_names(scanner.projected_schema.names)
+    for name in set(names or ()) - set(dataset.schema.names):
+        if name in fragments.POSITIONS:
+            raise ValueError(f"the column {name!r} numbers the pieces of one scan, but each task makes a scan of its own")
 
     leaves = fragments.leaves_of(dataset)
     if not all(isinstance(leaf, pyarrow.dataset.FileSystemDataset) for leaf in leaves):
@@ -214,7 +220,7 @@ def read_dataset(
     dataset.get_fragments()
     # Prune fragments by the filter only if a leaf has the full schema. A leaf of a union may lack the filter's columns.
     found = [list(leaf.get_fragments(filter_ if leaf.schema == dataset.schema else None)) for leaf in leaves]
-    scan = fragments.Scan(fragments.file_systems_of(found), scanner, names, filter_)
+    scan = fragments.Scan(fragments.file_systems_of(found), dataset.schema, scanner.projected_schema, filter_, names)
     pieces = fragments.pieces_of(found)
     listed_ = stored.of_iterator(fragments.records_of(pieces, scan), min(len(pieces), fragments.MAX_TASKS))
     # Wrap the flow in another one. Its source is a `Stored`, so `cache` would wrongly assume that its records are already stored.

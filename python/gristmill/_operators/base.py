@@ -47,6 +47,8 @@ class Operator(Writer):
     paid: Function | None = None
     # Its name in `explain`. If it calls a user function, the function's name is shown instead.
     label = ""
+    # The first version of plans that has it with today's arguments, if that is later than `plan.USUAL`.
+    plan_version = 0
 
     arguments: tuple[Any, ...]
     task: Task

@@ -160,9 +160,10 @@ class MapBatches(Each):
     """Calls the function of `map_batches`. A returned table or list is wrapped in `Whole`, which `Unpack` later expands."""
 
     resizes = aliases = is_batched = True
+    method = "map_batches"
 
-    def __init__(self, function: UserFunction, format_: str, column: str | None = None, method: str = "map_batches") -> None:
-        self.function = Function(method, function, format_, column=column)
+    def __init__(self, function: UserFunction, format_: str, column: str | None = None) -> None:
+        self.function = Function(self.method, function, format_, column=column)
         self.functions = (function,)
 
     def begin(self) -> None:
@@ -181,6 +182,13 @@ class MapBatches(Each):
                     record = formatted(batch, self.function.format)  # noqa: F841
                 raise
             yield from results_of(batch, made)
+
+
+class MapGroups(MapBatches):
+    """Calls the function of `map_groups`."""
+
+    method = "map_groups"
+    plan_version = 10
 
 
 def columns_for(function: Function, empty: Table, scope: Scope) -> list[Whole]:

@@ -261,7 +261,7 @@ class Action:
             limit = sys.getrecursionlimit()
             caller = plan.Caller(process, argv, settings.changed(), user_warnings.filters(), limit, references.checksums(), logs.levels())
             has_shares = any(word.startswith("--step-concurrency=") for word in arguments)
-            large = shipping.write(path, plan.VERSION if has_shares else plan.UNSHARED, caller, fields, needed)
+            large = shipping.write(path, plan.version_for(fields["chains"], has_shares), caller, fields, needed)
             if not place._cluster:
                 # Use no sandbox: this is the caller's own code, which already runs without one.
                 own = flags(sandbox="off", attempts=1, timeout=0, resident=True)

@@ -34,7 +34,7 @@ OPERATORS = (
     *(batches.Batches, batches.MapBatches, batches.Unpack, batches.Cast, chains.Call, views.Open, views.Close, ends.WithKeys),
     *(columns.WithColumn, columns.Select, columns.Drop, columns.Rename, each.Unseen, each.Complete),
     *(joins.Side, joins.JoinRows, batches.Marked, batches.Groups, batches.Examples, views.Release),
-    *(files.OpenFiles, fragments.Scan, sink.Write, each.Shard),
+    *(files.OpenFiles, fragments.Scan, sink.Write, each.Shard, batches.MapGroups),
 )
 # Functions that are passed to operators as arguments.
 ARGUMENTS = (

@@ -31,9 +31,12 @@ if TYPE_CHECKING:
     from gristmill._calls.actor import Actor
 
 # Increment `VERSION` when plans may contain something that earlier releases do not know. `OLDEST` is the oldest version that still runs.
-VERSION, OLDEST = 9, 5
-# The version that is written if the plan does not use shares of a concurrency, so that workers of the previous release can run it.
-UNSHARED = 8
+VERSION = 10
+OLDEST = 5
+# The version of a plan that uses nothing newer, so that workers of earlier releases can run it.
+USUAL = 8
+# The first version with shares of a concurrency.
+SHARES = 9
 # Environment variables that the program sets, and that the caller's environment must not override.
 OWN_VARIABLES = ("OMP_NUM_THREADS", "PYTHONHASHSEED")
 
@@ -78,6 +81,14 @@ class Plan:
         generators.seed(self.staff.seeds, f"{step} {source} {told.stage} {told.number}")
         name = f"{step}/{source if told.stage == 'map' and told.pass_['work'] != 'probe' else 'reduce'}"
         return Work(Chain(self.chains[name], self.keys.get(name, {}), self.staff))
+
+
+def version_for(chains: Mapping[str, Sequence[Operator]], has_shares: bool) -> int:
+    """The lowest version that can hold a plan."""
+    needed = [operator.plan_version for chain in chains.values() for operator in chain]
+    if has_shares:
+        needed.append(SHARES)
+    return max([USUAL, *needed])
 
 
 def versions(version: int = VERSION) -> str:
