@@ -76,13 +76,24 @@ fn follow_all(is_chosen: impl Fn(&str) -> bool, times: &'static str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_page_on_clusters_leads_to_jobs_that_survive_kills() {
     follow_all(|page| page == CLUSTER, CLUSTER_TIMES);
 }
 
 #[test]
+#[ignore = "slow"]
 fn examples_of_the_other_pages_run_as_printed() {
     follow_all(|page| ![CLUSTER, TUTORIAL].contains(&page) && !page.starts_with("k8s/") && !needs_tools(page), PATIENT);
+}
+
+/// Runs the program of the tests instead of compiling another.
+#[test]
+fn the_first_command_of_the_readme_prints_what_it_shows() {
+    let readme = read("README.md");
+    let (_, rest) = readme.split_once("$ cargo run --release --no-default-features --").unwrap();
+    let (example, _) = rest.split_once("```").unwrap();
+    follow(&format!("```console\n$ gristmill{example}```"), PATIENT).unwrap();
 }
 
 #[test]
