@@ -8,10 +8,12 @@ tools=$target/tools
 logs=$target/ci
 mkdir -p "$logs"
 
-# Nothing here is debugged or compiled again. Dependencies have these settings in Cargo.toml too.
-export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=1
+# Nothing here is compiled again. Dependencies have these settings in Cargo.toml too.
+export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=1
 # Our own crates are linted as they are compiled.
 export RUSTC_WORKSPACE_WRAPPER=$PWD/.ci/clippy
+# Runs the slow tests of the Python package, and the full number of cases of random tests.
+export GRISTMILL_THOROUGH=1
 # Two test threads per core, because many tests wait for other processes.
 export CI=1 CARGO_TERM_COLOR=never RUST_TEST_THREADS=$(($(nproc) * 2)) GRISTMILL_K8S_TOOLS=$tools/chart
 PATH=$tools/promtool/usr/bin:$PATH

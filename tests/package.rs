@@ -12,7 +12,13 @@ fn pytest(arguments: &[&str]) {
     static TURN: Mutex<()> = Mutex::new(());
     let _turn = lock(&TURN);
     let mut run = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/python/tests/run"));
-    run.args(arguments).args(std::env::var_os("GRISTMILL_ALL_CASES").is_none().then_some("--cases=0.3"));
+    run.args(arguments);
+    if std::env::var_os("GRISTMILL_THOROUGH").is_none() {
+        run.arg("--quick");
+    } else if std::env::var_os("GRISTMILL_ALL_CASES").is_none() {
+        run.arg("--cases=0.3");
+    }
+
     run.env("CARGO_TARGET_DIR", Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap());
     run.env(
         "GRISTMILL_PROGRAM",

@@ -26,6 +26,8 @@ PATIENCE = 120
 PLACES = ["local", "in_process", "cluster"]
 # Chooses the shares of tests and cases that a run has. CI draws a new one each time.
 SEED = int(os.environ.get("GRISTMILL_SEED", 0))
+# The share of each test's cases that --quick runs.
+QUICK_SHARE = 0.1
 
 
 def chance_for(purpose: object) -> random.Random:
@@ -40,17 +42,17 @@ def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "one_version: a slow test of the engine's behaviour, which runs with only one version of Python")
     config.addinivalue_line("markers", "each_version: a test of something that differs among the versions of Python")
     config.addinivalue_line("markers", "all_cases: each of its cases runs, whatever --cases says")
+    config.addinivalue_line("markers", "slow: takes more than about 1.5 s of processor time, so --quick skips it")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--quick", action="store_true", help="skip slow tests, and run few cases of the others")
     parser.addoption("--cases", type=float, default=1.0, help="run this share of each test's cases, and at least one")
     parser.addoption("--share", type=float, help="for a further version of Python: run those of `each_version`, and this share of others")
 
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:
     terminalreporter.write_line(f"Python {sys.version.split()[0]}, GRISTMILL_SEED={SEED}")
-    if (cases := terminalreporter.config.getoption("cases")) < 1:
-        terminalreporter.write_line(f"Of most tests, only {cases:.0%} of the cases ran. python/tests/run without arguments runs all.")
 
 
 def is_in_share(test: pytest.Function, share: float) -> bool:
@@ -59,16 +61,32 @@ def is_in_share(test: pytest.Function, share: float) -> bool:
     return bool(test.get_closest_marker("each_version")) or chance_for(test.originalname).random() < share
 
 
+def share_of_cases(test: pytest.Function) -> float:
+    if test.config.getoption("quick"):
+        return QUICK_SHARE
+    if test.get_closest_marker("all_cases"):
+        return 1.0
+    return test.config.getoption("cases")
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Function]) -> None:
-    share, by_name, chosen = config.getoption("share"), defaultdict(list), set()
+    """Skips the tests and cases that the options leave out."""
+    share = config.getoption("share")
+    cases_by_name = defaultdict(list)
     for test in items:
-        if share is None or is_in_share(test, share):
-            by_name[test.nodeid.partition("[")[0]].append(test)
-    for name, cases in by_name.items():
-        n = len(cases) if cases[0].get_closest_marker("all_cases") else max(1, round(len(cases) * config.getoption("cases")))
-        chosen.update(chance_for(name).sample(cases, n))
-    config.hook.pytest_deselected(items=[test for test in items if test not in chosen])
-    items[:] = [test for test in items if test in chosen]
+        if config.getoption("quick") and test.get_closest_marker("slow"):
+            test.add_marker(pytest.mark.skip("slow"))
+        elif share is not None and not is_in_share(test, share):
+            test.add_marker(pytest.mark.skip("left to another version of Python"))
+        else:
+            cases_by_name[test.nodeid.partition("[")[0]].append(test)
+
+    for name, cases in cases_by_name.items():
+        count = max(1, round(len(cases) * share_of_cases(cases[0])))
+        chosen = set(chance_for(name).sample(cases, count))
+        for case in cases:
+            if case not in chosen:
+                case.add_marker(pytest.mark.skip("left to another seed"))
 
 
 def command(*arguments: str, input: str = "") -> subprocess.CompletedProcess[str]:

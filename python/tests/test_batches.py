@@ -23,6 +23,7 @@ pytestmark = pytest.mark.filterwarnings("error::gristmill.GristmillWarning")
 
 @pytest.mark.one_version
 @pytest.mark.parametrize("index, n", [("int8", 100), ("int8", 128), ("uint8", 200), ("int16", 11_000)])
+@pytest.mark.slow
 def test_inputs_with_other_categories_give_a_readable_output(index: str, n: int) -> None:
     def table(day: int) -> pa.Table:
         texts = pa.DictionaryArray.from_arrays(pa.array([*range(n), None], index), [f"{day}-{i}" for i in range(n)])
@@ -70,6 +71,7 @@ def same(batch: Any) -> Any:
 
 
 @pytest.mark.parametrize("where", ["local", "cluster"])
+@pytest.mark.slow
 def test_types_survive_each_operation_on_batches(where: str, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     if where == "cluster":
         monkeypatch.chdir(request.getfixturevalue("store"))
@@ -137,6 +139,7 @@ def test_a_function_may_use_its_memory_again() -> None:
     assert [row["n"] for row in data] == list(range(9))
 
 
+@pytest.mark.slow
 def test_rows_of_stored_batches_are_those_of_their_library() -> None:
     table = typed(5)
     frame = pd.DataFrame({"at": pd.to_datetime(["2026-01-01"]), "set": [{1}]})
@@ -191,6 +194,7 @@ def test_an_empty_result_keeps_its_columns() -> None:
     assert gm.read_parquet("empty.parquet").map_batches(lambda batch: batch[0][0].as_py(), format="pyarrow").to_arrow().num_rows == 0
 
 
+@pytest.mark.slow
 def test_a_schema_gives_the_types_or_says_why_not() -> None:
     schema = pa.schema([pa.field("n", pa.int8(), False), ("vector", pa.list_(pa.float32(), 2)), ("tags", pa.map_(pa.string(), pa.int8()))])
     row = {"n": 1, "vector": [0.5, 1], "tags": [("a", 1)]}

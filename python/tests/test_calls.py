@@ -148,6 +148,7 @@ def test_a_record_is_tried_again_as_it_was_and_counts_once(place: str, concurren
     assert raised.value.record == [3]
 
 
+@pytest.mark.slow
 def test_time_limits_end_all_kinds_of_calls(place: str) -> None:
     def sleeps(n: int) -> int:
         time.sleep(20 * (n == 1))
@@ -165,6 +166,7 @@ def test_time_limits_end_all_kinds_of_calls(place: str) -> None:
 @pytest.mark.one_version
 @pytest.mark.parametrize("where", ["local", "cluster"])
 @pytest.mark.parametrize("concurrency", [None, 4])
+@pytest.mark.slow
 def test_a_record_that_crashes_its_interpreter_fails_alone(where: str, concurrency: int | None, request: pytest.FixtureRequest) -> None:
     def fragile(n: int) -> int:
         return ctypes.string_at(0) if n == 77 else n
@@ -180,6 +182,7 @@ def test_a_record_that_crashes_its_interpreter_fails_alone(where: str, concurren
 
 
 @pytest.mark.one_version
+@pytest.mark.slow
 def test_compiled_code_that_never_returns_is_ended() -> None:
     left = gm.from_list([10, 10**15, 20], parts=1).map(lambda n: sum(range(n)), timeout=0.5, on_error="skip")
     assert left.collect() == [45, 190] and "exceeded its time" in left.skipped.first()["error"]
@@ -232,6 +235,7 @@ def test_take_calls_only_what_it_needs() -> None:
 
 
 @pytest.mark.one_version
+@pytest.mark.slow
 def test_a_slow_function_holds_back_those_before_it() -> None:
     note = notes()
 
@@ -261,6 +265,7 @@ def test_seeded_numbers_do_not_depend_on_the_interpreter(request: pytest.Fixture
 
 @pytest.mark.one_version
 @pytest.mark.parametrize("options", ["interpreters=1", "concurrency=4", ""])
+@pytest.mark.slow
 def test_a_checkpoint_keeps_each_call_of_an_unfinished_task(options: str) -> None:
     code = """
 import os, time
@@ -292,6 +297,7 @@ print(gm.from_list(range(800), parts=1).map_batches(paid, size=10, %s).write_jso
 
 @pytest.mark.parametrize("where", ["local", "cluster"])
 @pytest.mark.parametrize("options", [{}, {"concurrency": 4}], ids=str)
+@pytest.mark.slow
 def test_a_failed_job_does_not_repeat_its_calls(
     where: str, options: dict[str, int], request: pytest.FixtureRequest, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -362,6 +368,7 @@ def test_whatever_can_be_awaited_is(place: str) -> None:
 
 
 @pytest.mark.one_version
+@pytest.mark.slow
 def test_no_call_stops_the_others_or_the_job(capsys: pytest.CaptureFixture[str]) -> None:
     async def unruly(n: int) -> int:
         await asyncio.sleep(0.2)
@@ -384,6 +391,7 @@ def test_no_call_stops_the_others_or_the_job(capsys: pytest.CaptureFixture[str])
 
 
 @pytest.mark.one_version
+@pytest.mark.slow
 def test_many_threads_make_each_call_once(request: pytest.FixtureRequest, capfd: pytest.CaptureFixture[str]) -> None:
     note = notes()
 
@@ -424,6 +432,7 @@ def test_retries_and_skipping_need_no_other_interpreter() -> None:
 
 
 @pytest.mark.one_version
+@pytest.mark.slow
 def test_large_results_stream_and_still_count_only_whole(place: str) -> None:
     def pages(n: int) -> Iterator[bytes]:
         yield from (bytes([n]) * 100_000 for _ in range(150))

@@ -78,6 +78,7 @@ def test_splits_can_be_allowed(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 @pytest.mark.one_version
+@pytest.mark.slow
 def test_state_in_a_module_is_found_before_a_later_function_has_filled_it(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     Path("repeats.py").write_text("seen = set()\ndef is_new(pair):\n    return pair not in seen and not seen.add(pair)\n")
     monkeypatch.syspath_prepend(tmp_path)
@@ -88,6 +89,7 @@ def test_state_in_a_module_is_found_before_a_later_function_has_filled_it(monkey
 
 
 @pytest.mark.one_version
+@pytest.mark.slow
 def test_functions_that_cannot_run_alone_are_left_out_and_the_others_are_checked(capsys: pytest.CaptureFixture[str]) -> None:
     Path("a.txt").write_text("u1\nu1\nu2\n")
     lines = gm.read_text("a.txt")
@@ -102,6 +104,7 @@ def test_functions_that_cannot_run_alone_are_left_out_and_the_others_are_checked
 
 
 @pytest.mark.one_version
+@pytest.mark.slow
 def test_a_function_over_tables_gets_the_types_of_the_columns() -> None:
     pyarrow.parquet.write_table(pyarrow.table({"name": [None, *"abc" * 20], "n": pyarrow.array(range(61), "int32")}), "in.parquet")
 

@@ -79,6 +79,7 @@ def test_changed_code_makes_stale_what_depends_on_it(old: str, new: str, expecte
     assert reused() == expected
 
 
+@pytest.mark.slow
 def test_parameters_variables_and_shipped_files_count() -> None:
     write_inputs("abc")
     Path("job.py").write_text(JOB)
@@ -100,6 +101,7 @@ def test_a_module_that_a_function_imports_counts(monkeypatch: pytest.MonkeyPatch
         assert done.stdout == f"0\t{number}\n" and ("and 1 of 1 reduce" in done.stderr) == bool(expected[1])
 
 
+@pytest.mark.slow
 def test_variables_of_shipped_modules_count_and_temporary_paths_do_not() -> None:
     write_inputs("a")
     Path("rules.py").write_text("import pathlib\nHERE, limits = pathlib.Path(__file__).parent, []\ndef add(n): limits.append(n)")
@@ -110,6 +112,7 @@ def test_variables_of_shipped_modules_count_and_temporary_paths_do_not() -> None
         assert reused("--file=rules.py") == expected
 
 
+@pytest.mark.slow
 def test_a_new_file_costs_its_own_map_also_if_there_are_more_parts() -> None:
     Path("job.py").write_text(JOB)
     write_inputs("bc", 1500, 1000)
@@ -123,6 +126,7 @@ def test_a_new_file_costs_its_own_map_also_if_there_are_more_parts() -> None:
     assert reused()[0] == 2 and len(list(Path("kept").rglob("map-*"))) == 3
 
 
+@pytest.mark.slow
 def test_a_failed_job_keeps_the_finished_slices_of_a_compressed_file() -> None:
     Path("job.py").write_text(JOB)
     os.mkdir("in")
@@ -149,6 +153,7 @@ def test_a_checkpoint_among_the_inputs_is_not_read() -> None:
     assert len({succeeds(*RUN), *(succeeds(*RUN, "--checkpoint=in/kept") for _ in range(2)), succeeds(*RUN)}) == 1
 
 
+@pytest.mark.slow
 def test_a_note_says_why_nothing_is_reused_and_a_cached_function_is_no_reason(capfd: pytest.CaptureFixture[str]) -> None:
     code = "import functools\n@functools.lru_cache(None)\ndef model(): return LEAST\ngm.local(checkpoint='kept')\n"
     for least, numbers, note in [(1, 2, ""), (1, 2, "reused 2 of 2"), (2, 2, "tasks that depend on LEAST"), (2, 3, "the input of 2 tasks")]:
@@ -158,6 +163,7 @@ def test_a_note_says_why_nothing_is_reused_and_a_cached_function_is_no_reason(ca
 
 
 @pytest.mark.one_version
+@pytest.mark.slow
 def test_a_query_of_pandas_depends_on_the_globals_but_not_on_other_functions() -> None:
     write_inputs("a")
     job = "import pandas\nimport gristmill as gm\nLEAST = 9\ndef reduce(_, sizes): return max(sizes)\n"
@@ -167,6 +173,7 @@ def test_a_query_of_pandas_depends_on_the_globals_but_not_on_other_functions() -
         assert reused(f"--python={sys.executable}") == expected
 
 
+@pytest.mark.slow
 def test_damage_is_noticed() -> None:
     write_inputs("abcd")
     Path("job.py").write_text(JOB)
@@ -189,6 +196,7 @@ def test_a_dataset_goes_on_in_the_next_run_of_its_script(capfd: pytest.CaptureFi
 
 
 @pytest.mark.one_version
+@pytest.mark.slow
 def test_a_job_that_is_killed_again_and_again_repeats_no_finished_task() -> None:
     """GRISTMILL_LONG=1 kills it 200 times."""
     write_inputs("abcdefghijklmnopqrst", 300, 1000)
@@ -227,6 +235,7 @@ def noting(path: str) -> Any:
     return paid
 
 
+@pytest.mark.slow
 def test_an_action_is_known_by_what_it_computes(capsys: pytest.CaptureFixture[str]) -> None:
     def double(data: Any) -> int:
         return data.map(lambda n: 2 * n).sum()
@@ -246,6 +255,7 @@ def test_an_action_is_known_by_what_it_computes(capsys: pytest.CaptureFixture[st
     assert os.path.getsize("calls") == 40 and len(re.findall(r"reused (\d) of \1 map", capsys.readouterr().err)) == 3
 
 
+@pytest.mark.slow
 def test_calls_outlive_a_new_host_and_with_a_version_an_edit(capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     def calls(options: str, edit: str = "", **variables: str) -> int:
         code = f"import os\ndef paid(n):\n    {edit or 'pass'}\n    os.system('echo >> calls')\ngm.local(checkpoint='kept')\n"
@@ -261,6 +271,7 @@ def test_calls_outlive_a_new_host_and_with_a_version_an_edit(capfd: pytest.Captu
     assert [calls("version='1'"), calls("version='1', retries=2", "print(n)", MODEL="new"), calls("version='2'")] == [2, 0, 2]
 
 
+@pytest.mark.slow
 def test_a_version_does_not_mix_up_functions() -> None:
     def times(factor: int) -> Any:
         def scaled(n: int) -> int:
@@ -291,6 +302,7 @@ def test_a_version_does_not_mix_up_functions() -> None:
         assert [gm.from_list([1]).map(function, version="1").sum() for function in functions] == list(range(2, 14))
 
 
+@pytest.mark.slow
 def test_what_may_give_another_result_is_not_reused() -> None:
     def scores(factor: int) -> list[int]:
         code = f"class R(int):\n    def score(self): return self * {factor}\ndef ask(n): return R(n)\ngm.local(checkpoint='kept')\n"

@@ -121,6 +121,7 @@ def test_a_function_gets_only_the_columns_that_it_reads(monkeypatch: pytest.Monk
 
 
 @pytest.mark.parametrize("kind", ["parquet", "json"])
+@pytest.mark.slow
 def test_a_map_gets_only_the_fields_that_it_reads(place: str, kind: str) -> None:
     def inverse(row: Any) -> Any:
         time.sleep(0.002 * (row["n"] > 19_000))
@@ -142,6 +143,7 @@ def test_a_map_gets_only_the_fields_that_it_reads(place: str, kind: str) -> None
     assert missing.value.record in rows  # type: ignore[attr-defined]
 
 
+@pytest.mark.slow
 def test_a_map_decodes_only_the_columns_that_it_reads(place: str) -> None:
     path, table = f"{place}/in.parquet", pa.table({"text": [f"{n:040}" for n in range(999)], "n": range(999)})
     pq.write_table(table, path, compression="none", use_dictionary=False)
@@ -225,6 +227,7 @@ def test_new_cells_stay_as_they_are(capsys: pytest.CaptureFixture[str]) -> None:
 
 @pytest.mark.one_version
 @pytest.mark.parametrize("options", [{}, {"concurrency": 4, "on_error": "skip"}])
+@pytest.mark.slow
 def test_rows_find_their_table_again_after_other_interpreters(options: Any) -> None:
     def slow(row: Any) -> int:
         time.sleep(0.002)
@@ -239,6 +242,7 @@ def test_rows_find_their_table_again_after_other_interpreters(options: Any) -> N
 
 
 @pytest.mark.one_version
+@pytest.mark.slow
 def test_a_checkpoint_sees_a_change_in_a_column_that_no_function_reads() -> None:
     for n, text in enumerate("ab"):
         pq.write_table(pa.table({"id": [1, 2], "text": [text] * 2}), "in.parquet")
@@ -246,6 +250,7 @@ def test_a_checkpoint_sees_a_change_in_a_column_that_no_function_reads() -> None
             assert gm.read_parquet("in.parquet").filter(is_even).write_parquet(f"out{n}").output.collect() == [{"id": 2, "text": text}]
 
 
+@pytest.mark.slow
 def test_dictionaries_and_tables_refuse_the_same_columns() -> None:
     rows = [{"a": 1, "b": 2}]
     for data in (gm.from_list(rows), gm.from_list(pa.Table.from_pylist(rows)).filter(lambda row: row["a"])):
@@ -275,6 +280,7 @@ def test_each_column_has_its_direction_and_can_rank() -> None:
         data.sort_by(len, reverse=[False])
 
 
+@pytest.mark.slow
 def test_arrays_keep_their_type_and_are_stacked() -> None:
     def image(n: int) -> Any:
         return np.full((2, 3), n, np.uint8)
@@ -293,6 +299,7 @@ def test_arrays_keep_their_type_and_are_stacked() -> None:
         assert read(f"out{n}").to_pylist() == wanted
 
 
+@pytest.mark.slow
 def test_what_a_function_returns_for_a_batch_becomes_rows() -> None:
     rows = [{"text": "a b"}, {"text": "c"}]
     data, words = gm.from_list(rows, parts=1), [["a", "b"], ["c"]]
@@ -360,6 +367,7 @@ def test_formats_of_times_mean_what_they_mean_to_strptime() -> None:
     assert got == [{format_: datetime.strptime(text, format_) for format_, text in row.items()} for row in cells]
 
 
+@pytest.mark.slow
 def test_the_schema_of_files_needs_none_of_their_rows(place: str) -> None:
     pq.write_table(table := typed(9), path := f"{place}/in.parquet")
     data = gm.read_parquet(path).filter(lambda row: 1 / row["id"]).sort_by("id").limit(5).rename({"id": "n"})
@@ -376,6 +384,7 @@ def test_the_schema_of_files_needs_none_of_their_rows(place: str) -> None:
 
 @pytest.mark.one_version
 @pytest.mark.parametrize("compress", [None, "gzip", "zstd"])
+@pytest.mark.slow
 def test_categories_keep_their_order(compress: Any) -> None:
     import duckdb
 
@@ -405,6 +414,7 @@ def stored_bytes(data: Any) -> int:
     return sum(data._flow.source.sizes.values())
 
 
+@pytest.mark.slow
 def test_a_large_dictionary_is_not_repeated_in_each_batch() -> None:
     table = pa.table({"user": pa.array([f"user-{n:030}" for n in range(150_000)]).dictionary_encode()})
     pq.write_table(table, "in.parquet", dictionary_pagesize_limit=1 << 30)
@@ -412,6 +422,7 @@ def test_a_large_dictionary_is_not_repeated_in_each_batch() -> None:
         assert stored_bytes(data) < 2 * table.nbytes and data.to_arrow()["user"].to_pylist() == table["user"].to_pylist()
 
 
+@pytest.mark.slow
 def test_the_metadata_of_a_file_stays_unless_it_is_stale(place: str) -> None:
     kept, n = {b"geo": b"x" * 50_000}, 20_000
     for name in "ab":
@@ -451,6 +462,7 @@ def test_partitions_come_back_with_their_types(is_table: bool) -> None:
 
 
 @pytest.mark.one_version
+@pytest.mark.slow
 def test_a_wide_table_is_written_whole() -> None:
     columns = {f"c{n}": np.arange(9000) + n for n in range(1000)}
     table = pa.table({**columns, "kind": pa.array(["b", "a"] * 4500).dictionary_encode(), "nested": [{"a": 1, "b": [2]}] * 9000})
@@ -459,6 +471,7 @@ def test_a_wide_table_is_written_whole() -> None:
 
 
 @pytest.mark.one_version
+@pytest.mark.slow
 def test_a_wide_row_group_is_read_within_a_small_memory() -> None:
     """The pages of all columns take 160 MB."""
     chance, rows = np.random.default_rng(1), 20_000

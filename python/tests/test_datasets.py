@@ -118,6 +118,7 @@ def test_captured_values_keep_their_identities_and_caches() -> None:
     assert gm.from_list([50]).map(lambda n: fibonacci(numbers[nodes[n]])).collect() == [fibonacci(50)]
 
 
+@pytest.mark.slow
 def test_a_sample_does_not_depend_on_the_rest_of_its_job() -> None:
     sums = gm.from_list(range(100_000)).map(lambda n: (f"{n:050}", 1)).sum_by_key()
     sample = sums.sample(0.1, seed=1)
@@ -152,6 +153,7 @@ def test_distinct_compares_dictionaries_and_lists() -> None:
     assert gm.from_list(["b", "B", "a"]).distinct(str.lower).sort_by().collect() == ["a", "b"]
 
 
+@pytest.mark.slow
 def test_a_sample_is_the_same_everywhere(store: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(store)
     os.makedirs("ann/sample")
@@ -175,6 +177,7 @@ def test_take_leaves_the_rest_unread() -> None:
             gm.read_json("*.jsonl").take(4)
 
 
+@pytest.mark.slow
 def test_a_cache_is_computed_once_and_freed_with_its_dataset() -> None:
     calls: list[int] = []
     with gm.in_process():

@@ -95,6 +95,7 @@ def write(files: dict[str, str], numbers: dict[str, int], comments: int) -> None
 
 @pytest.mark.each_version
 @pytest.mark.parametrize("is_script", [False, True], ids=["job_file", "script"])
+@pytest.mark.slow
 def test_random_edits_leave_nothing_stale(is_script: bool) -> None:
     """GRISTMILL_LONG=1 makes 150 edits of each project."""
     files = {**SHARED, "main.py": FUNCTIONS + (SCRIPT if is_script else JOB)}

@@ -98,6 +98,7 @@ def test_samples_in_tar_files(request: pytest.FixtureRequest, places: list[str])
 
 
 @pytest.mark.one_version
+@pytest.mark.slow
 def test_embeddings(request: pytest.FixtureRequest, places: list[str]) -> None:
     import numpy
     from huggingface_hub import hf_hub_download
@@ -113,6 +114,7 @@ def test_embeddings(request: pytest.FixtureRequest, places: list[str]) -> None:
 
 
 @pytest.mark.one_version
+@pytest.mark.slow
 def test_a_service(request: pytest.FixtureRequest, places: list[str]) -> None:
     calls = itertools.count()
 
@@ -179,6 +181,7 @@ def test_the_package_of_the_project_runs_everywhere(place: str, monkeypatch: pyt
     assert shop.revenue(gm.read_csv(f"{place}/in"), shop.Decimal(1)).collect() == [("Oslo", shop.Decimal("3.35"))]
 
 
+@pytest.mark.slow
 def test_a_notebook_shows_progress_and_tracebacks() -> None:
     Path("in").write_text("x,y\n0,0\n2,2\n")
     cells = [
@@ -198,6 +201,7 @@ def test_a_notebook_shows_progress_and_tracebacks() -> None:
     assert error.ename == "ZeroDivisionError" and "return 1 / n" in "".join(error.traceback)
 
 
+@pytest.mark.slow
 def test_types_are_inferred_through_a_chain() -> None:
     Path("chain.py").write_text("""import gristmill as gm
 counts = gm.read_text("in").flat_map(str.split).map(lambda word: (word, 1)).sum_by_key()

@@ -101,6 +101,7 @@ def test_a_function_yields_the_tables_of_an_open_file() -> None:
     assert gm.open_files("in/part-*").map_batches(lambda files: pq.ParquetFile(*files).iter_batches(300), size=1).collect() == rows
 
 
+@pytest.mark.slow
 def test_a_checkpoint_notices_a_change_within_an_open_file() -> None:
     def middle(file: BinaryIO) -> int:
         os.mkdir(f"call-{time.time_ns()}")

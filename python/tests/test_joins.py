@@ -59,6 +59,7 @@ class User:
 
 
 @pytest.mark.parametrize("how", ["left", "full"])
+@pytest.mark.slow
 def test_values_that_arrow_would_change_stay_as_they_are(how: str, capsys: pytest.CaptureFixture[str]) -> None:
     left = gm.from_list(pa.table({"id": pa.array([1, 2, 3, 4], pa.int8())}))
     right = gm.from_list([User(1.0, {"a"}), {"id": Decimal(2), "pair": (1, 2.5)}, {"id": True, "tags": np.ones(1), "more": b"x"}])
@@ -69,6 +70,7 @@ def test_values_that_arrow_would_change_stay_as_they_are(how: str, capsys: pytes
 
 
 @pytest.mark.one_version
+@pytest.mark.slow
 def test_large_sides_are_sorted_and_a_frequent_key_goes_to_disk() -> None:
     n, frequent = 1_300_000, 400_000
     ids = np.arange(n)
@@ -81,6 +83,7 @@ def test_large_sides_are_sorted_and_a_frequent_key_goes_to_disk() -> None:
 
 
 @pytest.mark.parametrize("how", ["inner", "full"])
+@pytest.mark.slow
 def test_a_row_may_have_many_matches_and_feed_any_step(how: str) -> None:
     left, right = gm.from_list(pa.table({"k": [1] * 3, "a": range(3)})), gm.from_list(pa.table({"k": [1] * 30_000, "b": range(30_000)}))
     data = getattr(left, HOWS[how])(right, "k")

@@ -52,6 +52,7 @@ def test_later_batches_keep_the_columns_and_types_of_earlier_ones(place: str) ->
 
 
 @pytest.mark.one_version
+@pytest.mark.slow
 def test_an_endless_job_pauses_and_stops_with_its_loop() -> None:
     def waiting() -> int:
         return sum(file.st_size for path, file in files_in(shared().folder).items() if path.match("chunks-*/*[0-9]"))
@@ -68,6 +69,7 @@ def test_an_endless_job_pauses_and_stops_with_its_loop() -> None:
 
 
 @pytest.mark.one_version
+@pytest.mark.slow
 def test_a_cluster_computes_few_parts_ahead_and_stops_with_the_loop(store: Path, request: pytest.FixtureRequest) -> None:
     def parts() -> int:
         return sum(path.name.startswith("part-") for path in files_in(store / ".gristmill"))
@@ -90,6 +92,7 @@ def test_a_stream_reports_what_it_has_skipped(place: str) -> None:
     assert sorted(numbers.stream()) == [-2, -1, 1, 2] and numbers.skipped.count() == 1
 
 
+@pytest.mark.slow
 def test_streams_and_other_actions_run_side_by_side(place: str) -> None:
     def numbers(factor: int) -> Any:
         large = [n * factor for n in range(20_000)]
@@ -101,6 +104,7 @@ def test_streams_and_other_actions_run_side_by_side(place: str) -> None:
 
 
 @pytest.mark.one_version
+@pytest.mark.slow
 def test_a_large_compressed_file_and_many_reducers_keep_their_order() -> None:
     Path("in.gz").write_bytes(gzip.compress("".join(f"{n:0999}\n" for n in range(10_000)).encode(), 1))
     lines = gm.read_text("in.gz")
@@ -157,6 +161,7 @@ def test_another_process_reads_a_sequence_by_its_pickle(place: str) -> None:
 
 
 @pytest.mark.parametrize("options", [{"interpreters": 1}, {"concurrency": 2}])
+@pytest.mark.slow
 def test_an_instance_is_kept_until_its_arguments_or_variables_change(place: str, options: dict[str, Any]) -> None:
     settings = {"factor": 1}
 

@@ -238,6 +238,7 @@ def test_sums_do_not_join_in_silence() -> None:
         assert gm.from_list([(0, [1]), (0, [2])]).sum_by_key().collect() == [(0, [1, 2])]
 
 
+@pytest.mark.slow
 def test_an_action_computes_each_dataset_once(place: str) -> None:
     ids = gm.from_list(range(50)).map(lambda n: (uuid.uuid4().hex, n))
     assert ids.map_values(str).join(ids.map_values(float)).count() == 50

@@ -49,6 +49,7 @@ def test_uploads_leave_room_for_the_log() -> None:
             server.kill()
 
 
+@pytest.mark.slow
 def test_a_full_scratch_ends_the_task_that_holds_most_and_limits_are_named(tmp_path: Path) -> None:
     def write(mib: int) -> None:
         Path("own").write_bytes(bytes(mib << 20))

@@ -17,6 +17,7 @@ def parts_of(folder: str) -> list[str]:
     return sorted(str(path.relative_to(folder)) for path in Path(folder).rglob("part-*"))
 
 
+@pytest.mark.slow
 def test_small_files_fill_batches_and_parts_and_keep_their_names(place: str) -> None:
     os.mkdir(f"{place}/in")
     for n in range(150):
@@ -34,6 +35,7 @@ def test_small_files_fill_batches_and_parts_and_keep_their_names(place: str) -> 
     assert parts_of(f"{place}/out") == ["part-00000"]
 
 
+@pytest.mark.slow
 def test_a_checkpoint_keeps_small_files_apart_unless_they_share_batches(capsys: Any) -> None:
     for files in (3, 4):
         for n in range(files):
@@ -58,6 +60,7 @@ def test_errors_name_their_file_among_small_ones() -> None:
         gm.read_parquet("table/*.parquet").count()
 
 
+@pytest.mark.slow
 def test_a_chosen_number_of_parts_has_even_sizes_and_keeps_the_order(place: str) -> None:
     data = gm.from_list(range(1000, 1100), parts=3).union(gm.from_list(range(1100, 2000), parts=1))
     assert data.repartition(8).map_batches(lambda batch: [len(batch)]).collect() == [125] * 8

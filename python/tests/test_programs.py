@@ -24,6 +24,8 @@ from programs import Program, Seen, Step, differences, drawn, run, smaller, writ
 PROGRAMS = int(os.environ.get("GRISTMILL_PROGRAMS", 40))
 # This many programs run one after the other in each place, so that they can reuse its interpreters.
 GROUP = min(max(PROGRAMS // 4, 10), 50)
+# With --quick, only the first programs of a group run.
+QUICK_GROUP = 2
 NUMBERS = itertools.count()
 # Each gets the folder of its checkpoint. The others are compared with the first.
 PLACES: dict[str, Callable[[str], gm.Place]] = {
@@ -93,9 +95,12 @@ def naming(program: Program, place: str) -> Iterator[None]:
 
 @pytest.mark.one_version
 @pytest.mark.parametrize("start", range(0, PROGRAMS, GROUP))
-def test_random_programs_give_the_same_everywhere(start: int, store: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_random_programs_give_the_same_everywhere(
+    start: int, store: Path, monkeypatch: pytest.MonkeyPatch, pytestconfig: pytest.Config
+) -> None:
     monkeypatch.chdir(store)
-    programs = [drawn(f"{SEED} {n}") for n in range(start, min(start + GROUP, PROGRAMS))]
+    count = QUICK_GROUP if pytestconfig.getoption("quick") else GROUP
+    programs = [drawn(f"{SEED} {n}") for n in range(start, min(start + count, PROGRAMS))]
     folders, first = list(map(prepared, programs)), {}
     for n, place in enumerate(PLACES):
         # Each program runs in the first place and in half of the others, and every tenth is killed.
@@ -124,6 +129,7 @@ def test_each_operation_equals_lists(name: str) -> None:
 
 
 @pytest.mark.one_version
+@pytest.mark.slow
 def test_an_operation_that_spills_equals_lists() -> None:
     large = [(f"{n * 7919 % 50_021:0300}", n) for n in range(80_000)]
     with gm.local(memory="16MiB"):

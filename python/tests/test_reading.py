@@ -52,6 +52,7 @@ def test_filters_test_a_stored_column_and_not_its_folder(place: str, storing: li
     assert gm.read_parquet(f"{place}/sales", ["n"], filters=[("city", "in", ["Rome", "rome"])]).count() == 2
 
 
+@pytest.mark.slow
 def test_filters_choose_the_rows_that_pyarrow_chooses() -> None:
     chance = random.Random(7)
     values: dict[str, list[Any]] = {
@@ -126,6 +127,7 @@ def test_csv_cells_get_their_types(place: str) -> None:
     assert data.write_parquet(f"{place}/out").output.collect() == rows
 
 
+@pytest.mark.slow
 def test_a_cell_that_does_not_fit_is_a_bad_record() -> None:
     bad = ["1,5;;", "1.5;;", "12.34.567;;", "0.123;;", ";1.5;", ";1e300;", ";;1.1.26", ";;31.02.2026", ";;2026-01-01", "1;1;1.1.2026;more"]
     Path("in.csv").write_text("n;price;day\n" + "1;1,5;01.01.2026\n" * 20_000 + "\n".join(bad) + "\n")

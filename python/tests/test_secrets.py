@@ -57,6 +57,7 @@ def test_only_the_jobs_that_name_a_secret_get_it(home: Path) -> None:
             length(secrets=name)
 
 
+@pytest.mark.slow
 def test_a_value_that_code_prints_raises_or_skips_is_stored_nowhere(home: Path, capfd: pytest.CaptureFixture[str]) -> None:
     def leak(_: int) -> int:
         key = os.environ["KEY"]

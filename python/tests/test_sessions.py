@@ -179,6 +179,7 @@ def test_with_chooses_a_place_for_its_own_thread_or_task() -> None:
 
 
 @pytest.mark.each_version
+@pytest.mark.slow
 def test_interpreters_load_the_package_as_bytecode_and_survive_a_damaged_cache(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", os.path.abspath("cache"))
     code = """def loaded(_):

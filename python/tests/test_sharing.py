@@ -77,6 +77,7 @@ def test_all_threads_take_part(shape: str) -> None:
 
 
 @pytest.mark.one_version
+@pytest.mark.slow
 def test_idle_slots_of_a_cluster_take_part(request: Any) -> None:
     first: list[int] = []
 
@@ -95,6 +96,7 @@ def test_idle_slots_of_a_cluster_take_part(request: Any) -> None:
 
 
 @pytest.mark.one_version
+@pytest.mark.slow
 def test_batches_samples_and_sums_do_not_depend_on_helpers(place: str) -> None:
     def written(name: str) -> dict[str, bytes]:
         batches = SHAPES["small files"](place).map(napping()).sample(0.9, seed=1).map_batches(lambda batch: [batch], size=9)
@@ -125,6 +127,7 @@ DIVIDED: dict[str, Callable[[str], Any]] = {
 
 @pytest.mark.one_version
 @pytest.mark.parametrize("shape", DIVIDED if os.environ.get("GRISTMILL_LONG") else ["hot key"])
+@pytest.mark.slow
 def test_parts_have_the_same_bytes_wherever_they_are_made(shape: str, store: Path, request: Any, monkeypatch: Any) -> None:
     monkeypatch.chdir(store)
     outputs = []
@@ -190,6 +193,7 @@ def reduce(key, values):
 
 
 @pytest.mark.one_version
+@pytest.mark.slow
 def test_job_files_share_maps_and_reduces_and_skip_the_same_records() -> None:
     Path("job.py").write_text(JOB)
 
@@ -273,6 +277,7 @@ def test_a_cache_and_a_model_get_helpers() -> None:
 
 @pytest.mark.one_version
 @pytest.mark.parametrize("place", [{"threads": 3}, {"threads": 1, "checkpoint": "kept"}], ids=str)
+@pytest.mark.slow
 def test_copies_change_no_result(place: dict[str, Any]) -> None:
     def visit(page: dict[str, int]) -> int:
         page["visits"] += nap(1)

@@ -17,6 +17,7 @@ pytestmark = pytest.mark.filterwarnings("error::gristmill.GristmillWarning")
 ROWS = [{"city": "Oslo", "sold": 1}, {"city": "Lima", "sold": 2}]
 
 
+@pytest.mark.slow
 def test_a_named_index_is_a_column() -> None:
     frame = pd.DataFrame(ROWS)
     for given in (frame.set_index("city"), frame.set_index(["city", "sold"]), frame.set_index("city", drop=False), frame.set_axis([7, 3])):
@@ -27,6 +28,7 @@ def test_a_named_index_is_a_column() -> None:
             gm.from_list(lost)
 
 
+@pytest.mark.slow
 def test_missing_values_large_integers_and_times_survive_pandas_and_pyarrow() -> None:
     instant = pd.Timestamp("2026-03-01T00:00:00.000000001Z")
     full = {"text": "a", "id": 2**53 + 1, "huge": 2**70, "share": 0.5, "flag": True, "at": instant, "day": date(1, 1, 1)}
@@ -44,6 +46,7 @@ def test_missing_values_large_integers_and_times_survive_pandas_and_pyarrow() ->
 
 
 @pytest.mark.one_version
+@pytest.mark.slow
 def test_tables_of_other_libraries_are_rows() -> None:
     import duckdb
     import polars

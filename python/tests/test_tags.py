@@ -33,6 +33,7 @@ VALUES = st.recursive(
 
 @settings(max_examples=150, deadline=None, derandomize=True)
 @given(st.lists(VALUES, min_size=1, max_size=4), st.integers(1, 3))
+@pytest.mark.slow
 def test_tags_keep_values_exactly(values: list[Any], copies: int) -> None:
     from gristmill._codec import tags
 
@@ -55,6 +56,7 @@ class Day(date):
     pass
 
 
+@pytest.mark.slow
 def test_keys_with_and_without_tags_are_the_same() -> None:
     chance = random.Random(1)
     numbers = [Decimal(chance.randint(-(10**digits), 10**digits)).scaleb(-chance.randint(0, 30)) for digits in range(28) for _ in range(40)]

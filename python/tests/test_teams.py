@@ -15,6 +15,7 @@ from conftest import CONNECT, PYTHON, acting_as, add_user, choose, command, file
 from servers import cutting, minio, needs_minio
 
 
+@pytest.mark.slow
 def test_interpreters_stay_for_their_user_and_serve_no_other(store: Path) -> None:
     def visitors(user: str) -> list[str]:
         visit = f"lambda _: vars(json).setdefault('seen', []).append('{user}') or json.seen"
@@ -35,6 +36,7 @@ def test_output_and_the_page_arrive_while_the_job_runs(store: Path, capfd: pytes
 
 
 @pytest.mark.one_version
+@pytest.mark.slow
 def test_a_program_waits_for_a_cluster_that_does_not_answer(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     def wait_for(text: str) -> None:
         wait_until(lambda: told.extend(capfd.readouterr()) or text in "".join(told))
@@ -68,6 +70,7 @@ def test_another_version_of_python_is_refused_before_anything_is_sent(tmp_path: 
 
 
 @pytest.mark.one_version
+@pytest.mark.slow
 def test_an_environment_above_the_size_of_a_file_is_sent_once(tmp_path: Path) -> None:
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", tmp_path / "env"], check=True)
     site = tmp_path / f"env/lib/{PYTHON}/site-packages"
@@ -115,6 +118,7 @@ def test_a_write_whose_last_pass_has_failed_can_be_retried(writer: str, reader: 
 
 @pytest.mark.one_version
 @pytest.mark.parametrize("change", ["token", "token_file", "credentials", "login"])
+@pytest.mark.slow
 def test_each_connection_has_the_user_of_its_time(change: str, store: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def become(user: str) -> None:
         with acting_as(user):
@@ -151,6 +155,7 @@ def test_each_connection_has_the_user_of_its_time(change: str, store: Path, monk
 
 
 @pytest.mark.one_version
+@pytest.mark.slow
 def test_each_connection_has_the_context_of_its_time(store: Path, tmp_path: Path) -> None:
     with serving(tmp_path, "second", "--store=files"):
         for context in ("test", "second"):
@@ -161,6 +166,7 @@ def test_each_connection_has_the_context_of_its_time(store: Path, tmp_path: Path
     assert (store / "ann/for-test").exists() and (tmp_path / "files/ann/for-second").exists()
 
 
+@pytest.mark.slow
 def test_variables_memory_and_capabilities_can_be_chosen(request: pytest.FixtureRequest) -> None:
     with choose("cluster", request, env={"SHADE": "a=b"}, memory="200MiB"):
         assert gm.from_list([0]).map(lambda _: os.environ["SHADE"]).collect() == ["a=b"]
@@ -171,6 +177,7 @@ def test_variables_memory_and_capabilities_can_be_chosen(request: pytest.Fixture
 
 
 @pytest.mark.one_version
+@pytest.mark.slow
 def test_clean_exits_leave_nothing_in_the_store(store: Path) -> None:
     add_user("cid")
     code = f"""import glob\n{CONNECT}\nkept = gm.from_list([1]).map(abs).cache()
@@ -194,6 +201,7 @@ def test_the_cluster_removes_what_programs_have_left_a_week_ago(tmp_path: Path) 
 
 
 @pytest.mark.one_version
+@pytest.mark.slow
 def test_a_task_that_fills_the_scratch_fails_with_that_cause(tmp_path: Path) -> None:
     with serving(tmp_path, "small", "--scratch=8MiB"), gm.connect("small", python=PYTHON):
         with pytest.raises(gm.JobError, match="scratch is full"):
@@ -202,6 +210,7 @@ def test_a_task_that_fills_the_scratch_fails_with_that_cause(tmp_path: Path) -> 
 
 
 @pytest.mark.one_version
+@pytest.mark.slow
 def test_only_granted_devices_can_be_opened(tmp_path: Path, request: pytest.FixtureRequest) -> None:
     opened = gm.from_list(["/dev/ptmx"]).map(lambda path: os.close(os.open(path, os.O_RDWR)))
     with serving(tmp_path, "devices", "--sandbox-device=/dev/ptm*"), gm.connect("devices", python=PYTHON):

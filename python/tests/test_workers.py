@@ -77,6 +77,7 @@ def worker() -> str:
     return next(part for part in reversed(Path.cwd().parts) if part in ("node", "second", "third"))
 
 
+@pytest.mark.slow
 def test_a_concurrency_holds_while_the_cluster_grows(cluster: Cluster) -> None:
     running: list[str] = []
     seen: list[tuple[int, int]] = []
@@ -115,6 +116,7 @@ class Model:
         return n, worker()
 
 
+@pytest.mark.slow
 def test_a_class_spreads_over_idle_workers_and_saves_their_calls(cluster: Cluster) -> None:
     calls: list[list[str]] = []
     call = cluster.service(lambda text: calls.append(text.split()) or ("slow" if len(dict(calls)) < 3 else "quick"))
@@ -129,6 +131,7 @@ def test_a_class_spreads_over_idle_workers_and_saves_their_calls(cluster: Cluste
         assert made.collect() == rows and len(calls) == 1500
 
 
+@pytest.mark.slow
 def test_a_task_outlives_the_classes_of_its_helpers(cluster: Cluster, capfd: pytest.CaptureFixture[str]) -> None:
     workers: list[str] = []
 

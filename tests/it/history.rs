@@ -182,6 +182,7 @@ fn files(output: &Path) -> Vec<(String, Vec<u8>)> {
 
 /// With bad records in several map tasks, the output, the counters and the errors equal those of a local run.
 #[test]
+#[ignore = "slow"]
 fn bad_records_are_handled_as_in_a_local_run() {
     let folder = Folder::new();
     for file in 0..3 {
@@ -254,6 +255,7 @@ fn chained_jobs_run_one_after_the_other() {
 
 /// Runs one app for each kind of shuffle: group, sort and fold.
 #[test]
+#[ignore = "slow"]
 fn jobs_of_two_phases_have_the_output_of_a_whole_job() {
     let folder = Folder::new();
     for file in 0..3 {

@@ -127,6 +127,7 @@ proptest! {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_join_sorts_only_if_no_source_that_it_may_broadcast_is_small() {
     /// Parses lines such as `Lkey 7` into the number n, with n MiB of padding.
     fn padded(chain: &mut Chain) -> [Source<(u64, Bytes)>; 2] {

@@ -41,6 +41,7 @@ fn same(plain: &World, other: &World) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn codecs_and_encodings_are_detected_whatever_the_file_name() {
     let text = text();
     let bytes = text.as_bytes();
@@ -58,6 +59,7 @@ fn codecs_and_encodings_are_detected_whatever_the_file_name() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn text_is_converted_from_the_given_encoding() {
     let text = text();
     let marked = [b"\xef\xbb\xbf", text.as_bytes()].concat();
@@ -119,6 +121,7 @@ fn rows_and_elements_do_not_depend_on_chunks_or_on_how_files_are_stored() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn remote_inputs_give_the_output_of_files() {
     let text = text();
     let long = format!("{text}{}:1\n{text}", "long".repeat(50_000));

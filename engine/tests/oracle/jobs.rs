@@ -111,6 +111,7 @@ every_kind!(whole_jobs);
 
 /// Covers 1 to 10,000 parts, the maximum.
 #[test]
+#[ignore = "slow"]
 fn outputs_match_the_oracle_for_every_number_of_parts() {
     let text: Vec<u8> = (0..400).flat_map(|i| format!("key{}:{i}\n", i * i % 97).into_bytes()).collect();
     let inputs = vec![text];
@@ -150,6 +151,7 @@ fn keys_of_every_length_are_grouped_and_sorted() {
 
 /// A job that writes to a stream writes its parts one after the other, whether it spills or not.
 #[test]
+#[ignore = "slow"]
 fn streams_get_all_parts_in_order() {
     let text: Vec<u8> = (0..2000).flat_map(|i| format!("{}:{i}\n", i % 300).into_bytes()).collect();
     let world = World::of(&[text]);

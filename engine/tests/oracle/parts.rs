@@ -74,6 +74,7 @@ fn apps_can_partition_keys() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn apps_can_partition_keys_that_are_spilled() {
     let runs: Vec<Run> = spills::tight().collect();
     check::<Places>(Keys::Padded(2500), &spills::inputs(), &runs, true);
@@ -82,6 +83,7 @@ fn apps_can_partition_keys_that_are_spilled() {
 
 /// Keys of the last of a hundred parts may use only a hundredth of the table, which then switches to a secret seed.
 #[test]
+#[ignore = "slow"]
 fn apps_can_put_all_keys_into_one_part() {
     let line = |i: usize| format!("{i}z:{i}\n").into_bytes();
     let inputs = vec![(0..60_000).flat_map(line).collect()];

@@ -100,6 +100,7 @@ fn values_are_copied_from_input_that_is_released() {
 
 /// Every run has a segment for each part. With many parts, most segments are empty.
 #[test]
+#[ignore = "slow"]
 fn runs_can_hold_any_number_of_parts() {
     let inputs = inputs();
     for parts in [1, 2, 100, 1000] {

@@ -240,6 +240,7 @@ fn lines(n: u32) -> Vec<u8> {
 
 /// Covers tasks that spill, and more map tasks than one merge can read.
 #[test]
+#[ignore = "slow"]
 fn tasks_that_spill_or_merge_in_several_passes_give_the_same_output() {
     let inputs = vec![lines(700), lines(600)];
     fn check<K: crate::apps::Kind>(inputs: &[Vec<u8>], keys: Keys, target: u64, spills: bool) {

@@ -21,8 +21,11 @@ use proptest::prelude::*;
 use proptest::test_runner::Config;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Runs a property with `cases` times `GRISTMILL_CASES` cases. No seeds are saved: failed cases become named tests.
+/// Runs a property with a sixth of `cases`, or all with `GRISTMILL_THOROUGH`. `GRISTMILL_CASES` multiplies them. No
+/// seeds are saved: failed cases become named tests.
 pub fn cases(cases: u32) -> Config {
+    let is_thorough = std::env::var_os("GRISTMILL_THOROUGH").is_some();
+    let cases = if is_thorough { cases } else { cases.div_ceil(6) };
     let times = std::env::var("GRISTMILL_CASES").ok().and_then(|n| n.parse().ok()).unwrap_or(1);
     Config { cases: cases * times, failure_persistence: None, ..Config::default() }
 }

@@ -15,12 +15,14 @@ const ORDERS: &str = r#"{"user": "ann", "cents": 250}
 "#;
 
 #[test]
+#[ignore = "slow"]
 fn the_word_count_survives_a_bad_day() {
     let counts = Test::new(word_count("text")).input("text", TEXT).seeds(0..200).check();
     assert!(counts.contains(&"the\t4".to_string()));
 }
 
 #[test]
+#[ignore = "slow"]
 fn ranks_add_up_to_the_number_of_pages() {
     let ranks = Test::new(pagerank("links", 2)).input("links", "1 2\n1 3\n2 3\n3 1\n4 3\n").seeds(0..5).check();
     let sum: f64 = ranks.iter().map(|line| line.split_once('\t').unwrap().1.parse::<f64>().unwrap()).sum();

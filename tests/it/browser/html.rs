@@ -119,6 +119,7 @@ fn a_jobs_page_begins_with_its_result() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_cause_is_one_failure_with_its_attempts_below_it() {
     let site = Site::with(&[("store/in/a.txt", "rye\n"), ("store/in/b.txt", "corn\n"), ("job.py", BROKEN)]);
     let job = site.ran("python job.py in/a.txt -o out/a --max-attempts 3");

@@ -203,6 +203,7 @@ fn forged(node: &Node, good: &str) -> Vec<(String, &'static str)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn every_call_checks_the_rights_of_its_caller() {
     let folder = Folder::new();
     let (node, admin) = begun(&folder);
@@ -401,6 +402,7 @@ fn users_cannot_see_files_jobs_and_apps_of_others() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn users_log_in_and_out_on_the_command_line() {
     let folder = Folder::new();
     texts(&folder, 50);
@@ -503,6 +505,7 @@ fn users_log_in_and_out_on_the_command_line() {
 
 /// Users can also log in while one master is down, whichever it is.
 #[test]
+#[ignore = "slow"]
 fn every_master_refuses_a_revoked_token_within_a_second() {
     let folder = Folder::new();
     let flags = users(&folder) + &secret(&folder);

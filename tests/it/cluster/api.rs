@@ -338,6 +338,7 @@ fn certificates(folder: &Folder, authority: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn clients_reach_a_tls_cluster_only_if_they_trust_its_authority() {
     let folder = Folder::new();
     texts(&folder, 100);

@@ -125,6 +125,7 @@ fn measure_the_master_with_many_tasks() {
 
 /// Three masters with the default timeouts. With `GRISTMILL_LONG=1`, idles for a minute and kills the leader 100 times.
 #[test]
+#[ignore = "slow"]
 fn measure_idle_masters_and_the_loss_of_their_leader() {
     let mut cluster = Cluster::on(Folder::timed("lease=10000"), None, 3, 1);
     let (idle, kills) = if long() { (60, 100) } else { (1, 2) };

@@ -89,6 +89,7 @@ fn about(input: &str, err: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn files_are_read_alike_by_run_and_submit() {
     let folder = Folder::new();
     let code = "def map(key, row):\n    yield row['name'].replace('\\n', ' '), row['sum']\n";

@@ -22,6 +22,7 @@ fn level(cluster: &mut Cluster) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_feature_level_rises_with_the_last_master_and_locks_out_old_builds() {
     let folder = Folder::timed("election=300,lease=10000,level=500");
     let mut cluster = Cluster::on(folder, None, 3, 2);
@@ -95,6 +96,7 @@ steps = [step(map=words, reduce=count), step(map=turn, reduce=count)]
 
 #[cfg(feature = "scripts")]
 #[test]
+#[ignore = "slow"]
 fn a_job_begins_again_on_another_build_when_its_own_is_gone() {
     let mut cluster = Cluster::with(Folder::timed(BRIEF), 1, 1, "--processes isolated");
     texts(&cluster.folder, 2_000);

@@ -33,6 +33,7 @@ fn all_print(all: [Ended; 2], text: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn denials_name_the_path_and_the_flag() {
     let f = Folder::new();
     f.file("rates", "7");

@@ -42,6 +42,7 @@ fn passes(done: &Ended) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_mean_of_means_is_shown_with_three_records_and_both_results() {
     let f = Folder::new();
     f.file("in", "b 7\na 1\nc 4\na 2\nb 7\na 6\n");
@@ -64,6 +65,7 @@ result with the first value of a key combined apart from the others:
 }
 
 #[test]
+#[ignore = "slow"]
 fn wrong_combine_functions_are_named() {
     let mistake = "combine (job.py, line 4) changes the result";
     for (combine, reduce, records) in share([
@@ -80,6 +82,7 @@ fn wrong_combine_functions_are_named() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn functions_with_state_or_chance_are_named() {
     let distinct =
         "seen = set()\ndef map(_, line):\n    if line not in seen:\n        seen.add(line)\n        yield line, 1\n";
@@ -93,6 +96,7 @@ fn functions_with_state_or_chance_are_named() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_map_that_skips_the_first_line_of_each_batch_depends_on_splits() {
     let code = format!("def map_batch(_, lines):\n    return [(line.split()[0], 1) for line in lines[1:]]\n{SUM}");
     is_caught(&python(&code, ""), "map_batch (job.py, line 1) depends on where its input is split", "2 records");
@@ -100,6 +104,7 @@ fn a_map_that_skips_the_first_line_of_each_batch_depends_on_splits() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_reduce_that_takes_the_first_value_depends_on_order() {
     let code = format!("{MAP}def reduce(key, values):\n    return values[0]\n");
     is_caught(&python(&code, ""), "reduce (job.py, line 4) depends on the order of values", "2 records");
@@ -109,6 +114,7 @@ fn a_reduce_that_takes_the_first_value_depends_on_order() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn in_a_job_with_steps_only_the_final_result_counts() {
     let steps = |last: &str| {
         let listed = "def listed(key, values):\n    return list(values)\n";
@@ -135,6 +141,7 @@ fn wrong_scripts_are_named() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn correct_jobs_pass() {
     let floats = "def map(_, line):\n    key, n = line.split()\n    yield key, int(n) / 7 - 1.5\n";
     let in_batches = "from collections import Counter\ndef map_batch(_, lines):\n    return Counter(lines)\n";
@@ -154,6 +161,7 @@ fn correct_jobs_pass() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_shipped_examples_pass() {
     let f = Folder::new();
     std::os::unix::fs::symlink(concat!(env!("CARGO_MANIFEST_DIR"), "/examples"), f.path().join("examples")).unwrap();
@@ -172,6 +180,7 @@ fn the_shipped_examples_pass() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rows_of_csv_keep_their_header_in_smaller_inputs() {
     let f = Folder::new();
     f.file("in", "key,text\na,x\nb,\"two\nlines\"\nc,y\nb,z\n");

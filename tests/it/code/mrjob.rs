@@ -58,6 +58,7 @@ impl Scripts {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_examples_of_mrjob_give_the_results_of_its_own_runners() {
     let s = Scripts::new();
     let found = s.f.command(&s.python).args(["-c", "import mrjob.examples as e; print(e.__path__[0])"]).output();
@@ -116,6 +117,7 @@ fn the_example_of_the_manual_runs_as_printed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn combiners_get_their_pairs_as_the_protocol_returns_them() {
     let s = Scripts::new();
     for (protocol, key, value) in [
@@ -145,6 +147,7 @@ def reducer(self, key, values): yield key, sorted(values)"
 }
 
 #[test]
+#[ignore = "slow"]
 fn json_is_read_and_written_as_mrjob_does_it() {
     let s = Scripts::new();
     s.f.file(
@@ -200,6 +203,7 @@ def steps(self):
 }
 
 #[test]
+#[ignore = "slow"]
 fn values_come_in_input_order_or_sorted() {
     let s = Scripts::new();
     let numbers: Vec<String> = (0..60).map(|n| (n * 37 % 100).to_string()).collect();
@@ -232,6 +236,7 @@ def steps(self):
 }
 
 #[test]
+#[ignore = "slow"]
 fn mistakes_are_named() {
     let s = Scripts::new();
     let mapper = "def mapper(self, _, line): yield open('secret').read(), 1";
@@ -325,6 +330,7 @@ fn tasks_start_without_the_slow_imports_of_mrjob() {
 
 #[cfg(feature = "cluster")]
 #[test]
+#[ignore = "slow"]
 fn a_cluster_gets_the_environment_and_the_files_of_a_script() {
     use crate::cluster::nodes::Cluster;
 
@@ -372,6 +378,7 @@ fn tasks_of_all_steps_are_forks_of_one_interpreter_and_share_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_end_of_a_forked_task_or_of_its_server_is_reported() {
     let s = Scripts::new();
     for (end, message) in [

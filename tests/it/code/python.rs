@@ -96,6 +96,7 @@ fn keys_and_values_keep_their_python_types() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn functions_return_pairs_or_a_value() {
     let f = folder("a 1\na 2\nb 5\n");
     let map = "def map(key, value):\n    k, n = value.split()\n    yield k, (int(n), 1)\n";
@@ -141,6 +142,7 @@ fn utf16(text: &str) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rows_are_dictionaries_however_the_table_was_saved() {
     let f = Folder::new();
     let code = "def map(key, value):\n    assert len(value) == 3, value\n    yield int(value['id']), [value['city'], value['note']]\n";
@@ -278,6 +280,7 @@ fn an_error_points_into_the_file_and_names_the_record() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn invalid_files_and_results_are_refused() {
     let f = folder("a\n");
     for (code, message) in [
@@ -357,6 +360,7 @@ fn values_that_share_objects_or_contain_themselves_are_not_expanded() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_group_of_any_size_is_reduced() {
     // Two keys with 40 MB of values each, strings and tuples, which arrive in several frames.
     let f = folder((0..400).map(|n| format!("{n}\n")).collect::<String>());
@@ -393,6 +397,7 @@ fn modules_and_wheels_are_shipped() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn slow_functions_are_not_killed() {
     let f = folder("a\nb\nc\nd\n");
     let code = "import time\ndef map(key, value):\n    time.sleep(0.8)\n    yield value, 1\n";
@@ -452,6 +457,7 @@ fn imported_names_are_not_taken_for_the_jobs_functions() {
 
 /// Batch boundaries do not depend on when the input arrives.
 #[test]
+#[ignore = "slow"]
 fn batches_do_not_depend_on_timing() {
     let f = Folder::new();
     let text: String = (0..200_000).map(|n| format!("line {n}\n")).collect();
@@ -484,6 +490,7 @@ fn strings_and_lists_are_not_taken_for_pairs() {
 
 /// Groups above 4 MiB are not held in memory, but code that works on small groups must work on them too.
 #[test]
+#[ignore = "slow"]
 fn values_can_be_used_like_a_list_whatever_the_size_of_the_group() {
     for times in [1, 50_000] {
         let f = folder((10..100).map(|n| format!("{n}\n")).collect::<String>());

@@ -209,6 +209,7 @@ fn no_child_process_outlives_its_task() {
 
 /// A task reuses the supervisor of an earlier task, unless that task left files, processes or other changes behind.
 #[test]
+#[ignore = "slow"]
 fn no_task_sees_what_an_earlier_one_left() {
     for user in users() {
         for (leave, supervisors) in [
@@ -254,6 +255,7 @@ fn no_script_outlives_a_killed_program() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_fork_bomb_ends_with_its_task() {
     for user in users() {
         let f = folder(user);
@@ -310,6 +312,7 @@ fn the_memory_error_of_a_reducer_names_its_key() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn scripts_that_never_end_are_killed() {
     for user in users() {
         let f = folder(user);

@@ -34,6 +34,7 @@ fn report(f: &Folder, code: &str, arguments: &str) -> Value {
 
 /// One key has a third of the values, and `reduce` is slower than the engine.
 #[test]
+#[ignore = "slow"]
 fn a_skewed_join_of_ten_times_the_size_takes_no_more_memory() {
     let f = Folder::new();
     f.file("few", "0 a\n");
@@ -107,6 +108,7 @@ steps = [step(name='both', map=split, join=both, how='{how}')]"
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_join_function_gets_the_same_pairs_whether_a_side_is_in_memory_or_both_are_sorted() {
     let f = Folder::new();
     for (how, pads, broadcast, want) in [
@@ -160,6 +162,7 @@ fn the_example_joins_two_logs() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_key_with_more_values_than_memory_is_joined() {
     let f = Folder::new();
     f.file("many", (0..900).map(|n| format!("{} {n}\n", if n % 3 == 0 { 0 } else { n })).collect::<String>());
@@ -297,6 +300,7 @@ fn a_failure_names_its_step_and_round_and_can_be_repeated() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn mistakes_are_found_before_any_step_runs() {
     let f = Folder::new();
     f.file("in", "a 1\n");

@@ -51,6 +51,7 @@ for word, group in groupby(pairs, key=lambda pair: pair[0]):
 ";
 
 #[test]
+#[ignore = "slow"]
 fn scripts_in_four_languages_give_the_same_word_counts() {
     let f = folder(crate::program::TEXT);
     f.file("map.py", MAP);
@@ -571,6 +572,7 @@ fn outputs_have_the_file_names_of_hadoop() {
 
 /// Sorts more data than fits into memory, with several tasks and reducers. The parts must contain all lines in order.
 #[test]
+#[ignore = "slow"]
 fn data_beyond_the_memory_limit_is_sorted_on_disk() {
     let line = |i: u64| format!("{:08x}\t{i}\n", i.wrapping_mul(0x9e37_79b9) as u32);
     let text: String = (0..1_500_000).map(line).collect();

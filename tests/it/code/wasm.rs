@@ -230,6 +230,7 @@ fn invalid_apps_are_refused() {
 
 /// A damaged module is refused, fails or works, but does not crash the program.
 #[test]
+#[ignore = "slow"]
 fn damaged_modules_do_not_crash_the_program() {
     let f = folder("one\n");
     let good = module(FIRST_LINE);

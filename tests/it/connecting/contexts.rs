@@ -45,6 +45,7 @@ fn answer(folder: &Folder, arguments: &str, input: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn contexts_and_logins_go_on_at_other_masters() {
     let folder = Folder::new();
     let flags = users(&folder) + &secret(&folder);

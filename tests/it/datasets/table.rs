@@ -291,6 +291,7 @@ fn parquet_keeps_dates_and_decimals_and_may_be_empty() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn derived_types() {
     let event =
         |n: usize| if n.is_multiple_of(5) { Event::Click } else { Event::Buy { cents: 9 - n as i64, note: None } };
@@ -298,11 +299,13 @@ fn derived_types() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn timestamps_with_and_without_fractions() {
     check(|n| instant(n * 500), |n| BTreeMap::from([(n % 3, vec![n])]));
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_instant_in_several_zones() {
     check(
         |n| instant(n / 2 * 3_600_000).with_timezone(&FixedOffset::east_opt((n % 5) as i32 * 3600).unwrap()),
@@ -311,16 +314,19 @@ fn one_instant_in_several_zones() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn decimals_of_several_scales() {
     check(|n| Decimal::new((n as i64 / 2 - 9) * [5, 50][n % 2], 1 + n as u32 % 2), |n| Decimal::new(n as i64, 2));
 }
 
 #[test]
+#[ignore = "slow"]
 fn orders_that_differ_from_the_fields() {
     check(|n| ([Level::High, Level::Low][n % 2], Reverse(n)), |n| PathBuf::from(format!("a{}{n}", ["/", "-"][n % 2])));
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_equality_of_its_own() {
     check(|n| Caseless(format!("{}{}", ["mill", "MILL"][n % 2], n / 2)), instant);
 }

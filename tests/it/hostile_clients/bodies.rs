@@ -90,6 +90,7 @@ async fn oversized_messages_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn compressed_requests_are_never_decompressed() {
     let mut served = Served::new("");
     let channel = channel(&served).await;

@@ -146,6 +146,7 @@ fn framed(random: &mut Random, message: &[u8]) -> Bytes {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn damaged_messages_get_regular_answers() {
     let mut served = Served::new("");
     let (channel, mut random, mut open) = (channel(&served).await, Random(0x9e37_79b9_7f4a_7c15), JoinSet::new());

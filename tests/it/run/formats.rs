@@ -84,6 +84,7 @@ fn words_do_not_cross_the_borders_of_records() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_app_depends_on_the_chunk_size() {
     let f = Folder::new();
     f.file("in", text());

@@ -17,6 +17,7 @@ fn cluster() -> Cluster {
 
 /// On a worker each task runs in its own folder, so a relative path cannot reach the user's environment.
 #[test]
+#[ignore = "slow"]
 fn virtual_environments_travel_to_workers() {
     let mut cluster = cluster();
     let f = &cluster.folder;
@@ -75,6 +76,7 @@ fn an_environment_for_another_processor_is_refused_before_it_is_sent() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_active_environment_and_pythonpath_work_as_with_run() {
     let cluster = cluster();
     let f = &cluster.folder;

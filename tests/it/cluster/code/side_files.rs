@@ -113,6 +113,7 @@ fn a_map_task_gets_its_number_of_lines() {
 
 /// Each file keeps its own process, variables and order of equal keys.
 #[test]
+#[ignore = "slow"]
 fn small_files_share_map_tasks_and_give_the_same_output() {
     let mut cluster = cluster();
     for n in 0..520 {

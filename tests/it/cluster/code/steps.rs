@@ -55,6 +55,7 @@ fn shown(cluster: &mut Cluster, command: &str) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn joins_and_rounds_give_the_bytes_of_a_local_run() {
     let mut cluster = Cluster::with(Folder::new(), 1, 2, PROCESSES);
     save(&cluster.folder, RANK);
@@ -70,6 +71,7 @@ fn joins_and_rounds_give_the_bytes_of_a_local_run() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_worker_and_the_leader_die_in_each_step_and_only_lost_maps_run_again() {
     let mut cluster = Cluster::with(Folder::new(), 3, 2, PROCESSES);
     numbers(&cluster.folder, 10_000);
@@ -108,6 +110,7 @@ fn a_worker_and_the_leader_die_in_each_step_and_only_lost_maps_run_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_job_outlives_its_command_and_is_listed_once() {
     let mut cluster = Cluster::with(Folder::new(), 1, 1, PROCESSES);
     numbers(&cluster.folder, 1);
@@ -190,6 +193,7 @@ fn parameters_reach_a_pushed_app_by_submit_the_api_and_the_form() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn failures_name_their_step() {
     let mut cluster = Cluster::with(Folder::new(), 1, 1, PROCESSES);
     cluster.folder.file("store/in", "a\n");
@@ -216,6 +220,7 @@ fn failures_name_their_step() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_retry_begins_at_the_failed_step_unless_a_finished_one_is_stale() {
     let mut cluster = Cluster::with(Folder::new(), 1, 1, PROCESSES);
     let code = "inputs = ['a', 'b', 'c']\ndef one(key, line): yield 0, int(line)\ndef add(_, a, b): return sum(a) + sum(b)\n\

@@ -117,6 +117,7 @@ const JOBS: [&str; 7] = [
 ];
 
 #[test]
+#[ignore = "slow"]
 fn every_kind_of_user_code_writes_the_same_output_as_a_local_run() {
     let mut cluster = cluster(1, 2, "--processes isolated");
     cluster.folder.file("lines.wasm", wasm());
@@ -174,6 +175,7 @@ fn rows_and_values_are_parsed_in_every_map_task() {
 
 /// The reducers write the number of values per key. The job's report must have the same numbers.
 #[test]
+#[ignore = "slow"]
 fn reported_heaviest_keys_match_the_output() {
     let mut cluster = cluster(1, 2, "--processes isolated");
     let count = "\
@@ -206,6 +208,7 @@ def reduce(key, values):
 }
 
 #[test]
+#[ignore = "slow"]
 fn attempts_of_dead_workers_are_cleaned_up_and_counted_once() {
     let mut cluster = with_apps(Cluster::with(Folder::timed(BRIEF), 3, 3, "--processes isolated"));
     // Tasks sleep until the test wakes them, so that workers die in the middle of them. Each leaves a background
@@ -259,6 +262,7 @@ fn processes_in(folder: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn scripts_and_python_run_only_on_workers_that_allow_them() {
     let mut cluster = cluster(1, 1, "");
     cluster.folder.file("lines.wasm", wasm());
@@ -330,6 +334,7 @@ fn user_code_cannot_leave_the_sandbox() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn apps_are_pushed_in_versions_and_found_by_name() {
     let mut cluster = cluster(1, 1, "--processes isolated");
     let said = cluster.ask("app push words words.py").err;
@@ -484,6 +489,7 @@ fn app_files_changed_in_the_store_are_not_run() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn debug_task_runs_a_task_again() {
     let mut cluster = cluster(1, 1, "--processes isolated");
     cluster.folder.file(

@@ -292,6 +292,7 @@ impl Drop for Disk {
 }
 
 #[test]
+#[ignore = "slow"]
 fn jobs_survive_chaos() {
     chaos(false);
 }

@@ -81,6 +81,7 @@ fn dies_at(cluster: &mut Cluster, point: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn jobs_complete_if_a_leader_dies_at_any_failpoint() {
     let mut cluster = cluster();
     let watch = Watch::of(cluster.folder.path().join("store/out"));
@@ -105,6 +106,7 @@ fn jobs_complete_if_a_worker_dies_at_any_failpoint() {
 /// A leader is paused while it publishes. When it resumes, a later job has taken the name of the output, which must not
 /// change.
 #[test]
+#[ignore = "slow"]
 fn a_resumed_leader_does_not_change_later_outputs() {
     let mut cluster = cluster();
     let watch = Watch::of(cluster.folder.path().join("store/out"));

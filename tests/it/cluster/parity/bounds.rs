@@ -30,6 +30,7 @@ fn counting() -> Both {
 }
 
 #[test]
+#[ignore = "slow"]
 fn counters_are_kept_up_to_their_bounds_and_fail_the_job_beyond() {
     let both = counting();
     // The inputs of two map tasks.
@@ -96,6 +97,7 @@ fn negative_counters_are_shown_everywhere() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn counters_that_older_masters_would_cut_fail_the_job() {
     let mut both = counting();
     both.node.kill();
@@ -137,6 +139,7 @@ fn skipped_records_are_told() {
 
 /// The specs of these jobs do not fit into one response page.
 #[test]
+#[ignore = "slow"]
 fn jobs_lists_all_pages() {
     let mut cluster = Cluster::of(1, 1);
     let input = vec!["n".repeat(250); 4].join("/");

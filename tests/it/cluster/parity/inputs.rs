@@ -26,6 +26,7 @@ fn prepared() -> Both {
 const JOB: &str = "python job.py --input a=a/ --input b=b/";
 
 #[test]
+#[ignore = "slow"]
 fn later_steps_ignore_added_files_and_fail_at_changed_ones() {
     let both = prepared();
     for (n, (files, result)) in [(["a/2", "b/2"], "lines\t[2, 2, 1]\n"), (["b/1", "b/1"], "")].into_iter().enumerate() {

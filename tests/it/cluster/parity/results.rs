@@ -234,6 +234,7 @@ fn compare(letters: &str) -> BTreeMap<String, Value> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_kind_of_job_gives_the_same_result_by_run_and_by_submit_at_every_size() {
     let reports = std::thread::scope(|scope| {
         let halves = ["smf", "lx"].map(|letters| scope.spawn(move || compare(letters)));

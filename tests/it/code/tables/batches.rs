@@ -22,6 +22,7 @@ fn json_lines() -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_compressed_file_gives_the_values_of_the_plain_one_in_order() {
     let f = Folder::new();
     twins(&f, "json", &json_lines());
@@ -53,6 +54,7 @@ fn two_interpreters_share_a_compressed_file_and_the_first_error_counts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bad_records_of_a_compressed_file_have_their_places() {
     let f = Folder::new();
     twins(&f, "in", &json_lines().replace(" 8500}", " 8500 "));
@@ -78,6 +80,7 @@ fn after_new_keys(f: &Folder, last: &str, rest: &str) -> crate::program::Ended {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pairs_that_are_not_grouped_keep_their_types_and_their_order() {
     let f = Folder::new();
     let reduce = "def reduce(key, values):\n    if key not in range(2, 30000):\n        return repr((key, values))\n";

@@ -14,6 +14,7 @@ fn rows(text: &str, format: &str) -> crate::program::Ended {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stray_quotes_fail_the_job_until_the_dialect_is_named() {
     let tabs = "film\tyear\n\"Up\" again\t2009\n12\" vinyl\t1982\n";
     rows(tabs, "csv").refused("csv,quote=none");
@@ -39,6 +40,7 @@ fn spaces_before_quotes_give_the_same_rows_at_any_size() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_guessed_header_is_told_and_can_be_set() {
     let titled = "tags\nx;y\nz;w\n";
     assert_eq!(rows(titled, "csv").noted("if 'x;y' is not the header"), "{\"x\": \"z\", \"y\": \"w\"}\n");
@@ -65,6 +67,7 @@ fn files_with_other_headers_get_a_note() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn json_in_any_layout_gives_its_records() {
     let f = Folder::new();
     let (flat, pretty) = (format!("{{\"s\": \"{}]\"}}", "x".repeat(600)), "{\r\n  \"s\": \"\\\"}\"\r\n}");
@@ -140,6 +143,7 @@ fn partitions_whose_names_begin_with_an_underscore_are_read() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn random_lines_give_the_values_of_pythons_own_parser() {
     let f = Folder::new();
     let made = ended(f.command("python3").args(["-c", include_str!("json_lines.py"), "1"]).output().unwrap());

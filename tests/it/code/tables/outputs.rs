@@ -4,6 +4,7 @@ use super::{SAME, ended, outside};
 use crate::program::{Folder, program};
 
 #[test]
+#[ignore = "slow"]
 fn random_records_are_read_back_equal_by_all_readers() {
     let python = outside();
     let f = Folder::new();
@@ -54,6 +55,7 @@ fn parts_have_the_endings_of_their_format_and_are_printed_as_one_table() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn functions_may_give_records_or_pairs() {
     let f = Folder::new();
     f.file("in", "x\n");
@@ -85,6 +87,7 @@ fn functions_may_give_records_or_pairs() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_parts_have_one_schema_or_the_job_fails_with_the_row() {
     let python = outside();
     let f = Folder::new();

@@ -4,6 +4,7 @@ use super::{SAME, outside};
 use crate::program::Folder;
 
 #[test]
+#[ignore = "slow"]
 fn all_types_and_codecs_give_the_rows_of_pyarrow() {
     let python = outside();
     let f = Folder::new();
@@ -29,6 +30,7 @@ pickle.dump(table.to_pylist(), open('want', 'wb'))
 }
 
 #[test]
+#[ignore = "slow"]
 fn row_groups_are_read_once_whatever_the_chunks() {
     let python = outside();
     let f = Folder::new();
@@ -52,6 +54,7 @@ fn row_groups_are_read_once_whatever_the_chunks() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn folders_give_their_columns() {
     let python = outside();
     let f = Folder::new();

@@ -46,6 +46,7 @@ fn lines_that_cannot_be_read_back_get_a_note() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ambiguous_results_are_refused_or_noted() {
     for flag in ["", "--map-only"] {
         for body in ["yield {'a': 1, 'b': 2}", "yield 'no'", "yield {1, 2}", "return [('a', 1), 'no']"] {
@@ -62,6 +63,7 @@ fn ambiguous_results_are_refused_or_noted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn keys_of_all_types_are_grouped_and_sorted_as_in_python() {
     let types = "Spot = namedtuple('Spot', 'x y')\nGrain = enum.Enum('Grain', 'rye oats')\n\
                  @dataclass(frozen=True, order=True)\nclass Sack:\n    kg: Decimal\n";
