@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Measures the README's jobs in five tools, and draws its chart.
 
-chart.py measure DATA [TOOL=PYTHON...]    runs everyday/tables.py for each tool in turn, five times, and writes chart.json
-chart.py draw                             draws chart.svg from chart.json
+chart.py measure DATA [TOOL=PYTHON...]    runs everyday/tables.py for each tool in turn, five times,
+and writes chart.json chart.py draw                             draws chart.svg from chart.json
 """
 
 from __future__ import annotations
@@ -15,7 +15,13 @@ from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 ROUNDS = 5
-TOOLS = {"gristmill": "Gristmill", "daft": "Daft", "ray": "Ray Data", "spark": "PySpark", "duckdb": "DuckDB"}
+TOOLS = {
+    "gristmill": "Gristmill",
+    "daft": "Daft",
+    "ray": "Ray Data",
+    "spark": "PySpark",
+    "duckdb": "DuckDB",
+}
 # The title of each job, and whether it has a function that DuckDB computes in SQL.
 JOBS = {
     "group": ("JSON: a function for each row, then a sum by key", True),
@@ -34,12 +40,24 @@ def measure(data: str, *pythons: str) -> None:
     seconds: dict[str, dict[str, list[float]]] = {job: {tool: [] for tool in TOOLS} for job in JOBS}
     for _ in range(ROUNDS):
         for tool in TOOLS:
-            words = [own.get(tool, sys.executable), str(HERE / "everyday/tables.py"), tool, data, *(job for job in JOBS if job != "start")]
-            for line in subprocess.run(words, check=True, stdout=subprocess.PIPE, text=True).stdout.splitlines():
+            words = [
+                own.get(tool, sys.executable),
+                str(HERE / "everyday/tables.py"),
+                tool,
+                data,
+                *(job for job in JOBS if job != "start"),
+            ]
+            for line in subprocess.run(
+                words, check=True, stdout=subprocess.PIPE, text=True
+            ).stdout.splitlines():
                 if line.startswith(f"{tool} "):
                     print(line, flush=True)
                     seconds[line.split()[1]][tool].append(float(line.split()[2]))
-    (HERE / "chart.json").write_text("{\n" + ",\n".join(f'  "{job}": {json.dumps(tools)}' for job, tools in seconds.items()) + "\n}\n")
+    (HERE / "chart.json").write_text(
+        "{\n"
+        + ",\n".join(f'  "{job}": {json.dumps(tools)}' for job, tools in seconds.items())
+        + "\n}\n"
+    )
 
 
 def panel(job: str, seconds: dict[str, list[float]]) -> str:
@@ -47,8 +65,16 @@ def panel(job: str, seconds: dict[str, list[float]]) -> str:
     (title, has_function), scale = JOBS[job], BAR / max(map(max, seconds.values()))
     shapes = [f'<text y="14" font-weight="bold">{title}</text>']
     for n, tool in enumerate(sorted(TOOLS, key=lambda tool: statistics.median(seconds[tool]))):
-        times, y, colour = seconds[tool], 26 + n * ROW, "#c2620a" if tool == "gristmill" else "#aab4c0"
-        median, least, most = statistics.median(times), NAMES + min(times) * scale, NAMES + max(times) * scale
+        times, y, colour = (
+            seconds[tool],
+            26 + n * ROW,
+            "#c2620a" if tool == "gristmill" else "#aab4c0",
+        )
+        median, least, most = (
+            statistics.median(times),
+            NAMES + min(times) * scale,
+            NAMES + max(times) * scale,
+        )
         shapes += [
             f'<text y="{y + 12}">{TOOLS[tool]}{", in SQL" * (has_function and tool == "duckdb")}</text>',
             f'<rect x="{NAMES}" y="{y}" width="{median * scale:.1f}" height="15" fill="{colour}"/>',
@@ -61,7 +87,10 @@ def panel(job: str, seconds: dict[str, list[float]]) -> str:
 def draw() -> None:
     seconds = json.loads((HERE / "chart.json").read_text())
     places = (f"{20 + n % 2 * WIDTH} {20 + n // 2 * HEIGHT}" for n in range(len(JOBS)))
-    panels = "\n".join(f'<g transform="translate({place})">\n{panel(job, seconds[job])}\n</g>' for job, place in zip(JOBS, places))
+    panels = "\n".join(
+        f'<g transform="translate({place})">\n{panel(job, seconds[job])}\n</g>'
+        for job, place in zip(JOBS, places)
+    )
     width, height = 2 * WIDTH + 20, (len(JOBS) + 1) // 2 * HEIGHT + 20
     head = f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}" font-family="sans-serif" font-size="14" fill="#1f2933">'
     ground = f'<rect width="{width}" height="{height}" rx="10" fill="#fbfaf7" stroke="#d9d6cf"/>'

@@ -1,4 +1,6 @@
-"""The servers that cases of pairs.py run against: one node, twenty workers, or a bucket behind a delay."""
+"""The servers that cases of pairs.py run against: one node, twenty workers, or a bucket behind a
+delay.
+"""
 
 from __future__ import annotations
 
@@ -33,23 +35,32 @@ BUCKET = {
 
 
 class Servers(ExitStack):
-    """Processes that end with this context. Their data is in a temporary folder in the current one."""
+    """Processes that end with this context.
+
+    Their data is in a temporary folder in the current one.
+    """
 
     def __init__(self) -> None:
         super().__init__()
-        self.folder = Path(self.enter_context(TemporaryDirectory(prefix=".servers-", dir="."))).resolve()
+        self.folder = Path(
+            self.enter_context(TemporaryDirectory(prefix=".servers-", dir="."))
+        ).resolve()
         self.nodes: list[subprocess.Popen[bytes]] = []
         # Requests to the bucket, and bytes of its answers.
         self.requests, self.fetched = 0, 0
 
     def start(self, command: list[str]) -> subprocess.Popen[bytes]:
         with open(self.folder / "log", "ab") as log:
-            process = self.enter_context(subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log))
+            process = self.enter_context(
+                subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+            )
         self.callback(process.kill)
         return process
 
     def node(self, command: list[str], *flags: str) -> subprocess.Popen[bytes]:
-        self.nodes.append(self.start([*command, "--data", str(self.folder / str(len(self.nodes))), *flags]))
+        self.nodes.append(
+            self.start([*command, "--data", str(self.folder / str(len(self.nodes))), *flags])
+        )
         return self.nodes[-1]
 
     def await_workers(self, gristmill: str, workers: int) -> None:
@@ -65,12 +76,23 @@ class Servers(ExitStack):
             if not any(self.folder.glob("*/scratch/jobs/*")):
                 break
             time.sleep(0.1)
-        fields = (Path(f"/proc/{node.pid}/stat").read_text().rpartition(")")[2].split() for node in self.nodes)
+        fields = (
+            Path(f"/proc/{node.pid}/stat").read_text().rpartition(")")[2].split()
+            for node in self.nodes
+        )
         return [(int(of[11]) + int(of[12])) / os.sysconf("SC_CLK_TCK") for of in fields]
 
     def peak_mib(self) -> float:
         """Of the first node, which leads."""
-        return int(Path(f"/proc/{self.nodes[0].pid}/status").read_text().partition("VmHWM:")[2].split()[0]) / 1024
+        return (
+            int(
+                Path(f"/proc/{self.nodes[0].pid}/status")
+                .read_text()
+                .partition("VmHWM:")[2]
+                .split()[0]
+            )
+            / 1024
+        )
 
 
 def ip(*commands: str) -> None:
@@ -91,40 +113,81 @@ def one_node(gristmill: str) -> Iterator[Servers]:
     with socket.create_server(("127.0.0.1", 0)) as free:
         address = os.environ["GRISTMILL_MASTER"] = f"127.0.0.1:{free.getsockname()[1]}"
     with Servers() as servers:
-        servers.node([gristmill, "serve"], "--no-login", "--processes", "isolated", "--store", ".", "--listen", address)
+        servers.node(
+            [gristmill, "serve"],
+            "--no-login",
+            "--processes",
+            "isolated",
+            "--store",
+            ".",
+            "--listen",
+            address,
+        )
         servers.await_workers(gristmill, 1)
         yield servers
 
 
 @contextmanager
 def fleet(gristmill: str, workers: int = 20) -> Iterator[Servers]:
-    """A master, and workers of one slot in network namespaces of their own. Their store is the current folder."""
+    """A master, and workers of one slot in network namespaces of their own.
+
+    Their store is the current folder.
+    """
     leave_the_network()
     ip("link add name hub type bridge", "address add 10.0.0.1/24 dev hub", "link set hub up")
     with Servers() as servers:
         secret = servers.folder / "secret"
         secret.touch(0o600)
         secret.write_text(os.urandom(32).hex())
-        os.environ.update(GRISTMILL_MASTER="127.0.0.1:7070", GRISTMILL_CREDENTIALS=str(servers.folder / "credentials"))
+        os.environ.update(
+            GRISTMILL_MASTER="127.0.0.1:7070",
+            GRISTMILL_CREDENTIALS=str(servers.folder / "credentials"),
+        )
         shared = ["--store", ".", "--insecure", "--node-secret", str(secret)]
-        flags = ["--listen", "0.0.0.0:7070", "--advertise", "10.0.0.1:7070", "--admin-password-file", str(secret)]
+        flags = [
+            "--listen",
+            "0.0.0.0:7070",
+            "--advertise",
+            "10.0.0.1:7070",
+            "--admin-password-file",
+            str(secret),
+        ]
         servers.node([gristmill, "master"], *shared, *flags)
         for n in range(2, workers + 2):
             link = f"ip link add name eth0 type veth peer name port{n} netns {os.getpid()}"
             script = f'{link} && ip address add 10.0.0.{n}/24 dev eth0 && ip link set eth0 up && exec "$@"'
-            flags = ["--masters", "10.0.0.1:7070", "--listen", f"10.0.0.{n}:7071", "--slots", "1", "--memory", "512MiB"]
-            servers.node(["unshare", "--net", "sh", "-c", script, "sh", gristmill, "worker"], *shared, *flags)
+            flags = [
+                "--masters",
+                "10.0.0.1:7070",
+                "--listen",
+                f"10.0.0.{n}:7071",
+                "--slots",
+                "1",
+                "--memory",
+                "512MiB",
+            ]
+            servers.node(
+                ["unshare", "--net", "sh", "-c", script, "sh", gristmill, "worker"], *shared, *flags
+            )
             while f"port{n}" not in dict(socket.if_nameindex()).values():
                 time.sleep(0.01)
             ip(f"link set port{n} master hub up")
         servers.await_workers(gristmill, workers)
         # The first password must be changed.
         passwords = f"{secret.read_text()}\n{os.urandom(16).hex()}\n"
-        subprocess.run([gristmill, "login", "admin", "--password-stdin"], input=passwords.encode(), check=True)
+        subprocess.run(
+            [gristmill, "login", "admin", "--password-stdin"], input=passwords.encode(), check=True
+        )
         yield servers
 
 
-def relay(source: socket.socket, target: socket.socket, answered: Event, servers: Servers, is_request: bool) -> None:
+def relay(
+    source: socket.socket,
+    target: socket.socket,
+    answered: Event,
+    servers: Servers,
+    is_request: bool,
+) -> None:
     """Passes bytes on without copying them. The first of each request are delayed."""
     out, into = os.pipe()
     size = fcntl.fcntl(into, fcntl.F_SETPIPE_SZ, 1 << 20)
@@ -148,26 +211,49 @@ def relay(source: socket.socket, target: socket.socket, answered: Event, servers
 def proxy(listener: socket.socket, servers: Servers) -> None:
     with suppress(OSError):
         while True:
-            client, server, answered = listener.accept()[0], socket.create_connection(MINIO), Event()
+            client, server, answered = (
+                listener.accept()[0],
+                socket.create_connection(MINIO),
+                Event(),
+            )
             answered.set()
             for source, target in ((client, server), (server, client)):
                 source.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, True)
-                Thread(target=relay, args=(source, target, answered, servers, source is client), daemon=True).start()
+                Thread(
+                    target=relay,
+                    args=(source, target, answered, servers, source is client),
+                    daemon=True,
+                ).start()
 
 
 @contextmanager
 def bucket(gristmill: str, inputs: list[str], workers: int) -> Iterator[Servers]:
-    """MinIO with these files in the bucket `bench`, behind a proxy that delays each request, and a cluster over it."""
+    """MinIO with these files in the bucket `bench`, behind a proxy that delays each request, and a
+    cluster over it.
+    """
     leave_the_network()
     os.environ.update(BUCKET, GRISTMILL_MASTER="127.0.0.1:7070")
     with Servers() as servers:
         (servers.folder / "minio/bench").mkdir(parents=True)
-        servers.start(["minio", "server", "--address", f"{MINIO[0]}:{MINIO[1]}", str(servers.folder / "minio")])
+        servers.start(
+            [
+                "minio",
+                "server",
+                "--address",
+                f"{MINIO[0]}:{MINIO[1]}",
+                str(servers.folder / "minio"),
+            ]
+        )
         while subprocess.run(
-            ["rclone", "-q", "lsd", ":s3:", f"--s3-endpoint=http://{MINIO[0]}:{MINIO[1]}"], capture_output=True
+            ["rclone", "-q", "lsd", ":s3:", f"--s3-endpoint=http://{MINIO[0]}:{MINIO[1]}"],
+            capture_output=True,
         ).returncode:
             time.sleep(0.1)
-        Thread(target=proxy, args=(servers.enter_context(socket.create_server(PROXY, backlog=1024)), servers), daemon=True).start()
+        Thread(
+            target=proxy,
+            args=(servers.enter_context(socket.create_server(PROXY, backlog=1024)), servers),
+            daemon=True,
+        ).start()
         for name in inputs:
             subprocess.run(["rclone", "-q", "copy", name, ":s3:bench"], check=True)
         if workers:
@@ -177,6 +263,15 @@ def bucket(gristmill: str, inputs: list[str], workers: int) -> Iterator[Servers]
             servers.node([gristmill, "master"], "--no-login", *shared)
             for _ in range(workers):
                 # Without a cache, each round fetches its input again.
-                servers.node([gristmill, "worker"], "--masters", "127.0.0.1:7070", "--slots", "1", "--input-cache", "1", *shared)
+                servers.node(
+                    [gristmill, "worker"],
+                    "--masters",
+                    "127.0.0.1:7070",
+                    "--slots",
+                    "1",
+                    "--input-cache",
+                    "1",
+                    *shared,
+                )
             servers.await_workers(gristmill, workers)
         yield servers

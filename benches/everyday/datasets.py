@@ -13,11 +13,21 @@ import gristmill as gm
 
 
 def sum_() -> gm.Dataset[Any]:
-    return gm.read_json("events.jsonl").filter(lambda e: e["status"] == 200).map(lambda e: (e["user"], e["amount"])).sum_by_key()
+    return (
+        gm.read_json("events.jsonl")
+        .filter(lambda e: e["status"] == 200)
+        .map(lambda e: (e["user"], e["amount"]))
+        .sum_by_key()
+    )
 
 
 def sumcsv() -> gm.Dataset[Any]:
-    return gm.read_csv("events.csv").filter(lambda e: e["status"] == "200").map(lambda e: (e["user"], int(e["amount"]))).sum_by_key()
+    return (
+        gm.read_csv("events.csv")
+        .filter(lambda e: e["status"] == "200")
+        .map(lambda e: (e["user"], int(e["amount"])))
+        .sum_by_key()
+    )
 
 
 def sessions() -> gm.Dataset[Any]:
@@ -25,12 +35,21 @@ def sessions() -> gm.Dataset[Any]:
         times = [t for t, _ in sorted(events)]
         return 1 + sum(b - a > 1800 for a, b in zip(times, times[1:]))
 
-    return gm.read_json("events.jsonl").map(lambda e: (e["user"], (e["time"], e["path"]))).group_by_key().map_values(count)
+    return (
+        gm.read_json("events.jsonl")
+        .map(lambda e: (e["user"], (e["time"], e["path"])))
+        .group_by_key()
+        .map_values(count)
+    )
 
 
 def join() -> gm.Dataset[Any]:
     users = gm.read_csv("users.csv").map(lambda row: (row["user"], row["city"]))
-    return users.join(gm.read_json("events.jsonl").map(lambda e: (e["user"], e["amount"]))).map(lambda pair: pair[1]).sum_by_key()
+    return (
+        users.join(gm.read_json("events.jsonl").map(lambda e: (e["user"], e["amount"])))
+        .map(lambda pair: pair[1])
+        .sum_by_key()
+    )
 
 
 def wc() -> gm.Dataset[Any]:
@@ -46,7 +65,12 @@ def rank() -> gm.Dataset[Any]:
     links = links.group_by_key()
     ranks: gm.Dataset[Any] = links.map_values(lambda _: 1.0)
     for _ in range(10):
-        ranks = links.join(ranks).flat_map(spread).sum_by_key().map_values(lambda share: 0.15 + 0.85 * share)
+        ranks = (
+            links.join(ranks)
+            .flat_map(spread)
+            .sum_by_key()
+            .map_values(lambda share: 0.15 + 0.85 * share)
+        )
     return ranks.map_values(lambda rank: round(rank, 4))
 
 
@@ -54,7 +78,9 @@ def kmeans() -> gm.Dataset[Any]:
     from kmeans import kmeans, parsed, totals
 
     points = gm.read_text("points.txt").map_batches(parsed).cache()
-    return gm.from_list(kmeans(lambda centres: points.map(lambda batch: totals(batch, centres)).reduce(add)))
+    return gm.from_list(
+        kmeans(lambda centres: points.map(lambda batch: totals(batch, centres)).reduce(add))
+    )
 
 
 def tiny() -> gm.Dataset[Any]:

@@ -1,6 +1,8 @@
-"""Archives, Delta Lake and streams: flows.py DATA JOB... Prints the seconds of each job, after the start of the interpreters.
+"""Archives, Delta Lake and streams: flows.py DATA JOB... Prints the seconds of each job, after the
+start of the interpreters.
 
-DATA has events.parquet of make.py. The job `make` adds a table of Delta Lake with these rows, and a WARC file of 2 GB.
+DATA has events.parquet of make.py. The job `make` adds a table of Delta Lake with these rows, and a
+WARC file of 2 GB.
 """
 
 from __future__ import annotations
@@ -28,12 +30,19 @@ def make(_: str) -> None:
         writer = warcio.WARCWriter(file, gzip=False)
         for n in range(PAGES):
             page = b"HTTP/1.1 200 OK\r\n\r\n" + os.urandom(PAGE_BYTES)
-            writer.write_record(writer.create_warc_record(f"https://example.org/{n}", "response", io.BytesIO(page), len(page)))
+            writer.write_record(
+                writer.create_warc_record(
+                    f"https://example.org/{n}", "response", io.BytesIO(page), len(page)
+                )
+            )
 
 
 def pages(file: BinaryIO) -> Iterator[dict[str, Any]]:
     for record in warcio.ArchiveIterator(file):
-        yield {"url": record.rec_headers["WARC-Target-URI"], "content": record.content_stream().read()}
+        yield {
+            "url": record.rec_headers["WARC-Target-URI"],
+            "content": record.content_stream().read(),
+        }
 
 
 def slow(n: int) -> dict[str, int]:
@@ -55,10 +64,18 @@ JOBS: dict[str, Callable[[str], object]] = {
     "warc": lambda out: gm.open_files("crawl.warc").flat_map(pages).write_parquet(out),
     "delta-copy": lambda out: delta().write_parquet(out),
     "files-copy": lambda out: files().write_parquet(out),
-    "delta-sum": lambda _: delta().map(lambda row: (row["path"], row["amount"])).sum_by_key().collect(),
-    "files-sum": lambda _: files().map(lambda row: (row["path"], row["amount"])).sum_by_key().collect(),
-    "first-batch": lambda _: next(gm.from_list(range(12_000)).map(slow).iter_batches(64, stream=True)),
-    "all-batches": lambda _: list(gm.from_list(range(12_000)).map(slow).iter_batches(64, stream=True)),
+    "delta-sum": lambda _: (
+        delta().map(lambda row: (row["path"], row["amount"])).sum_by_key().collect()
+    ),
+    "files-sum": lambda _: (
+        files().map(lambda row: (row["path"], row["amount"])).sum_by_key().collect()
+    ),
+    "first-batch": lambda _: next(
+        gm.from_list(range(12_000)).map(slow).iter_batches(64, stream=True)
+    ),
+    "all-batches": lambda _: list(
+        gm.from_list(range(12_000)).map(slow).iter_batches(64, stream=True)
+    ),
 }
 
 if __name__ == "__main__":

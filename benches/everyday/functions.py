@@ -1,7 +1,9 @@
-"""A model, images and a service in Gristmill and in its peers: functions.py TOOL JOB INPUT OUT. Time the whole process.
+"""A model, images and a service in Gristmill and in its peers: functions.py TOOL JOB INPUT OUT.
+Time the whole process.
 
-`embed` reads a file of paragraphs, and `thumbnails` a folder of images. `service` is for `gristmill` and `asyncio`: it starts a service that takes
-50 ms and fails 2 % of its calls, calls it for INPUT records, and prints the seconds and the most calls that it had at once. Daft and Ray
+`embed` reads a file of paragraphs, and `thumbnails` a folder of images. `service` is for
+`gristmill` and `asyncio`: it starts a service that takes 50 ms and fails 2 % of its calls, calls it
+for INPUT records, and prints the seconds and the most calls that it had at once. Daft and Ray
 report their use, so run them without a network, once the model is downloaded.
 """
 
@@ -27,16 +29,27 @@ class Embed:
         from huggingface_hub import hf_hub_download
         from tokenizers import Padding, Tokenizer
 
-        model, tokenizer = (hf_hub_download("Xenova/all-MiniLM-L6-v2", name) for name in ("onnx/model.onnx", "tokenizer.json"))
+        model, tokenizer = (
+            hf_hub_download("Xenova/all-MiniLM-L6-v2", name)
+            for name in ("onnx/model.onnx", "tokenizer.json")
+        )
         options = onnxruntime.SessionOptions()
         options.intra_op_num_threads = 1
-        self.model, self.tokenizer = onnxruntime.InferenceSession(model, options), Tokenizer.from_file(tokenizer).compile()
+        self.model, self.tokenizer = (
+            onnxruntime.InferenceSession(model, options),
+            Tokenizer.from_file(tokenizer).compile(),
+        )
         self.padding = Padding()
 
     def __call__(self, texts: list[str]) -> dict[str, Any]:
         tokens = self.tokenizer.encode_batch(texts, padding=self.padding)
-        ids, mask = np.array([one.ids for one in tokens]), np.array([one.attention_mask for one in tokens])
-        states = self.model.run(None, {"input_ids": ids, "attention_mask": mask, "token_type_ids": np.zeros_like(ids)})[0]
+        ids, mask = (
+            np.array([one.ids for one in tokens]),
+            np.array([one.attention_mask for one in tokens]),
+        )
+        states = self.model.run(
+            None, {"input_ids": ids, "attention_mask": mask, "token_type_ids": np.zeros_like(ids)}
+        )[0]
         return {"vector": (states * mask[..., None].astype(np.float32)).sum(axis=1)}
 
 
@@ -56,7 +69,11 @@ def of_file(file: dict[str, Any]) -> dict[str, Any]:
 def by_gristmill(job: str, path: str, out: str) -> None:
     import gristmill as gm
 
-    made = gm.read_text(path).map_batches(Embed, size=64) if job == "embed" else gm.read_files(path).map(of_file, on_error="skip")
+    made = (
+        gm.read_text(path).map_batches(Embed, size=64)
+        if job == "embed"
+        else gm.read_files(path).map(of_file, on_error="skip")
+    )
     made.write_parquet(out)
 
 
@@ -78,7 +95,13 @@ def by_pool(job: str, path: str, out: str) -> None:
         if job == "embed":
             with open(path) as file:
                 lines = file.read().splitlines()
-            rows = [row for batch in pool.imap(embedded, (lines[n : n + 64] for n in range(0, len(lines), 64))) for row in batch]
+            rows = [
+                row
+                for batch in pool.imap(
+                    embedded, (lines[n : n + 64] for n in range(0, len(lines), 64))
+                )
+                for row in batch
+            ]
         else:
             rows = pool.map(of_path, sorted(entry.path for entry in os.scandir(path)), 16)
     import pyarrow.parquet
@@ -94,10 +117,17 @@ def by_ray(job: str, path: str, out: str) -> None:
             return super().__call__(list(batch["text"]))
 
     # Two actors must leave room for the tasks that read and write.
-    ray.init(num_cpus=3 if job == "embed" else 2, include_dashboard=False, _node_ip_address="127.0.0.1", logging_level="ERROR")
+    ray.init(
+        num_cpus=3 if job == "embed" else 2,
+        include_dashboard=False,
+        _node_ip_address="127.0.0.1",
+        logging_level="ERROR",
+    )
     if job == "embed":
         texts = ray.data.read_text(path, override_num_blocks=16)
-        texts.map_batches(OfColumn, batch_size=64, compute=ray.data.ActorPoolStrategy(size=2), num_cpus=1).write_parquet(out)
+        texts.map_batches(
+            OfColumn, batch_size=64, compute=ray.data.ActorPoolStrategy(size=2), num_cpus=1
+        ).write_parquet(out)
     else:
         ray.data.read_binary_files(path, include_paths=True).map(of_file).write_parquet(out)
 
@@ -106,15 +136,21 @@ def by_daft(job: str, path: str, out: str) -> None:
     import daft
 
     class OfSeries(Embed):
-        @daft.method.batch(return_dtype=daft.DataType.embedding(daft.DataType.float32(), 384), batch_size=64)  # type: ignore[untyped-decorator]
+        @daft.method.batch(
+            return_dtype=daft.DataType.embedding(daft.DataType.float32(), 384), batch_size=64
+        )  # type: ignore[untyped-decorator]
         def vectors(self, texts: Any) -> Any:
             return list(Embed.__call__(self, texts.to_pylist())["vector"])
 
     if job == "embed":
-        daft.read_text(path).select(daft.cls(max_concurrency=2, use_process=True)(OfSeries)().vectors(daft.col("text"))).write_parquet(out)
+        daft.read_text(path).select(
+            daft.cls(max_concurrency=2, use_process=True)(OfSeries)().vectors(daft.col("text"))
+        ).write_parquet(out)
     else:
         small = daft.func(return_dtype=daft.DataType.binary(), use_process=True)(thumbnail)
-        daft.from_glob_path(f"{path}/*").select("path", small(daft.col("path").download()).alias("thumbnail")).write_parquet(out)
+        daft.from_glob_path(f"{path}/*").select(
+            "path", small(daft.col("path").download()).alias("thumbnail")
+        ).write_parquet(out)
 
 
 def serve(listener: socket.socket, most: Any) -> None:
@@ -133,7 +169,9 @@ def serve(listener: socket.socket, most: Any) -> None:
         def answer(self, path: bytes) -> None:
             running.remove(self)
             status = 500 if random.random() < 0.02 else 200
-            self.transport.write(b"HTTP/1.1 %d X\r\nContent-Length: %d\r\n\r\n%s" % (status, len(path), path))
+            self.transport.write(
+                b"HTTP/1.1 %d X\r\nContent-Length: %d\r\n\r\n%s" % (status, len(path), path)
+            )
 
     loop.run_until_complete(loop.create_server(Connection, sock=listener, backlog=1024))
     loop.run_forever()
@@ -145,7 +183,11 @@ def service(tool: str, records: int) -> None:
 
     class Ask:
         def __init__(self, port: int) -> None:
-            self.session = aiohttp.ClientSession(f"http://127.0.0.1:{port}", connector=aiohttp.TCPConnector(limit=0), raise_for_status=True)
+            self.session = aiohttp.ClientSession(
+                f"http://127.0.0.1:{port}",
+                connector=aiohttp.TCPConnector(limit=0),
+                raise_for_status=True,
+            )
 
         async def __call__(self, n: int) -> int:
             async with self.session.get(f"/{n}") as response:
@@ -166,15 +208,24 @@ def service(tool: str, records: int) -> None:
         async with ask.session:
             return await asyncio.gather(*map(until_answered, range(records)))
 
-    listener, most = socket.create_server(("127.0.0.1", 0), backlog=1024), multiprocessing.RawValue("i")
+    listener, most = (
+        socket.create_server(("127.0.0.1", 0), backlog=1024),
+        multiprocessing.RawValue("i"),
+    )
     multiprocessing.Process(target=serve, args=(listener, most), daemon=True).start()
     start, port = time.perf_counter(), listener.getsockname()[1]
     if tool == "asyncio":
         answers: Any = asyncio.run(by_hand(port))
     else:
-        answers = gm.from_list(range(records)).map(Ask, args=[port], concurrency=200, retries=5).collect()
-    print(f"{time.perf_counter() - start:.2f} s, at most {most.value} at once, all in order: {answers == list(range(records))}")
+        answers = (
+            gm.from_list(range(records)).map(Ask, args=[port], concurrency=200, retries=5).collect()
+        )
+    print(
+        f"{time.perf_counter() - start:.2f} s, at most {most.value} at once, all in order: {answers == list(range(records))}"
+    )
 
 
 if __name__ == "__main__":
-    service(sys.argv[1], int(sys.argv[3])) if sys.argv[2] == "service" else globals()[f"by_{sys.argv[1]}"](*sys.argv[2:])
+    service(sys.argv[1], int(sys.argv[3])) if sys.argv[2] == "service" else globals()[
+        f"by_{sys.argv[1]}"
+    ](*sys.argv[2:])

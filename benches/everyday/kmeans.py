@@ -16,7 +16,9 @@ def parsed(lines: Iterable[str]) -> list[Any]:
 def totals(points: Any, centres: Any) -> Any:
     """For each centre, the sums of the coordinates of its points, and their number."""
     nearest = ((centres**2).sum(1) - 2 * points @ centres.T).argmin(1)
-    return np.stack([np.bincount(nearest, weights, K) for weights in (points[:, 0], points[:, 1], None)], 1)
+    return np.stack(
+        [np.bincount(nearest, weights, K) for weights in (points[:, 0], points[:, 1], None)], 1
+    )
 
 
 def kmeans(summed: Callable[[Any], Any]) -> list[tuple[float, float]]:

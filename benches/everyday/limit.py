@@ -1,7 +1,9 @@
 #!/usr/bin/env python3
-"""limit.py JOB OUT: the functions of a job, called for each record in two processes with nothing else in the way.
+"""limit.py JOB OUT: the functions of a job, called for each record in two processes with nothing
+else in the way.
 
-It has a native JSON parser, no collector of cycles, one table for each process, no sorting until the end, and no checks.
+It has a native JSON parser, no collector of cycles, one table for each process, no sorting until
+the end, and no checks.
 """
 
 from __future__ import annotations
@@ -20,7 +22,9 @@ import orjson
 
 job, out = sys.argv[1:]
 sys.modules["gristmill"] = types.SimpleNamespace(step=dict)  # type: ignore[assignment]
-user = types.SimpleNamespace(**runpy.run_path(os.path.join(os.path.dirname(__file__), "jobs", f"{job}.py")))
+user = types.SimpleNamespace(
+    **runpy.run_path(os.path.join(os.path.dirname(__file__), "jobs", f"{job}.py"))
+)
 gc.disable()
 
 
@@ -71,5 +75,8 @@ if __name__ == "__main__":
     for key, value in second.items():
         first[key] = first[key] + value if key in first else value
     with open(out, "w") as file:
-        file.writelines(f"{key}\t{user.reduce(key, first[key]) if job == 'sessions' else first[key]}\n" for key in sorted(first))
+        file.writelines(
+            f"{key}\t{user.reduce(key, first[key]) if job == 'sessions' else first[key]}\n"
+            for key in sorted(first)
+        )
     os._exit(0)

@@ -1,6 +1,7 @@
 """Adds a day of 50 files to a table, and prints the seconds: nights.py DATA DAYS [make|today]
 
-`make` first writes a table of that many days. The job lists the files of all days, or with `today` only the new ones.
+`make` first writes a table of that many days. The job lists the files of all days, or with `today`
+only the new ones.
 """
 
 from __future__ import annotations
@@ -18,11 +19,15 @@ def arrive(day: int, rows: int) -> None:
     os.makedirs(f"logs/{day}")
     for file in range(FILES):
         with open(f"logs/{day}/{file}.json", "w") as log:
-            log.writelines(f'{{"day": {day}, "user": "user {n}", "amount": {file * n}}}\n' for n in range(rows))
+            log.writelines(
+                f'{{"day": {day}, "user": "user {n}", "amount": {file * n}}}\n' for n in range(rows)
+            )
 
 
 def add(days: str, rows: int) -> None:
-    gm.read_json(f"logs/{days}").write_parquet("table", partition_by="day", append=True, only_new=True, max_file_rows=rows)
+    gm.read_json(f"logs/{days}").write_parquet(
+        "table", partition_by="day", append=True, only_new=True, max_file_rows=rows
+    )
 
 
 if __name__ == "__main__":

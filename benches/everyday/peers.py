@@ -1,5 +1,8 @@
 #!/usr/bin/env python3
-"""peers.py PEER OUT: the jobs as users of other tools write them. PEER is the name of a function."""
+"""peers.py PEER OUT: the jobs as users of other tools write them.
+
+PEER is the name of a function.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,9 @@ def plain_sumcsv() -> Any:
 def duckdb_sumarrow() -> Any:
     import duckdb
 
-    query = "select user, sum(amount) from 'events.parquet' where status = 200 group by 1 order by 1"
+    query = (
+        "select user, sum(amount) from 'events.parquet' where status = 200 group by 1 order by 1"
+    )
     duckdb.sql(f"set threads = 2; copy ({query}) to '{sys.argv[2]}' (delimiter '\t', header false)")
     sys.exit()
 
@@ -30,13 +35,22 @@ def duckdb_sumarrow() -> Any:
 def spark_lines(name: str) -> Any:
     from pyspark import SparkConf, SparkContext
 
-    settings = [("spark.ui.enabled", "false"), ("spark.driver.host", "127.0.0.1"), ("spark.master", "local[2]")]
+    settings = [
+        ("spark.ui.enabled", "false"),
+        ("spark.driver.host", "127.0.0.1"),
+        ("spark.master", "local[2]"),
+    ]
     return SparkContext.getOrCreate(SparkConf().setAll(settings)).textFile(name)
 
 
 def spark_sum() -> Any:
     events = spark_lines("events.jsonl").map(json.loads)
-    return events.filter(lambda e: e["status"] == 200).map(lambda e: (e["user"], e["amount"])).reduceByKey(add).collect()
+    return (
+        events.filter(lambda e: e["status"] == 200)
+        .map(lambda e: (e["user"], e["amount"]))
+        .reduceByKey(add)
+        .collect()
+    )
 
 
 def spark_join() -> Any:
@@ -46,10 +60,18 @@ def spark_join() -> Any:
 
 
 def spark_rank() -> Any:
-    links = spark_lines("links.tsv").map(lambda line: tuple(map(int, line.split()))).groupByKey().mapValues(list).cache()
+    links = (
+        spark_lines("links.tsv")
+        .map(lambda line: tuple(map(int, line.split())))
+        .groupByKey()
+        .mapValues(list)
+        .cache()
+    )
     ranks = links.mapValues(lambda _: 1.0)
     for _ in range(10):
-        shares = links.join(ranks, 2).flatMap(lambda x: [(x[0], 0.0)] + [(t, x[1][1] / len(x[1][0])) for t in x[1][0]])
+        shares = links.join(ranks, 2).flatMap(
+            lambda x: [(x[0], 0.0)] + [(t, x[1][1] / len(x[1][0])) for t in x[1][0]]
+        )
         ranks = shares.reduceByKey(add, 2).mapValues(lambda share: 0.15 + 0.85 * share)
     return ranks.collect()
 
@@ -60,7 +82,9 @@ def spark_kmeans() -> Any:
     points = spark_lines("points.txt")
     points.context.addPyFile(kmeans.__file__)
     points = points.mapPartitions(kmeans.parsed).cache()
-    return kmeans.kmeans(lambda centres: points.map(lambda batch: kmeans.totals(batch, centres)).reduce(add))
+    return kmeans.kmeans(
+        lambda centres: points.map(lambda batch: kmeans.totals(batch, centres)).reduce(add)
+    )
 
 
 def dask_kmeans() -> Any:

@@ -1,7 +1,7 @@
 """Tables that are wide or have vectors, in Gristmill and Daft. Each job reads and writes Parquet.
 
-python shapes.py make DATA                      writes the inputs, with DuckDB
-python shapes.py gristmill|daft DATA [JOB...]   prints the seconds of each job, without the start of its tool
+python shapes.py make DATA                      writes the inputs, with DuckDB python shapes.py
+gristmill|daft DATA [JOB...]   prints the seconds of each job, without the start of its tool
 
 Daft reports its use, so run it without a network.
 """
@@ -39,17 +39,34 @@ def make(data: str) -> None:
     import duckdb
     import numpy
 
-    cells = ["(H % 1000)::int", "H % 100000 / 7", "'v' || (H % 500)", "date '2020-01-01' + (H % 900)::int"]
+    cells = [
+        "(H % 1000)::int",
+        "H % 100000 / 7",
+        "'v' || (H % 500)",
+        "date '2020-01-01' + (H % 900)::int",
+    ]
     others = ", ".join(cells[n % 4].replace("H", f"hash(i + {n})") + f" c{n}" for n in range(48))
     for name, rows, columns in (
         ("wide", WIDE_ROWS, f"i id, md5(i::text) tag, {others}"),
-        ("facts", FACTS, f"i id, (hash(i) % {USERS})::bigint uid, hash(i + 1) % 10000 / 100 amount, 'item' || (i % 977) item"),
+        (
+            "facts",
+            FACTS,
+            f"i id, (hash(i) % {USERS})::bigint uid, hash(i + 1) % 10000 / 100 amount, 'item' || (i % 977) item",
+        ),
         ("users", USERS, "i uid, 'city' || (i % 311) city, md5(i::text) as name"),
     ):
-        duckdb.sql(f"select {columns} from range({rows}) t(i)").write_parquet(f"{data}/{name}.parquet")
+        duckdb.sql(f"select {columns} from range({rows}) t(i)").write_parquet(
+            f"{data}/{name}.parquet"
+        )
     floats = numpy.random.default_rng(1).random(VECTORS * DIMENSIONS, numpy.float32)
     tags = [hashlib.md5(str(n).encode()).hexdigest() for n in range(VECTORS)]
-    table = pyarrow.table({"id": range(VECTORS), "tag": tags, "vector": pyarrow.FixedSizeListArray.from_arrays(floats, DIMENSIONS)})
+    table = pyarrow.table(
+        {
+            "id": range(VECTORS),
+            "tag": tags,
+            "vector": pyarrow.FixedSizeListArray.from_arrays(floats, DIMENSIONS),
+        }
+    )
     pyarrow.parquet.write_table(table, f"{data}/vectors.parquet", row_group_size=10_000)
 
 
@@ -74,16 +91,24 @@ def of_daft(paths: list[str]) -> Jobs:
     daft.from_pydict({"a": [1]}).collect()
     wide, vectors, facts, users = map(daft.read_parquet, paths)
     # Without use_process, Daft's threads compete for one interpreter.
-    wanted = daft.func(return_dtype=daft.DataType.bool(), use_process=True)(is_wanted)(daft.col("tag"))
-    labels = daft.func(return_dtype=daft.DataType.string(), use_process=True)(label)(daft.col("tag"))
-    median = daft.func.batch(return_dtype=daft.DataType.float64())(lambda amount: [amount.to_arrow().to_pandas().median()])
+    wanted = daft.func(return_dtype=daft.DataType.bool(), use_process=True)(is_wanted)(
+        daft.col("tag")
+    )
+    labels = daft.func(return_dtype=daft.DataType.string(), use_process=True)(label)(
+        daft.col("tag")
+    )
+    median = daft.func.batch(return_dtype=daft.DataType.float64())(
+        lambda amount: [amount.to_arrow().to_pandas().median()]
+    )
     return {
         "field": wide.with_column("label", labels).write_parquet,
         "sample": wide.sample(0.5, seed=1).write_parquet,
         "vectors": vectors.where(wanted).write_parquet,
         "join": facts.join(users, on="uid").write_parquet,
         "partition": lambda out: facts.write_parquet(out, partition_cols=["item"]),
-        "groups": lambda out: facts.groupby("item").map_groups(median(daft.col("amount"))).write_parquet(out),
+        "groups": lambda out: (
+            facts.groupby("item").map_groups(median(daft.col("amount"))).write_parquet(out)
+        ),
     }
 
 
@@ -97,7 +122,10 @@ def main(tool: str, data: str, *names: str) -> None:
             started = time.monotonic()
             jobs[name](f"{folder}/out")
             seconds = time.monotonic() - started
-            print(f"{tool} {name} {seconds:.2f} s, {pyarrow.dataset.dataset(f'{folder}/out').count_rows()} rows", flush=True)
+            print(
+                f"{tool} {name} {seconds:.2f} s, {pyarrow.dataset.dataset(f'{folder}/out').count_rows()} rows",
+                flush=True,
+            )
 
 
 if __name__ == "__main__":

@@ -1,8 +1,10 @@
-"""Jobs over one table in Gristmill and in its peers: tables.py TOOL DATA [JOB...]. Prints the seconds of the tool's start, and of each job.
+"""Jobs over one table in Gristmill and in its peers: tables.py TOOL DATA [JOB...]. Prints the
+seconds of the tool's start, and of each job.
 
-DATA has events.jsonl and events.parquet of make.py, and wide.parquet of shapes.py. Each tool is used in its own manner: a function of
-Daft or PySpark gets one column, those of Gristmill and Ray a whole row, and DuckDB has SQL in its place.
-Daft and Ray report their use, so run them without a network.
+DATA has events.jsonl and events.parquet of make.py, and wide.parquet of shapes.py. Each tool is
+used in its own manner: a function of Daft or PySpark gets one column, those of Gristmill and Ray a
+whole row, and DuckDB has SQL in its place. Daft and Ray report their use, so run them without a
+network.
 """
 
 from __future__ import annotations
@@ -51,7 +53,10 @@ def of_gristmill(parquet: str, json: str, wide: str) -> Jobs:
         "copy": rows.write_parquet,
         "sort": lambda out: rows.sort_by("amount").write_parquet(out),
         "sort-by-function": rows.sort_by(lambda row: row["amount"]).write_parquet,
-        "group": gm.read_json(json).map(lambda row: (section(row["path"]), row["amount"])).sum_by_key().write_parquet,
+        "group": gm.read_json(json)
+        .map(lambda row: (section(row["path"]), row["amount"]))
+        .sum_by_key()
+        .write_parquet,
         "json": gm.read_json(json).write_parquet,
         "to-arrow": lambda _: rows.to_arrow(),
         "wide": gm.read_parquet(wide).filter(lambda row: is_wanted(row["tag"])).write_parquet,
@@ -63,15 +68,33 @@ def of_daft(parquet: str, json: str, wide: str) -> Jobs:
 
     daft.from_pydict({"a": [1]}).collect()
     # Without use_process, Daft's threads compete for one interpreter, and take twice as long.
-    sections = daft.func(return_dtype=daft.DataType.string(), use_process=True)(section)(daft.col("path"))
-    wanted = daft.func(return_dtype=daft.DataType.bool(), use_process=True)(is_wanted)(daft.col("tag"))
-    twice = daft.func.batch(return_dtype=daft.DataType.int64())(lambda amount: pc.multiply(amount.to_arrow(), 2))
+    sections = daft.func(return_dtype=daft.DataType.string(), use_process=True)(section)(
+        daft.col("path")
+    )
+    wanted = daft.func(return_dtype=daft.DataType.bool(), use_process=True)(is_wanted)(
+        daft.col("tag")
+    )
+    twice = daft.func.batch(return_dtype=daft.DataType.int64())(
+        lambda amount: pc.multiply(amount.to_arrow(), 2)
+    )
     return {
-        "batches": lambda out: daft.read_parquet(parquet).with_column("twice", twice(daft.col("amount"))).write_parquet(out),
-        "column": lambda out: daft.read_parquet(parquet).with_column("section", sections).write_parquet(out),
+        "batches": lambda out: (
+            daft.read_parquet(parquet)
+            .with_column("twice", twice(daft.col("amount")))
+            .write_parquet(out)
+        ),
+        "column": lambda out: (
+            daft.read_parquet(parquet).with_column("section", sections).write_parquet(out)
+        ),
         "copy": lambda out: daft.read_parquet(parquet).write_parquet(out),
         "sort": lambda out: daft.read_parquet(parquet).sort("amount").write_parquet(out),
-        "group": lambda out: daft.read_json(json).with_column("section", sections).groupby("section").sum("amount").write_parquet(out),
+        "group": lambda out: (
+            daft.read_json(json)
+            .with_column("section", sections)
+            .groupby("section")
+            .sum("amount")
+            .write_parquet(out)
+        ),
         "wide": lambda out: daft.read_parquet(wide).where(wanted).write_parquet(out),
     }
 
@@ -79,7 +102,9 @@ def of_daft(parquet: str, json: str, wide: str) -> Jobs:
 def of_ray(parquet: str, json: str, wide: str) -> Jobs:
     import ray
 
-    ray.init(num_cpus=2, include_dashboard=False, _node_ip_address="127.0.0.1", logging_level="ERROR")
+    ray.init(
+        num_cpus=2, include_dashboard=False, _node_ip_address="127.0.0.1", logging_level="ERROR"
+    )
     ray.data.DataContext.get_current().enable_progress_bars = False
     ray.data.range(4).map(lambda row: row).count()
 
@@ -87,11 +112,19 @@ def of_ray(parquet: str, json: str, wide: str) -> Jobs:
         return {"section": section(row["path"]), "amount": row["amount"]}
 
     return {
-        "batches": lambda out: ray.data.read_parquet(parquet).map_batches(doubled, batch_format="pyarrow").write_parquet(out),
+        "batches": lambda out: (
+            ray.data.read_parquet(parquet)
+            .map_batches(doubled, batch_format="pyarrow")
+            .write_parquet(out)
+        ),
         "column": lambda out: ray.data.read_parquet(parquet).map(with_section).write_parquet(out),
         "sort": lambda out: ray.data.read_parquet(parquet).sort("amount").write_parquet(out),
-        "group": lambda out: ray.data.read_json(json).map(pair).groupby("section").sum("amount").write_parquet(out),
-        "wide": lambda out: ray.data.read_parquet(wide).filter(lambda row: is_wanted(row["tag"])).write_parquet(out),
+        "group": lambda out: (
+            ray.data.read_json(json).map(pair).groupby("section").sum("amount").write_parquet(out)
+        ),
+        "wide": lambda out: (
+            ray.data.read_parquet(wide).filter(lambda row: is_wanted(row["tag"])).write_parquet(out)
+        ),
     }
 
 
@@ -113,10 +146,19 @@ def of_spark(parquet: str, json: str, wide: str) -> Jobs:
     twice = functions.arrow_udf(lambda amount: pc.multiply(amount, 2), "long")("amount")
     fields = "time long, user string, path string, status long, amount long, agent string"
     return {
-        "batches": lambda out: spark.read.parquet(parquet).withColumn("twice", twice).write.parquet(out),
-        "column": lambda out: spark.read.parquet(parquet).withColumn("section", sections).write.parquet(out),
+        "batches": lambda out: (
+            spark.read.parquet(parquet).withColumn("twice", twice).write.parquet(out)
+        ),
+        "column": lambda out: (
+            spark.read.parquet(parquet).withColumn("section", sections).write.parquet(out)
+        ),
         "sort": lambda out: spark.read.parquet(parquet).sort("amount").write.parquet(out),
-        "group": lambda out: spark.read.json(json, fields).groupby(sections.alias("section")).sum("amount").write.parquet(out),
+        "group": lambda out: (
+            spark.read.json(json, fields)
+            .groupby(sections.alias("section"))
+            .sum("amount")
+            .write.parquet(out)
+        ),
         "wide": lambda out: spark.read.parquet(wide).where(wanted).write.parquet(out),
     }
 
@@ -127,11 +169,17 @@ def of_duckdb(parquet: str, json: str, wide: str) -> Jobs:
     duckdb.sql("select 1").fetchall()
     sections = f"upper(regexp_extract(path, '^{SECTION.pattern}', 1))"
     return {
-        "batches": lambda out: duckdb.read_parquet(parquet).select("*, amount * 2 as twice").to_parquet(out),
-        "column": lambda out: duckdb.read_parquet(parquet).select(f"*, {sections} as section").to_parquet(out),
+        "batches": lambda out: (
+            duckdb.read_parquet(parquet).select("*, amount * 2 as twice").to_parquet(out)
+        ),
+        "column": lambda out: (
+            duckdb.read_parquet(parquet).select(f"*, {sections} as section").to_parquet(out)
+        ),
         "copy": lambda out: duckdb.read_parquet(parquet).to_parquet(out),
         "sort": lambda out: duckdb.read_parquet(parquet).order("amount").to_parquet(out),
-        "group": lambda out: duckdb.read_json(json).aggregate(f"{sections} as section, sum(amount)").to_parquet(out),
+        "group": lambda out: (
+            duckdb.read_json(json).aggregate(f"{sections} as section, sum(amount)").to_parquet(out)
+        ),
         "json": lambda out: duckdb.read_json(json).to_parquet(out),
         "wide": lambda out: duckdb.read_parquet(wide).filter("tag < '8'").to_parquet(out),
     }
@@ -143,14 +191,20 @@ def of_pyarrow(parquet: str, *_: str) -> Jobs:
 
 def main(tool: str, data: str, *names: str) -> None:
     start = time.perf_counter()
-    jobs = globals()[f"of_{tool}"](f"{data}/events.parquet", f"{data}/events.jsonl", f"{data}/wide.parquet")
+    jobs = globals()[f"of_{tool}"](
+        f"{data}/events.parquet", f"{data}/events.jsonl", f"{data}/wide.parquet"
+    )
     print(f"{tool} start {time.perf_counter() - start:.2f} s", flush=True)
     for name in names or jobs:
         with tempfile.TemporaryDirectory() as folder:
             start = time.perf_counter()
             made = jobs[name](f"{folder}/out")
             seconds = time.perf_counter() - start
-            rows = len(made) if name == "to-arrow" else pyarrow.dataset.dataset(f"{folder}/out", format="parquet").count_rows()
+            rows = (
+                len(made)
+                if name == "to-arrow"
+                else pyarrow.dataset.dataset(f"{folder}/out", format="parquet").count_rows()
+            )
         print(f"{tool} {name} {seconds:.2f} s, {rows} rows", flush=True)
 
 

@@ -5,8 +5,9 @@
     python tpch.py data 3                  # runs query 3, then compares it with DuckDB's result
     python tpch.py data 3 --peer duckdb    # runs only DuckDB
 
-The queries "1-arrow" and "6-arrow" work on batches of pyarrow, the others on rows. Money stays Decimal, so sums must be
-exactly equal; only averages are floats. The exit code is 1 if a result differs. Times are no TPC-H results.
+The queries "1-arrow" and "6-arrow" work on batches of pyarrow, the others on rows. Money stays
+Decimal, so sums must be exactly equal; only averages are floats. The exit code is 1 if a result
+differs. Times are no TPC-H results.
 """
 
 from __future__ import annotations
@@ -34,7 +35,15 @@ LAST_SHIPMENT = date(1998, 9, 2)
 IDES_OF_MARCH = date(1995, 3, 15)
 YEAR_START, YEAR_END = date(1994, 1, 1), date(1995, 1, 1)
 LEAST_DISCOUNT, MOST_DISCOUNT = Decimal("0.05"), Decimal("0.07")
-PRICING_COLUMNS = ("l_returnflag", "l_linestatus", "l_quantity", "l_extendedprice", "l_discount", "l_tax", "l_shipdate")
+PRICING_COLUMNS = (
+    "l_returnflag",
+    "l_linestatus",
+    "l_quantity",
+    "l_extendedprice",
+    "l_discount",
+    "l_tax",
+    "l_shipdate",
+)
 FORECAST_COLUMNS = ("l_quantity", "l_extendedprice", "l_discount", "l_shipdate")
 
 
@@ -53,7 +62,17 @@ def add_each(a: Totals, b: Totals) -> Totals:
 
 def pricing_report(groups: Iterable[tuple[tuple[str, str], Totals]]) -> Answer:
     return sorted(
-        (*key, quantity, price, net, charge, float(quantity / n), float(price / n), float(discount / n), n)
+        (
+            *key,
+            quantity,
+            price,
+            net,
+            charge,
+            float(quantity / n),
+            float(price / n),
+            float(discount / n),
+            n,
+        )
         for key, (quantity, price, net, charge, discount, n) in groups
     )
 
@@ -63,10 +82,19 @@ def pricing(folder: str) -> Answer:
 
     def totals(line: Row) -> tuple[tuple[str, str], Totals]:
         net = revenue(line)
-        sums = line["l_quantity"], line["l_extendedprice"], net, net * (1 + line["l_tax"]), line["l_discount"], 1
+        sums = (
+            line["l_quantity"],
+            line["l_extendedprice"],
+            net,
+            net * (1 + line["l_tax"]),
+            line["l_discount"],
+            1,
+        )
         return (line["l_returnflag"], line["l_linestatus"]), sums
 
-    lines = table(folder, "lineitem", *PRICING_COLUMNS).filter(lambda line: line["l_shipdate"] <= LAST_SHIPMENT)
+    lines = table(folder, "lineitem", *PRICING_COLUMNS).filter(
+        lambda line: line["l_shipdate"] <= LAST_SHIPMENT
+    )
     return pricing_report(lines.map(totals).reduce_by_key(add_each))
 
 
@@ -78,20 +106,38 @@ def pricing_in_batches(folder: str) -> Answer:
         import pyarrow.compute as pc
 
         # tpchgen-cli declares text as string_view, which pyarrow cannot filter.
-        schema = pa.schema(field.with_type(pa.string()) if field.type == pa.string_view() else field for field in batch.schema)
-        lines = pa.table(batch.cast(schema).filter(pc.less_equal(batch["l_shipdate"], LAST_SHIPMENT)))
+        schema = pa.schema(
+            field.with_type(pa.string()) if field.type == pa.string_view() else field
+            for field in batch.schema
+        )
+        lines = pa.table(
+            batch.cast(schema).filter(pc.less_equal(batch["l_shipdate"], LAST_SHIPMENT))
+        )
         one = pa.scalar(Decimal(1))
         # Without the cast, the next product would need more than 38 digits.
-        net = pc.multiply(lines["l_extendedprice"], pc.subtract(one, lines["l_discount"])).cast(pa.decimal128(20, 4))
-        lines = lines.append_column("net", net).append_column("charge", pc.multiply(net, pc.add(one, lines["l_tax"])))
+        net = pc.multiply(lines["l_extendedprice"], pc.subtract(one, lines["l_discount"])).cast(
+            pa.decimal128(20, 4)
+        )
+        lines = lines.append_column("net", net).append_column(
+            "charge", pc.multiply(net, pc.add(one, lines["l_tax"]))
+        )
         summed = ("l_quantity", "l_extendedprice", "net", "charge", "l_discount")
         groups = lines.group_by(["l_returnflag", "l_linestatus"], use_threads=False)
         return [
-            ((row["l_returnflag"], row["l_linestatus"]), (*(row[f"{name}_sum"] for name in summed), row["count_all"]))
-            for row in groups.aggregate([*((name, "sum") for name in summed), ([], "count_all")]).to_pylist()
+            (
+                (row["l_returnflag"], row["l_linestatus"]),
+                (*(row[f"{name}_sum"] for name in summed), row["count_all"]),
+            )
+            for row in groups.aggregate(
+                [*((name, "sum") for name in summed), ([], "count_all")]
+            ).to_pylist()
         ]
 
-    return pricing_report(table(folder, "lineitem", *PRICING_COLUMNS).map_batches(totals, format="pyarrow").reduce_by_key(add_each))
+    return pricing_report(
+        table(folder, "lineitem", *PRICING_COLUMNS)
+        .map_batches(totals, format="pyarrow")
+        .reduce_by_key(add_each)
+    )
 
 
 def shipping_priority(folder: str) -> Answer:
@@ -106,7 +152,12 @@ def shipping_priority(folder: str) -> Answer:
         .filter(lambda row: row["o_orderdate"] < IDES_OF_MARCH)
         .map(lambda row: (row["o_custkey"], row))
         .join(customers)
-        .map(lambda pair: (pair[1][0]["o_orderkey"], (pair[1][0]["o_orderdate"], pair[1][0]["o_shippriority"])))
+        .map(
+            lambda pair: (
+                pair[1][0]["o_orderkey"],
+                (pair[1][0]["o_orderdate"], pair[1][0]["o_shippriority"]),
+            )
+        )
     )
     best = (
         table(folder, "lineitem", "l_orderkey", "l_extendedprice", "l_discount", "l_shipdate")
@@ -122,7 +173,11 @@ def shipping_priority(folder: str) -> Answer:
 
 def local_suppliers(folder: str) -> Answer:
     """Query 5: six tables. The two tiny ones are collected, and travel with the functions."""
-    asia = {row["r_regionkey"] for row in table(folder, "region", "r_regionkey", "r_name") if row["r_name"] == "ASIA"}
+    asia = {
+        row["r_regionkey"]
+        for row in table(folder, "region", "r_regionkey", "r_name")
+        if row["r_name"] == "ASIA"
+    }
     nations = table(folder, "nation", "n_nationkey", "n_name", "n_regionkey")
     names = {row["n_nationkey"]: row["n_name"] for row in nations if row["n_regionkey"] in asia}
     customers = (
@@ -130,7 +185,9 @@ def local_suppliers(folder: str) -> Answer:
         .filter(lambda row: row["c_nationkey"] in names)
         .map(lambda row: (row["c_custkey"], row["c_nationkey"]))
     )
-    suppliers = table(folder, "supplier", "s_suppkey", "s_nationkey").map(lambda row: ((row["s_suppkey"], row["s_nationkey"]), None))
+    suppliers = table(folder, "supplier", "s_suppkey", "s_nationkey").map(
+        lambda row: ((row["s_suppkey"], row["s_nationkey"]), None)
+    )
     nation_of_order = (
         table(folder, "orders", "o_orderkey", "o_custkey", "o_orderdate")
         .filter(lambda row: YEAR_START <= row["o_orderdate"] < YEAR_END)
@@ -155,10 +212,16 @@ def forecast(folder: str) -> Answer:
 
     def counts(line: Row) -> bool:
         in_year = YEAR_START <= line["l_shipdate"] < YEAR_END
-        return bool(in_year and LEAST_DISCOUNT <= line["l_discount"] <= MOST_DISCOUNT and line["l_quantity"] < 24)
+        return bool(
+            in_year
+            and LEAST_DISCOUNT <= line["l_discount"] <= MOST_DISCOUNT
+            and line["l_quantity"] < 24
+        )
 
     lines = table(folder, "lineitem", *FORECAST_COLUMNS).filter(counts)
-    return [(lines.map(lambda line: line["l_extendedprice"] * line["l_discount"]).reduce(operator.add),)]
+    return [
+        (lines.map(lambda line: line["l_extendedprice"] * line["l_discount"]).reduce(operator.add),)
+    ]
 
 
 def forecast_in_batches(folder: str) -> Answer:
@@ -169,11 +232,23 @@ def forecast_in_batches(folder: str) -> Answer:
 
         day, discount = batch["l_shipdate"], batch["l_discount"]
         in_year = pc.and_(pc.greater_equal(day, YEAR_START), pc.less(day, YEAR_END))
-        in_range = pc.and_(pc.greater_equal(discount, LEAST_DISCOUNT), pc.less_equal(discount, MOST_DISCOUNT))
-        lines = batch.filter(pc.and_(pc.and_(in_year, in_range), pc.less(batch["l_quantity"], Decimal(24))))
-        return [pc.sum(pc.multiply(lines["l_extendedprice"], lines["l_discount"]), min_count=0).as_py()]
+        in_range = pc.and_(
+            pc.greater_equal(discount, LEAST_DISCOUNT), pc.less_equal(discount, MOST_DISCOUNT)
+        )
+        lines = batch.filter(
+            pc.and_(pc.and_(in_year, in_range), pc.less(batch["l_quantity"], Decimal(24)))
+        )
+        return [
+            pc.sum(pc.multiply(lines["l_extendedprice"], lines["l_discount"]), min_count=0).as_py()
+        ]
 
-    return [(table(folder, "lineitem", *FORECAST_COLUMNS).map_batches(total, format="pyarrow").reduce(operator.add),)]
+    return [
+        (
+            table(folder, "lineitem", *FORECAST_COLUMNS)
+            .map_batches(total, format="pyarrow")
+            .reduce(operator.add),
+        )
+    ]
 
 
 def customer_distribution(folder: str) -> Answer:
@@ -204,12 +279,19 @@ def large_orders(folder: str) -> Answer:
         .sum_by_key()
         .filter(lambda pair: pair[1] > 300)
     )
-    names = table(folder, "customer", "c_custkey", "c_name").map(lambda row: (row["c_custkey"], row["c_name"]))
+    names = table(folder, "customer", "c_custkey", "c_name").map(
+        lambda row: (row["c_custkey"], row["c_name"])
+    )
     return (
         table(folder, "orders", "o_orderkey", "o_custkey", "o_orderdate", "o_totalprice")
         .map(lambda row: (row["o_orderkey"], row))
         .join(large)
-        .map(lambda pair: (pair[1][0]["o_custkey"], (pair[0], pair[1][0]["o_orderdate"], pair[1][0]["o_totalprice"], pair[1][1])))
+        .map(
+            lambda pair: (
+                pair[1][0]["o_custkey"],
+                (pair[0], pair[1][0]["o_orderdate"], pair[1][0]["o_totalprice"], pair[1][1]),
+            )
+        )
         .join(names)
         .map(lambda pair: (pair[1][1], pair[0], *pair[1][0]))
         .top(100, key=lambda row: (row[4], -row[3].toordinal(), -row[2]))
@@ -263,7 +345,9 @@ SQL = {
 def by_duckdb(folder: str, query: str) -> Answer:
     import duckdb
 
-    with duckdb.connect(config={"autoinstall_known_extensions": False, "autoload_known_extensions": False}) as database:
+    with duckdb.connect(
+        config={"autoinstall_known_extensions": False, "autoload_known_extensions": False}
+    ) as database:
         for name in TABLES:
             database.read_parquet(f"{folder}/{name}.parquet").create_view(name)
         return list(database.execute(SQL[query.partition("-")[0]]).fetchall())
@@ -273,18 +357,33 @@ def is_same(got: Sequence[Any], wanted: Sequence[Any]) -> bool:
     """Whether two rows have equal values of the same types."""
     if list(map(type, got)) != list(map(type, wanted)):
         return False
-    return all(math.isclose(a, b, rel_tol=1e-12) if isinstance(a, float) else a == b for a, b in zip(got, wanted))
+    return all(
+        math.isclose(a, b, rel_tol=1e-12) if isinstance(a, float) else a == b
+        for a, b in zip(got, wanted)
+    )
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("folder", metavar="DATA_DIR", help="has lineitem.parquet and the other tables")
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument(
+        "folder", metavar="DATA_DIR", help="has lineitem.parquet and the other tables"
+    )
     parser.add_argument("query", metavar="QUERY", choices=QUERIES, help=", ".join(QUERIES))
     parser.add_argument("--peer", choices=["duckdb"], help="run this in place of Gristmill")
-    parser.add_argument("--no-check", action="store_true", help="leave out the comparison, as for measuring the whole process")
+    parser.add_argument(
+        "--no-check",
+        action="store_true",
+        help="leave out the comparison, as for measuring the whole process",
+    )
     place = parser.add_mutually_exclusive_group()
     place.add_argument("--memory", help="as in gm.local, such as 256MiB")
-    place.add_argument("--at", metavar="ADDRESS", help="run on this cluster, whose store has DATA_DIR under the same name")
+    place.add_argument(
+        "--at",
+        metavar="ADDRESS",
+        help="run on this cluster, whose store has DATA_DIR under the same name",
+    )
     parser.add_argument("--python", help="with --at, the workers' own interpreter")
     given = parser.parse_args()
 
@@ -292,12 +391,19 @@ def main() -> int:
     if given.peer:
         answer = by_duckdb(given.folder, given.query)
     else:
-        with gm.connect(at=given.at, python=given.python) if given.at else gm.local(memory=given.memory):
+        with (
+            gm.connect(at=given.at, python=given.python)
+            if given.at
+            else gm.local(memory=given.memory)
+        ):
             answer = QUERIES[given.query](given.folder)
     seconds = time.perf_counter() - start
     for row in answer:
         print(*row, sep="\t")
-    print(f"query {given.query} by {given.peer or 'gristmill'}: {len(answer)} rows in {seconds:.2f} s", file=sys.stderr)
+    print(
+        f"query {given.query} by {given.peer or 'gristmill'}: {len(answer)} rows in {seconds:.2f} s",
+        file=sys.stderr,
+    )
     if given.peer or given.no_check:
         return 0
     wanted = by_duckdb(given.folder, given.query)

@@ -1,7 +1,9 @@
-"""Counts how many interpreters each shape of a job keeps busy. The function sleeps, so two cores can stand for sixteen.
+"""Counts how many interpreters each shape of a job keeps busy. The function sleeps, so two cores
+can stand for sixteen.
 
-python width.py FOLDER                       16 threads of this machine, and naps of 5 ms
-python width.py FOLDER ADDRESS [SECONDS]     a cluster with 16 slots, whose store is FOLDER, and naps of 100 ms
+python width.py FOLDER                       16 threads of this machine, and naps of 5 ms python
+width.py FOLDER ADDRESS [SECONDS]     a cluster with 16 slots, whose store is FOLDER, and naps of
+100 ms
 """
 
 from __future__ import annotations
@@ -24,7 +26,9 @@ def write_inputs() -> None:
     os.makedirs("files", exist_ok=True)
     documents = [{"id": n, "text": "x" * 2000 + str(n)} for n in range(RECORDS)]
     Path("urls.txt").write_text("".join(f"https://example.org/page/{n}\n" for n in range(RECORDS)))
-    Path("documents.jsonl").write_text("".join(json.dumps(document) + "\n" for document in documents))
+    Path("documents.jsonl").write_text(
+        "".join(json.dumps(document) + "\n" for document in documents)
+    )
     pyarrow.parquet.write_table(pyarrow.Table.from_pylist(documents), "one.parquet")
     for n in range(RECORDS):
         Path(f"files/{n}.txt").write_text(f"{n}\n")
@@ -41,7 +45,9 @@ SHAPES: dict[str, Callable[[], Any]] = {
     "many small files": lambda: gm.read_text("files"),
     "one row group": lambda: gm.read_parquet("one.parquet"),
     "sum_by_key": lambda: pairs().sum_by_key(),
-    "group_by_key of 6 MB": lambda: gm.read_json("documents.jsonl").map(lambda row: (row["id"], row)).group_by_key(),
+    "group_by_key of 6 MB": lambda: (
+        gm.read_json("documents.jsonl").map(lambda row: (row["id"], row)).group_by_key()
+    ),
     "join": lambda: pairs().join(pairs()),
     "distinct": lambda: gm.from_list(range(RECORDS)).distinct(),
     "sort_by of 6 MB": lambda: gm.read_json("documents.jsonl").sort_by(lambda row: row["id"]),
@@ -61,14 +67,21 @@ def main(folder: str, address: str | None = None, seconds: str = "0.1") -> None:
         time.sleep(pause)
         return record
 
-    with gm.connect(at=address, python="python3", progress=False) if address else gm.local(threads=WIDTH, progress=False):
+    with (
+        gm.connect(at=address, python="python3", progress=False)
+        if address
+        else gm.local(threads=WIDTH, progress=False)
+    ):
         # This starts the interpreters.
         gm.from_list(range(64), parts=64).map(nap).count()
         for name, shape in SHAPES.items():
             started = time.monotonic()
             assert shape().map(nap).count() == RECORDS
             took = time.monotonic() - started
-            print(f"{name:24} {took:6.2f} s  {RECORDS * pause / took:5.1f} of {WIDTH} busy", flush=True)
+            print(
+                f"{name:24} {took:6.2f} s  {RECORDS * pause / took:5.1f} of {WIDTH} busy",
+                flush=True,
+            )
 
 
 if __name__ == "__main__":

@@ -1,5 +1,8 @@
 #!/usr/bin/env python3
-"""Makes the inputs of the cases with steps in the current folder, which has `files.lst`. Needs DuckDB, whose hash makes the numbers."""
+"""Makes the inputs of the cases with steps in the current folder, which has `files.lst`.
+
+Needs DuckDB, whose hash makes the numbers.
+"""
 
 from __future__ import annotations
 
@@ -16,19 +19,29 @@ def write(name: str, query: str, separator: str) -> None:
 
 
 def write_includes() -> None:
-    """An edge from each source to each header that it includes. Files are numbered as they appear."""
+    """An edge from each source to each header that it includes.
+
+    Files are numbered as they appear.
+    """
     numbers: dict[bytes, int] = {}
     with open("includes.txt", "w") as edges:
         for name in Path("files.lst").read_bytes().splitlines():
             for header in INCLUDE.findall(Path(name.decode()).read_bytes()):
-                page, target = (numbers.setdefault(file, len(numbers)) for file in (name, b"linux/include/" + header))
+                page, target = (
+                    numbers.setdefault(file, len(numbers))
+                    for file in (name, b"linux/include/" + header)
+                )
                 print(page, target, file=edges)
 
 
 def write_log(name: str, key: str, lines: int = 10_000_000) -> None:
     """Lines of 100 bytes."""
     rest = f"rpad(n || ' ' || md5('{name}' || n) || ' ' || md5(n || '{name}'), 86, '.')"
-    write(name, f"select 'user' || lpad(({key})::varchar, 8, '0'), {rest} from range({lines}) as lines(n)", "\t")
+    write(
+        name,
+        f"select 'user' || lpad(({key})::varchar, 8, '0'), {rest} from range({lines}) as lines(n)",
+        "\t",
+    )
 
 
 if __name__ == "__main__":

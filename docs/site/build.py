@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
 """Builds the manual as a site, and fails at a broken link: build.py FOLDER [PROGRAM]
 
-docs/README.md gives the navigation. The pages are copied to a temporary folder, together with all that they link to. A link to a source
-file leads to a page that shows it. PROGRAM, by default `gristmill`, gives the reference of the command line.
+docs/README.md gives the navigation. The pages are copied to a temporary folder, together with all
+that they link to. A link to a source file leads to a page that shows it. PROGRAM, by default
+`gristmill`, gives the reference of the command line.
 """
 
 from __future__ import annotations
@@ -32,7 +33,9 @@ IMAGES = (".png", ".svg")
 def placed(path: str) -> str:
     """Where a file or a folder of the repository is in the site."""
     if path.endswith((".md", *IMAGES)):
-        return {"README.md": "index.md", CONTENTS: "contents.md"}.get(path, path.removeprefix("docs/"))
+        return {"README.md": "index.md", CONTENTS: "contents.md"}.get(
+            path, path.removeprefix("docs/")
+        )
     return f"source/{path}.md"
 
 
@@ -40,7 +43,11 @@ def source_page(path: str) -> str:
     """Shows a file, or lists a folder."""
     head, own = f"---\nsearch:\n  exclude: true\n---\n# {path}\n\n", ROOT / path
     if own.is_dir():
-        names = sorted(one.name for one in own.iterdir() if one.name not in ("target", "__pycache__") and one.name[0] != ".")
+        names = sorted(
+            one.name
+            for one in own.iterdir()
+            if one.name not in ("target", "__pycache__") and one.name[0] != "."
+        )
         return head + "".join(f"- [{name}]({own.name}/{name})\n" for name in names)
     return f"{head}````{own.suffix[1:]}\n{own.read_text()}````\n"
 
@@ -70,9 +77,14 @@ def copy_pages(pages: Path, additions: dict[str, str]) -> None:
             shutil.copy(ROOT / path, copy)
         elif path.endswith(".md"):
             pieces = FENCE.split((ROOT / path).read_text())
-            copy.write_text("".join(piece if n % 2 else converted(piece) for n, piece in enumerate(pieces)) + additions.get(path, ""))
+            copy.write_text(
+                "".join(piece if n % 2 else converted(piece) for n, piece in enumerate(pieces))
+                + additions.get(path, "")
+            )
         else:
-            copy.write_text(converted(source_page(path)) if (ROOT / path).is_dir() else source_page(path))
+            copy.write_text(
+                converted(source_page(path)) if (ROOT / path).is_dir() else source_page(path)
+            )
 
 
 def navigation(commands: list[str]) -> list[Any]:
@@ -83,7 +95,10 @@ def navigation(commands: list[str]) -> list[Any]:
             levels[-2].append({heading[2]: levels[-1]})
         elif item := re.match(r"- \[(.*?)\]\((.*?)\)", line):
             path = posixpath.normpath(f"docs/{item[2]}")
-            below = [{"All commands": placed(path)}, *({name: f"reference/cli/{name}.md"} for name in commands)]
+            below = [
+                {"All commands": placed(path)},
+                *({name: f"reference/cli/{name}.md"} for name in commands),
+            ]
             levels[-1].append({item[1]: below if path == COMMANDS else placed(path)})
     return levels[0]
 
@@ -97,18 +112,30 @@ def main(folder: str, program: str = "gristmill") -> None:
     overview, commands = generated.command_line(found)
     with tempfile.TemporaryDirectory() as scratch:
         pages, settings = Path(scratch, "pages"), Path(scratch, "mkdocs.yml")
-        copy_pages(pages, {COMMANDS: overview, CHART: generated.chart((ROOT / "k8s/deploy/chart/values.yaml").read_text())})
+        copy_pages(
+            pages,
+            {
+                COMMANDS: overview,
+                CHART: generated.chart((ROOT / "k8s/deploy/chart/values.yaml").read_text()),
+            },
+        )
         (pages / "reference/cli").mkdir()
         for name, text in commands.items():
             (pages / f"reference/cli/{name}.md").write_text(text)
         shutil.copy(HERE / "style.css", pages)
         Path(scratch, "python").symlink_to(ROOT / "python")
-        settings.write_text(f"{(HERE / 'mkdocs.yml').read_text()}\nnav: {json.dumps(navigation(list(commands)))}\n")
-        if subprocess.run([sys.executable, "-m", "zensical", "build", "--strict"], cwd=scratch).returncode:
+        settings.write_text(
+            f"{(HERE / 'mkdocs.yml').read_text()}\nnav: {json.dumps(navigation(list(commands)))}\n"
+        )
+        if subprocess.run(
+            [sys.executable, "-m", "zensical", "build", "--strict"], cwd=scratch
+        ).returncode:
             sys.exit(1)
         shutil.rmtree(site, ignore_errors=True)
         shutil.copytree(Path(scratch, "site"), site)
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:]) if len(sys.argv) in (2, 3) and not sys.argv[1].startswith("-") else sys.exit(__doc__)
+    main(*sys.argv[1:]) if len(sys.argv) in (2, 3) and not sys.argv[1].startswith(
+        "-"
+    ) else sys.exit(__doc__)

@@ -10,11 +10,15 @@ import sys
 from typing import Callable, Iterator, NamedTuple, Sequence
 
 # The parts of a help text, as clap lays it out.
-HELP = re.compile(r"(?P<about>.*?)^(?P<usage>Usage: .*?\n)\n(?P<lists>.*?)(?P<examples>^Examples?:\n.*)?\Z", re.MULTILINE | re.DOTALL)
+HELP = re.compile(
+    r"(?P<about>.*?)^(?P<usage>Usage: .*?\n)\n(?P<lists>.*?)(?P<examples>^Examples?:\n.*)?\Z",
+    re.MULTILINE | re.DOTALL,
+)
 # A list of commands in a help text, and a command with its description in that list.
 LIST = re.compile(r"^(?:Commands|Apps):\n((?:  .*\n)+)\n?", re.MULTILINE)
 ITEM = re.compile(r"^  (?!help )(\S+) +(.*(?:\n   .*)*)", re.MULTILINE)
-# A group of arguments or flags, and one of them. Its description follows on the same line, or on lines that are indented further.
+# A group of arguments or flags, and one of them. Its description follows on the same line, or on
+# lines that are indented further.
 GROUP = re.compile(r"^(\S.*):\n((?: .*\n|\n)+)", re.MULTILINE)
 ENTRY = re.compile(r"^ {2,6}([-<\[]\S*(?: \S+)*)(.*\n(?: {7}.*\n|\n)*)", re.MULTILINE)
 
@@ -46,18 +50,42 @@ class Command(NamedTuple):
 
 def read_command(program: str, words: list[str]) -> Command:
     """Parses the help of a command and of its subcommands. `words` begins with `gristmill`."""
-    text = subprocess.run([*words, "--help"], executable=program, check=True, capture_output=True, text=True).stdout
+    text = subprocess.run(
+        [*words, "--help"], executable=program, check=True, capture_output=True, text=True
+    ).stdout
     if not (parts := HELP.match(text)):
         sys.exit(f"the help of {' '.join(words)} has no usage")
     lists = parts["lists"]
-    entries = [Entry(group, syntax, about.strip()) for group, body in GROUP.findall(lists) for syntax, about in ENTRY.findall(body)]
+    entries = [
+        Entry(group, syntax, about.strip())
+        for group, body in GROUP.findall(lists)
+        for syntax, about in ENTRY.findall(body)
+    ]
     # A looser search than the parser's, so that a change of the layout cannot lose a flag silently.
-    flags = {"help", *re.findall(r"^ {1,9}(?:-\w, )?--?([\w-]+)", lists, re.MULTILINE), *re.findall(r" --([\w-]+)", parts["usage"])}
+    flags = {
+        "help",
+        *re.findall(r"^ {1,9}(?:-\w, )?--?([\w-]+)", lists, re.MULTILINE),
+        *re.findall(r" --([\w-]+)", parts["usage"]),
+    }
     names = [entry.name for entry in entries]
     if wrong := sorted(name for name in {*flags, *names} if names.count(name) != 1):
-        sys.exit(f"the help of {' '.join(words)} gives no entry, or several, for: {', '.join(wrong)}")
-    below = [(read_command(program, [*words, name]), about) for listed in LIST.findall(lists) for name, about in ITEM.findall(listed)]
-    return Command(words, parts["about"], parts["usage"], entries, parts["examples"] or "", lists.startswith("Apps:"), below)
+        sys.exit(
+            f"the help of {' '.join(words)} gives no entry, or several, for: {', '.join(wrong)}"
+        )
+    below = [
+        (read_command(program, [*words, name]), about)
+        for listed in LIST.findall(lists)
+        for name, about in ITEM.findall(listed)
+    ]
+    return Command(
+        words,
+        parts["about"],
+        parts["usage"],
+        entries,
+        parts["examples"] or "",
+        lists.startswith("Apps:"),
+        below,
+    )
 
 
 def paragraphs(text: str) -> str:
@@ -70,23 +98,38 @@ def paragraphs(text: str) -> str:
     for paragraph in re.split(r"\n\s*\n", text):
         first, *values = re.split(r"\n +- (?=\S+: )", paragraph)
         blocks.append(f"<p>{inline(first)}</p>")
-        blocks.extend([f"<ul>{''.join(f'<li>{inline(value)}</li>' for value in values)}</ul>"] if values else [])
+        blocks.extend(
+            [f"<ul>{''.join(f'<li>{inline(value)}</li>' for value in values)}</ul>"]
+            if values
+            else []
+        )
     return "".join(blocks)
 
 
-def listing(words: list[str], entries: list[Entry], unsearched: Sequence[Entry] = ()) -> Iterator[str]:
-    """The search finds headings, so each entry has one. In HTML, it stays out of the page's table of contents."""
+def listing(
+    words: list[str], entries: list[Entry], unsearched: Sequence[Entry] = ()
+) -> Iterator[str]:
+    """The search finds headings, so each entry has one.
+
+    In HTML, it stays out of the page's table of contents.
+    """
     for group, members in itertools.groupby(entries, lambda entry: entry.group):
         yield f"<h4 data-search-exclude>{html.escape(group)}</h4>"
         for entry in members:
-            anchor, mark = f"{'-'.join(words)}--{entry.name}", " data-search-exclude" if entry in unsearched else ""
+            anchor, mark = (
+                f"{'-'.join(words)}--{entry.name}",
+                " data-search-exclude" if entry in unsearched else "",
+            )
             link = f'<a href="#{anchor}"><code>{html.escape(entry.syntax)}</code></a>'
             yield f'<h5 class="flag" id="{anchor}"{mark}><span hidden>{" ".join(words)} </span>{link}</h5>'
             yield f'<div class="flag"{mark}>{paragraphs(entry.about)}</div>'
 
 
 def table(command: Command, link: Callable[[list[str]], str]) -> str:
-    rows = (f"| [`{one.words[-1]}`]({link(one.words)}) | {escaped(' '.join(about.split()))} |\n" for one, about in command.below)
+    rows = (
+        f"| [`{one.words[-1]}`]({link(one.words)}) | {escaped(' '.join(about.split()))} |\n"
+        for one, about in command.below
+    )
     return f"| {'app' if command.has_apps else 'command'} | purpose |\n|---|---|\n{''.join(rows)}"
 
 
@@ -95,9 +138,21 @@ def code(text: str) -> str:
 
 
 def blocks(command: Command, unsearched: Sequence[Entry] = ()) -> Iterator[str]:
-    """The page of a command. A flag that all its apps have also gets an entry of the command, and the search finds only that one."""
+    """The page of a command.
+
+    A flag that all its apps have also gets an entry of the command, and the search finds only that
+    one.
+    """
     apps = [app for app, _ in command.below if command.has_apps]
-    shared = [entry for entry in apps[0].entries if entry.name != "help" and all(entry in app.entries for app in apps)] if apps else []
+    shared = (
+        [
+            entry
+            for entry in apps[0].entries
+            if entry.name != "help" and all(entry in app.entries for app in apps)
+        ]
+        if apps
+        else []
+    )
     yield f"{'#' * (len(command.words) - 1)} {' '.join(command.words)}"
     yield paragraphs(command.about.strip())
     yield from (code(text) for text in (command.usage, command.examples) if text)
@@ -114,15 +169,25 @@ def blocks(command: Command, unsearched: Sequence[Entry] = ()) -> Iterator[str]:
 def command_line(program: str) -> tuple[str, dict[str, str]]:
     """An overview, and a page for each command."""
     top = read_command(program, ["gristmill"])
-    overview = ["", code(top.usage), table(top, lambda words: f"cli/{words[-1]}.md"), *listing(top.words, top.entries)]
+    overview = [
+        "",
+        code(top.usage),
+        table(top, lambda words: f"cli/{words[-1]}.md"),
+        *listing(top.words, top.entries),
+    ]
     overview += ["## Examples and exit codes", code(top.examples)]
-    return "\n\n".join(overview), {command.words[-1]: "\n\n".join(blocks(command)) for command, _ in top.below}
+    return "\n\n".join(overview), {
+        command.words[-1]: "\n\n".join(blocks(command)) for command, _ in top.below
+    }
 
 
 def escaped(text: str) -> str:
     """Text for the cell of a table. Only its code is Markdown."""
     pieces = re.split(r"(`[^`]*`)", text)
-    return "".join(piece if n % 2 else re.sub(r"([\\*_|\[\]])", r"\\\1", html.escape(piece, False)) for n, piece in enumerate(pieces))
+    return "".join(
+        piece if n % 2 else re.sub(r"([\\*_|\[\]])", r"\\\1", html.escape(piece, False))
+        for n, piece in enumerate(pieces)
+    )
 
 
 def chart(values: str) -> str:
@@ -137,6 +202,11 @@ def chart(values: str) -> str:
         if key := re.match(r"( *)(\w+):(.*)", line):
             path[len(key[1]) // 2 :] = [key[2]]
             table = "General" if len(path) == 1 and key[3] else path[0]
-            tables.setdefault(table, []).extend([f"| `{'.'.join(path)}` | {escaped(' '.join(comment))} |\n"] if comment else [])
+            tables.setdefault(table, []).extend(
+                [f"| `{'.'.join(path)}` | {escaped(' '.join(comment))} |\n"] if comment else []
+            )
         comment = []
-    return "".join(f"\n## {name}\n\n| value | meaning |\n|---|---|\n{''.join(rows)}" for name, rows in tables.items())
+    return "".join(
+        f"\n## {name}\n\n| value | meaning |\n|---|---|\n{''.join(rows)}"
+        for name, rows in tables.items()
+    )

@@ -1,11 +1,12 @@
-"""Counts the words of a file on a cluster, over gRPC: logs in, uploads, submits, watches, and prints the result.
+"""Counts the words of a file on a cluster, over gRPC: logs in, uploads, submits, watches, and
+prints the result.
 
-    pip install grpcio grpcio-tools google-crc32c
-    mkdir stubs
-    python -m grpc_tools.protoc -I proto --python_out=stubs --pyi_out=stubs --grpc_python_out=stubs proto/gristmill/v1/*.proto
+    pip install grpcio grpcio-tools google-crc32c mkdir stubs python -m grpc_tools.protoc -I proto
+    --python_out=stubs --pyi_out=stubs --grpc_python_out=stubs proto/gristmill/v1/*.proto
     PYTHONPATH=stubs python examples/grpc/client.py 127.0.0.1:7070 ann examples/books/the-mill.txt
 
-The stubs are the package `gristmill.v1`. Use an environment without the package `gristmill`, which would hide them.
+The stubs are the package `gristmill.v1`. Use an environment without the package `gristmill`, which
+would hide them.
 """
 
 from __future__ import annotations
@@ -20,7 +21,15 @@ from typing import BinaryIO, Callable, Iterator, Tuple, TypeVar
 
 import google_crc32c
 import grpc
-from gristmill.v1 import access_pb2, access_pb2_grpc, data_pb2, data_pb2_grpc, job_pb2, jobs_pb2, jobs_pb2_grpc
+from gristmill.v1 import (
+    access_pb2,
+    access_pb2_grpc,
+    data_pb2,
+    data_pb2_grpc,
+    job_pb2,
+    jobs_pb2,
+    jobs_pb2_grpc,
+)
 
 # Deadline of a call that is not a stream.
 TIMEOUT_SECONDS = 30
@@ -28,7 +37,12 @@ TIMEOUT_SECONDS = 30
 PIECE_BYTES = 1 << 20
 # Attempts of a call that is safe to repeat, and the pause between them.
 ATTEMPTS, PAUSE_SECONDS = 30, 1
-TEMPORARY = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.ABORTED, grpc.StatusCode.UNKNOWN, grpc.StatusCode.DEADLINE_EXCEEDED)
+TEMPORARY = (
+    grpc.StatusCode.UNAVAILABLE,
+    grpc.StatusCode.ABORTED,
+    grpc.StatusCode.UNKNOWN,
+    grpc.StatusCode.DEADLINE_EXCEEDED,
+)
 
 T = TypeVar("T")
 Metadata = Tuple[Tuple[str, str], ...]
@@ -47,9 +61,17 @@ def retried(call: Callable[[], T]) -> T:
 
 
 def login(channel: grpc.Channel, user: str, password: str) -> Metadata:
-    """Returns the header for all other calls. Its token is valid for 30 minutes; `Access.Refresh` gives the next one."""
-    access, request = access_pb2_grpc.AccessStub(channel), access_pb2.LoginRequest(user=user, password=password, label="example")
-    tokens: access_pb2.TokenResponse = retried(lambda: access.Login(request, timeout=TIMEOUT_SECONDS))
+    """Returns the header for all other calls.
+
+    Its token is valid for 30 minutes; `Access.Refresh` gives the next one.
+    """
+    access, request = (
+        access_pb2_grpc.AccessStub(channel),
+        access_pb2.LoginRequest(user=user, password=password, label="example"),
+    )
+    tokens: access_pb2.TokenResponse = retried(
+        lambda: access.Login(request, timeout=TIMEOUT_SECONDS)
+    )
     return (("authorization", f"Bearer {tokens.access_token}"),)
 
 
@@ -67,9 +89,14 @@ def pieces(name: str, file: BinaryIO) -> Iterator[data_pb2.PutRequest]:
 def watch(jobs: jobs_pb2_grpc.JobsStub, token: Metadata, job: str) -> job_pb2.JobStatus:
     """Prints the progress of a job, and returns its last status. The stream ends with the job."""
     status = job_pb2.JobStatus()
-    updates: Iterator[job_pb2.JobStatus] = jobs.Watch(jobs_pb2.WatchJobRequest(job=job), metadata=token)
+    updates: Iterator[job_pb2.JobStatus] = jobs.Watch(
+        jobs_pb2.WatchJobRequest(job=job), metadata=token
+    )
     for status in updates:
-        print(f"{job_pb2.JobState.Name(status.state)}: {status.maps.done} of {status.maps.total} map tasks", file=sys.stderr)
+        print(
+            f"{job_pb2.JobState.Name(status.state)}: {status.maps.done} of {status.maps.total} map tasks",
+            file=sys.stderr,
+        )
     return status
 
 
@@ -77,10 +104,14 @@ def count_words(channel: grpc.Channel, token: Metadata, folder: str, file: Binar
     data_pb2_grpc.DataStub(channel).Put(pieces(f"{folder}/input", file), metadata=token)
 
     jobs = jobs_pb2_grpc.JobsStub(channel)
-    spec = job_pb2.JobSpec(app=job_pb2.App(name="wordcount"), inputs=[f"{folder}/input"], output=f"{folder}/words")
+    spec = job_pb2.JobSpec(
+        app=job_pb2.App(name="wordcount"), inputs=[f"{folder}/input"], output=f"{folder}/words"
+    )
     # All attempts have the same key, so the job is created once.
     request = jobs_pb2.SubmitRequest(key=uuid.uuid4().hex, spec=spec)
-    submitted: jobs_pb2.SubmitResponse = retried(lambda: jobs.Submit(request, metadata=token, timeout=TIMEOUT_SECONDS))
+    submitted: jobs_pb2.SubmitResponse = retried(
+        lambda: jobs.Submit(request, metadata=token, timeout=TIMEOUT_SECONDS)
+    )
 
     status = retried(lambda: watch(jobs, token, submitted.job))
     if status.state != job_pb2.JOB_STATE_COMPLETED:
@@ -96,19 +127,33 @@ def count_words(channel: grpc.Channel, token: Metadata, folder: str, file: Binar
 def main() -> None:
     parser = argparse.ArgumentParser(description="Count the words of a file on a cluster")
     parser.add_argument("address", help="HOST:PORT of a master")
-    parser.add_argument("user", help="user to log in as; the password is read from the terminal, or from standard input")
+    parser.add_argument(
+        "user",
+        help="user to log in as; the password is read from the terminal, or from standard input",
+    )
     parser.add_argument("file", type=Path, help="file of this machine")
-    parser.add_argument("--tls-ca", type=Path, help="certificate of the cluster's authority; without it, the connection is not encrypted")
+    parser.add_argument(
+        "--tls-ca",
+        type=Path,
+        help="certificate of the cluster's authority; without it, the connection is not encrypted",
+    )
     args = parser.parse_args()
     password = getpass.getpass() if sys.stdin.isatty() else sys.stdin.readline().rstrip("\n")
     if args.tls_ca:
-        channel = grpc.secure_channel(args.address, grpc.ssl_channel_credentials(args.tls_ca.read_bytes()))
+        channel = grpc.secure_channel(
+            args.address, grpc.ssl_channel_credentials(args.tls_ca.read_bytes())
+        )
     else:
         channel = grpc.insecure_channel(args.address)
     with channel, args.file.open("rb") as file:
         try:
             # The files of a user are below the user's name.
-            count_words(channel, login(channel, args.user, password), f"{args.user}/{uuid.uuid4().hex}", file)
+            count_words(
+                channel,
+                login(channel, args.user, password),
+                f"{args.user}/{uuid.uuid4().hex}",
+                file,
+            )
         except grpc.RpcError as error:
             sys.exit(f"{error.code().name}: {error.details()}")
 

@@ -15,7 +15,10 @@ from warcio import ArchiveIterator
 def pages(file: BinaryIO) -> Iterator[dict[str, Any]]:
     for record in ArchiveIterator(file):
         if record.rec_type == "response":
-            yield {"url": record.rec_headers["WARC-Target-URI"], "content": record.content_stream().read()}
+            yield {
+                "url": record.rec_headers["WARC-Target-URI"],
+                "content": record.content_stream().read(),
+            }
 
 
 gm.open_files(sys.argv[1]).flat_map(pages).write_parquet(sys.argv[2])

@@ -1,9 +1,12 @@
-"""Appends rows of JSON to a table of Delta Lake in one transaction: python delta_append.py ROWS TABLE
+"""Appends rows of JSON to a table of Delta Lake in one transaction: python delta_append.py ROWS
+TABLE
 
-It needs deltalake. TABLE is an absolute path or a URL. Its `vacuum` removes the files of failed attempts.
+It needs deltalake. TABLE is an absolute path or a URL. Its `vacuum` removes the files of failed
+attempts.
 
-Tasks write plain Parquet, so this refuses a table that asks more of its writers, such as partitions, constraints or column mapping.
-For those, use `write_deltalake(TABLE, dataset, mode="append")`.
+Tasks write plain Parquet, so this refuses a table that asks more of its writers, such as
+partitions, constraints or column mapping. For those, use `write_deltalake(TABLE, dataset,
+mode="append")`.
 """
 
 from __future__ import annotations
@@ -21,7 +24,8 @@ from deltalake.transaction import AddAction
 from pyarrow.fs import FileSystem
 
 TABLE = sys.argv[2]
-# The features of Delta's protocol that a writer supports by adding plain files. Invariants are checked separately.
+# The features of Delta's protocol that a writer supports by adding plain files. Invariants are
+# checked separately.
 FEATURES = {"appendOnly", "changeDataFeed", "deletionVectors", "invariants", "timestampNtz"}
 
 
@@ -29,7 +33,8 @@ def open_table() -> DeltaTable:
     table = DeltaTable(TABLE)
     protocol = table.protocol()
     unsupported = set(protocol.writer_features or ()) - FEATURES
-    # Only version 7 lists its features. Versions 3 to 6 imply constraints, generated columns and column mapping.
+    # Only version 7 lists its features. Versions 3 to 6 imply constraints, generated columns and
+    # column mapping.
     if protocol.min_writer_version not in (1, 2, 7):
         unsupported.add(f"writer version {protocol.min_writer_version}")
     if "delta.invariants" in table.schema().to_json():
@@ -38,7 +43,9 @@ def open_table() -> DeltaTable:
         unsupported.add("partitions")
 
     if unsupported:
-        sys.exit(f"cannot append to {TABLE}, which has {', '.join(sorted(unsupported))}; use write_deltalake")
+        sys.exit(
+            f"cannot append to {TABLE}, which has {', '.join(sorted(unsupported))}; use write_deltalake"
+        )
     return table
 
 
@@ -51,7 +58,9 @@ class Append(gm.Sink):
         with pq.ParquetWriter(path, SCHEMA, filesystem=files) as writer:
             for batch in batches:
                 writer.write(batch)
-        return AddAction(name, files.get_file_info(path).size, {}, time.time_ns() // 10**6, True, "{}")
+        return AddAction(
+            name, files.get_file_info(path).size, {}, time.time_ns() // 10**6, True, "{}"
+        )
 
     def commit(self, receipts: list[AddAction]) -> None:
         table = open_table()

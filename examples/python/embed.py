@@ -20,16 +20,30 @@ class Embed:
     def __init__(self, model: bytes, tokenizer: bytes) -> None:
         options = onnxruntime.SessionOptions()
         options.intra_op_num_threads = gm.interpreter().threads
-        self.model, self.tokenizer = onnxruntime.InferenceSession(model, options), Tokenizer.from_str(tokenizer.decode()).compile()
+        self.model, self.tokenizer = (
+            onnxruntime.InferenceSession(model, options),
+            Tokenizer.from_str(tokenizer.decode()).compile(),
+        )
 
     def __call__(self, texts: list[str]) -> dict[str, Any]:
         tokens = self.tokenizer.encode_batch(texts, padding=Padding())
-        ids, mask = np.array([one.ids for one in tokens]), np.array([one.attention_mask for one in tokens])
-        states = self.model.run(None, {"input_ids": ids, "attention_mask": mask, "token_type_ids": np.zeros_like(ids)})[0]
+        ids, mask = (
+            np.array([one.ids for one in tokens]),
+            np.array([one.attention_mask for one in tokens]),
+        )
+        states = self.model.run(
+            None, {"input_ids": ids, "attention_mask": mask, "token_type_ids": np.zeros_like(ids)}
+        )[0]
         sums = (states * mask[..., None].astype(np.float32)).sum(axis=1)
-        return {"text": np.array(texts, object), "vector": sums / np.linalg.norm(sums, axis=1, keepdims=True)}
+        return {
+            "text": np.array(texts, object),
+            "vector": sums / np.linalg.norm(sums, axis=1, keepdims=True),
+        }
 
 
 # The files travel with the job, so workers need no access to the hub.
-files = [Path(hf_hub_download("Xenova/all-MiniLM-L6-v2", name)).read_bytes() for name in ("onnx/model.onnx", "tokenizer.json")]
+files = [
+    Path(hf_hub_download("Xenova/all-MiniLM-L6-v2", name)).read_bytes()
+    for name in ("onnx/model.onnx", "tokenizer.json")
+]
 gm.read_text(sys.argv[1]).map_batches(Embed, args=files, size=64).write_parquet(sys.argv[2])

@@ -13,7 +13,9 @@ ROUNDS = 20
 
 
 def improved(points: gm.Dataset[complex], centres: list[complex]) -> list[complex]:
-    nearest = points.map(lambda point: (min(range(len(centres)), key=lambda n: abs(point - centres[n])), (point, 1)))
+    nearest = points.map(
+        lambda point: (min(range(len(centres)), key=lambda n: abs(point - centres[n])), (point, 1))
+    )
     sums = dict(nearest.reduce_by_key(lambda a, b: (a[0] + b[0], a[1] + b[1])))
     return [sums[n][0] / sums[n][1] if n in sums else centre for n, centre in enumerate(centres)]
 

@@ -1,6 +1,8 @@
-"""Adds the files of JSON that are new to a table of Parquet, which has a folder for each day: python nightly.py LOGS TABLE
+"""Adds the files of JSON that are new to a table of Parquet, which has a folder for each day:
+python nightly.py LOGS TABLE
 
-Each record needs a field `day`. The script may run twice, or again after a crash: no file is added twice.
+Each record needs a field `day`. The script may run twice, or again after a crash: no file is added
+twice.
 """
 
 import sys

@@ -1,4 +1,5 @@
-"""Adds rows of JSON to a table of PostgreSQL, all once or none, and reads the table back: python postgres.py URL ROWS OUT
+"""Adds rows of JSON to a table of PostgreSQL, all once or none, and reads the table back: python
+postgres.py URL ROWS OUT
 
 It needs psycopg, and a table `orders (id bigint, item text)` with an index on `id`.
 """
@@ -36,7 +37,10 @@ class Orders(gm.Sink):
         return attempt
 
     def commit(self, receipts: list[UUID]) -> None:
-        sql(f"insert into orders select id, item from {self.staging} where attempt = any(%s)", receipts)
+        sql(
+            f"insert into orders select id, item from {self.staging} where attempt = any(%s)",
+            receipts,
+        )
         self.abort()
 
     def abort(self) -> None:
@@ -45,6 +49,12 @@ class Orders(gm.Sink):
 
 if __name__ == "__main__":
     gm.read_json(sys.argv[2]).write_to(Orders())
-    starts = gm.from_list(range(*sql("select coalesce(min(id), 0), coalesce(max(id) + 1, 0) from orders")[0], RANGE))
-    orders = starts.flat_map(lambda start: sql("select * from orders where id >= %s and id < %s order by id", start, start + RANGE))
+    starts = gm.from_list(
+        range(*sql("select coalesce(min(id), 0), coalesce(max(id) + 1, 0) from orders")[0], RANGE)
+    )
+    orders = starts.flat_map(
+        lambda start: sql(
+            "select * from orders where id >= %s and id < %s order by id", start, start + RANGE
+        )
+    )
     orders.write_parquet(sys.argv[3], ["id", "item"])

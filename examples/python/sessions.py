@@ -1,6 +1,7 @@
 """Finds the sessions of each user: python sessions.py LOGS OUT
 
-LOGS are JSON Lines with "user", and "time" in seconds. OUT gets Parquet with a row for each session.
+LOGS are JSON Lines with "user", and "time" in seconds. OUT gets Parquet with a row for each
+session.
 """
 
 from __future__ import annotations
@@ -22,4 +23,6 @@ def sessions(user: str, times: list[int]) -> Iterator[tuple[str, int, int, int]]
 
 
 by_user = gm.read_json(sys.argv[1]).map(lambda event: (event["user"], event["time"])).group_by_key()
-by_user.flat_map(lambda pair: sessions(*pair)).write_parquet(sys.argv[2], columns=["user", "start", "end", "events"])
+by_user.flat_map(lambda pair: sessions(*pair)).write_parquet(
+    sys.argv[2], columns=["user", "start", "end", "events"]
+)

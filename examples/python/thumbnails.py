@@ -1,4 +1,5 @@
-"""Makes a thumbnail of each image, and skips those that are damaged: python thumbnails.py IMAGES OUT
+"""Makes a thumbnail of each image, and skips those that are damaged: python thumbnails.py IMAGES
+OUT
 
 It needs Pillow. gm.read_skipped(OUT) has the skipped files with their errors.
 """

@@ -14,7 +14,11 @@ from torch.utils.data import DataLoader, DistributedSampler
 
 if __name__ == "__main__":
     torch.distributed.init_process_group("gloo")
-    points = gm.read_parquet(sys.argv[1]).map(lambda row: np.array([row["x"], row["y"]], np.float32)).to_sequence()
+    points = (
+        gm.read_parquet(sys.argv[1])
+        .map(lambda row: np.array([row["x"], row["y"]], np.float32))
+        .to_sequence()
+    )
     sampler = DistributedSampler(points, drop_last=True)
     loader = DataLoader(points, batch_size=32, sampler=sampler, num_workers=2)
     model = torch.nn.parallel.DistributedDataParallel(torch.nn.Linear(1, 1))

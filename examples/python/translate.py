@@ -14,7 +14,10 @@ import gristmill as gm
 
 class Translate:
     def __init__(self, url: str) -> None:
-        self.url, self.session = url, aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0), raise_for_status=True)
+        self.url, self.session = (
+            url,
+            aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0), raise_for_status=True),
+        )
 
     async def __call__(self, row: dict[str, Any]) -> dict[str, Any]:
         async with self.session.post(self.url, json={"text": row["text"]}) as response:
@@ -24,4 +27,6 @@ class Translate:
         await self.session.close()
 
 
-gm.read_json(sys.argv[2]).map(Translate, args=[sys.argv[1]], concurrency=200, retries=5, timeout=30).write_json(sys.argv[3])
+gm.read_json(sys.argv[2]).map(
+    Translate, args=[sys.argv[1]], concurrency=200, retries=5, timeout=30
+).write_json(sys.argv[3])

@@ -1,8 +1,8 @@
 """MapReduce from Python.
 
-A script reads a `Dataset`, as in `read_json("logs/").map(...).sum_by_key().collect()`. A job file defines `map` and
-`reduce`, or `steps`, and is started by `run` or by the command line. `local`, `in_process` and `connect` choose where
-both run.
+A script reads a `Dataset`, as in
+`read_json("logs/").map(...).sum_by_key().collect()`. A job file defines `map` and `reduce`, or `steps`, and is started by `run` or by the command line. `local`, `in_process` and `connect`
+choose where both run.
 """
 
 from __future__ import annotations
@@ -15,7 +15,16 @@ from gristmill._program.context import counter, input_file, interpreter, params,
 from gristmill._program.user_warnings import GristmillWarning
 
 __version__ = "0.2.0"
-__all__ = ["GristmillWarning", "counter", "input_file", "interpreter", "params", "status", "step", "until"]
+__all__ = [
+    "GristmillWarning",
+    "counter",
+    "input_file",
+    "interpreter",
+    "params",
+    "status",
+    "step",
+    "until",
+]
 __all__ += [
     "Dataset",
     "Grouped",
@@ -33,8 +42,27 @@ __all__ += [
     "local",
     "open_files",
 ]
-__all__ += ["read_csv", "read_dataset", "read_files", "read_json", "read_parquet", "read_skipped", "read_text", "result_of", "run"]
-__all__ += ["AccessError", "CheckError", "ClusterError", "DataError", "InputNotFoundError", "OutputExistsError", "TaskError", "UsageError"]
+__all__ += [
+    "read_csv",
+    "read_dataset",
+    "read_files",
+    "read_json",
+    "read_parquet",
+    "read_skipped",
+    "read_text",
+    "result_of",
+    "run",
+]
+__all__ += [
+    "AccessError",
+    "CheckError",
+    "ClusterError",
+    "DataError",
+    "InputNotFoundError",
+    "OutputExistsError",
+    "TaskError",
+    "UsageError",
+]
 
 if TYPE_CHECKING:
     from gristmill._client.errors import (
@@ -71,8 +99,18 @@ if TYPE_CHECKING:
 else:
 
     def __getattr__(name):
-        """Imports the client on first use. An eager import would slow the startup of every interpreter in a job."""
-        modules = ("_connectors.sink", "_client.errors", "_client.places", "_dataset.dataset", "_dataset.sources", "_dataset.result")
+        """Imports the client on first use.
+
+        An eager import would slow the startup of every interpreter in a job.
+        """
+        modules = (
+            "_connectors.sink",
+            "_client.errors",
+            "_client.places",
+            "_dataset.dataset",
+            "_dataset.sources",
+            "_dataset.result",
+        )
         for module in (*modules, "_dataset.write_options") if name in __all__ else ():
             found = getattr(importlib.import_module(f"gristmill.{module}"), name, None)
             if found:

@@ -1,8 +1,10 @@
 #!/usr/bin/env python3
-"""Measures how many random mistakes the simulator finds: mutate.py FOLDER [--count 100] [--runs 400] [--seed N]
+"""Measures how many random mistakes the simulator finds: mutate.py FOLDER [--count 100] [--runs
+400] [--seed N]
 
-cargo-mutants lists the mutations. A random sample of them goes into a copy of the sources in FOLDER, which is built once: a function
-with a mutation has both bodies, and a variable chooses one. FOLDER/survivors.txt then shows the mutations that no run has found.
+cargo-mutants lists the mutations. A random sample of them goes into a copy of the sources in
+FOLDER, which is built once: a function with a mutation has both bodies, and a variable chooses one.
+FOLDER/survivors.txt then shows the mutations that no run has found.
 """
 
 from __future__ import annotations
@@ -23,9 +25,25 @@ from typing import Any, Iterator
 
 ROOT = Path(__file__).resolve().parents[2]
 CARGO = os.environ.get("CARGO", "cargo")
-MUTATED = ["cluster/src/control", "cluster/src/node", "cluster/src/publish", "raft/src", "engine/src/graph"]
+MUTATED = [
+    "cluster/src/control",
+    "cluster/src/node",
+    "cluster/src/publish",
+    "raft/src",
+    "engine/src/graph",
+]
 # Code for tests, and the disks and tools of real nodes, which the simulator replaces.
-SPARED = ["tests.rs", "**/tests/**", "fuzz.rs", "suite.rs", "raft/src/model/**", "switchboard.rs", "promise.rs", "verify.rs", "report.rs"]
+SPARED = [
+    "tests.rs",
+    "**/tests/**",
+    "fuzz.rs",
+    "suite.rs",
+    "raft/src/model/**",
+    "switchboard.rs",
+    "promise.rs",
+    "verify.rs",
+    "report.rs",
+]
 SPARED += [f"raft/src/disk/{name}.rs" for name in ("folder", "generation", "sled_kv", "worker")]
 # About half of all mutations do not compile, so more are drawn.
 SURPLUS = 2.5
@@ -38,7 +56,8 @@ class Mutation:
     number: int
     name: str
     file: str
-    # Offsets in the file: of the braces around its function's body, and of the text that it replaces.
+    # Offsets in the file: of the braces around its function's body, and of the text that it
+    # replaces.
     body: tuple[int, int]
     span: tuple[int, int]
     replacement: str
@@ -58,7 +77,9 @@ class Trial:
     found: str = ""
 
     def __str__(self) -> str:
-        survives = f"SURVIVES ({self.runs} runs call its function, {self.changed} have another trace)"
+        survives = (
+            f"SURVIVES ({self.runs} runs call its function, {self.changed} have another trace)"
+        )
         return f"{self.mutation.number} {self.mutation.name}: {self.found or survives}"
 
 
@@ -69,8 +90,17 @@ def output(*words: str | Path, cwd: Path = ROOT) -> str:
 def drawn(count: int, seed: int) -> list[Any]:
     """A random sample of the mutations in functions, as cargo-mutants describes them."""
     if not shutil.which("cargo-mutants"):
-        sys.exit("cargo-mutants is missing; install it with: cargo install --locked cargo-mutants@27.1.0")
-    words = ["cargo-mutants", "mutants", "--workspace", "--list", "--no-shuffle", *(f"--file={folder}/**/*.rs" for folder in MUTATED)]
+        sys.exit(
+            "cargo-mutants is missing; install it with: cargo install --locked cargo-mutants@27.1.0"
+        )
+    words = [
+        "cargo-mutants",
+        "mutants",
+        "--workspace",
+        "--list",
+        "--no-shuffle",
+        *(f"--file={folder}/**/*.rs" for folder in MUTATED),
+    ]
     words += [f"--exclude={glob}" for glob in SPARED]
     every = sorted(set(output(*words).splitlines()))
     print(f"seed {seed}: drawing from {len(every)} mutations", flush=True)
@@ -87,13 +117,25 @@ def located(number: int, one: Any) -> Mutation:
     lines = text.split("\n")
 
     def offsets(span: Any) -> tuple[int, int]:
-        start, end = (sum(len(line) + 1 for line in lines[: at["line"] - 1]) + at["column"] - 1 for at in (span["start"], span["end"]))
+        start, end = (
+            sum(len(line) + 1 for line in lines[: at["line"] - 1]) + at["column"] - 1
+            for at in (span["start"], span["end"])
+        )
         return start, end
 
     start, end = offsets(one["function"]["span"])
-    head = re.compile(r"^ *(pub(\(.*?\))? )?(const |async |unsafe )*fn .*?\{\n", re.S | re.M).search(text, text.rfind("\n", 0, start) + 1)
+    head = re.compile(
+        r"^ *(pub(\(.*?\))? )?(const |async |unsafe )*fn .*?\{\n", re.S | re.M
+    ).search(text, text.rfind("\n", 0, start) + 1)
     assert head, one["name"]
-    return Mutation(number, one["name"], one["file"], (head.end() - 2, end), offsets(one["span"]), one["replacement"])
+    return Mutation(
+        number,
+        one["name"],
+        one["file"],
+        (head.end() - 2, end),
+        offsets(one["span"]),
+        one["replacement"],
+    )
 
 
 def switched(text: str, mutations: list[Mutation]) -> tuple[str, dict[int, list[Mutation]]]:
@@ -109,12 +151,17 @@ def switched(text: str, mutations: list[Mutation]) -> tuple[str, dict[int, list[
     for start, end in sorted({mutation.body for mutation in mutations}):
         own = [mutation for mutation in mutations if mutation.body == (start, end)]
         if start < done:
-            raise ValueError(f"{own[0].name} is inside another mutated function; choose another seed")
+            raise ValueError(
+                f"{own[0].name} is inside another mutated function; choose another seed"
+            )
         signature = text.rfind("fn ", 0, start)
         add(text[done:signature], [])
         add(text[signature:start] + "{\n", own)
         for mutation in own:
-            add(f"if gristmill_mutation::is!({mutation.number}) {mutation.applied(text, start, end)} else\n", [mutation])
+            add(
+                f"if gristmill_mutation::is!({mutation.number}) {mutation.applied(text, start, end)} else\n",
+                [mutation],
+            )
         add(text[start:end] + "\n}", own)
         done = end
     return made + text[done:], blamed
@@ -130,7 +177,9 @@ def write(path: Path, content: bytes) -> None:
 def copy_sources(folder: Path, mutations: list[Mutation]) -> dict[str, dict[int, list[Mutation]]]:
     """Returns the mutations to blame for each line of each file."""
     blamed = {}
-    for name in output("git", "ls-files", "--cached", "--others", "--exclude-standard").splitlines():
+    for name in output(
+        "git", "ls-files", "--cached", "--others", "--exclude-standard"
+    ).splitlines():
         if not (ROOT / name).is_file():
             continue
         content = (ROOT / name).read_bytes()
@@ -156,20 +205,35 @@ def lines_of(message: Any) -> Iterator[tuple[str, int]]:
 
 
 def build(folder: Path, mutations: list[Mutation]) -> tuple[str, list[Mutation]]:
-    """Drops mutations until the copy compiles. Returns the simulator, and the mutations that it has."""
+    """Drops mutations until the copy compiles.
+
+    Returns the simulator, and the mutations that it has.
+    """
     # The next run in this folder knows them, and compiles only what has changed.
     dropped = folder / "dropped.txt"
     names = set(dropped.read_text().splitlines()) if dropped.exists() else set()
     while True:
         mutations = [mutation for mutation in mutations if mutation.name not in names]
         blamed = copy_sources(folder, mutations)
-        words = [CARGO, "build", "--release", "-p", "gristmill-sim", "--keep-going", "--message-format=json"]
+        words = [
+            CARGO,
+            "build",
+            "--release",
+            "-p",
+            "gristmill-sim",
+            "--keep-going",
+            "--message-format=json",
+        ]
         built = subprocess.run(words, cwd=folder, stdout=subprocess.PIPE, text=True)
         messages = [json.loads(line) for line in built.stdout.splitlines()]
         if built.returncode == 0:
             return next(one["executable"] for one in messages if one.get("executable")), mutations
-        errors = [one["message"] for one in messages if one.get("message", {}).get("level") == "error"]
-        suspects = ((blamed.get(file, {}).get(line) for file, line in lines_of(error)) for error in errors)
+        errors = [
+            one["message"] for one in messages if one.get("message", {}).get("level") == "error"
+        ]
+        suspects = (
+            (blamed.get(file, {}).get(line) for file, line in lines_of(error)) for error in errors
+        )
         broken = {mutation for some in suspects for mutation in next(filter(None, some), [])}
         if not broken:
             sys.exit("".join(error["rendered"] for error in errors) + "the copy does not compile")
@@ -179,23 +243,34 @@ def build(folder: Path, mutations: list[Mutation]) -> tuple[str, list[Mutation]]
 
 def simulate(program: str, seed: int, trials: list[Trial]) -> tuple[bool, str]:
     """Whether the run passes with these mutations, and what it prints."""
-    variables = {**os.environ, "GRISTMILL_MUTATIONS": " ".join(str(trial.mutation.number) for trial in trials)}
+    variables = {
+        **os.environ,
+        "GRISTMILL_MUTATIONS": " ".join(str(trial.mutation.number) for trial in trials),
+    }
     words = [program, "run", "--swarm", f"--seed={seed}"]
     try:
-        done = subprocess.run(words, env=variables, capture_output=True, text=True, timeout=MAX_SECONDS)
+        done = subprocess.run(
+            words, env=variables, capture_output=True, text=True, timeout=MAX_SECONDS
+        )
     except subprocess.TimeoutExpired:
         return False, "the run does not end"
     return done.returncode == 0, done.stdout + done.stderr
 
 
 def try_seed(program: str, seed: int, trials: list[Trial]) -> None:
-    """Runs a seed with each mutation that is not found yet. A run that never calls its function would be as usual, and is left out."""
+    """Runs a seed with each mutation that is not found yet.
+
+    A run that never calls its function would be as usual, and is left out.
+    """
     passes, usual = simulate(program, seed, [])
     if not passes:
         print(f"seed {seed} fails without a mutation, and is left out", flush=True)
         return
-    called = [trial for trial in trials if not trial.found and f"calls {trial.mutation.number}\n" in usual]
-    # Mutations that seldom change a trace share a run. Only if its trace differs, each half gets a run of its own.
+    called = [
+        trial for trial in trials if not trial.found and f"calls {trial.mutation.number}\n" in usual
+    ]
+    # Mutations that seldom change a trace share a run. Only if its trace differs, each half gets a
+    # run of its own.
     quiet = [trial for trial in called if trial.changed * 10 < trial.runs]
     groups = [quiet, *([trial] for trial in called if trial not in quiet)]
     for trial in called:
@@ -226,18 +301,35 @@ def main() -> None:
     parser.add_argument("folder", type=Path)
     parser.add_argument("--count", type=int, default=100, help="number of mutations")
     parser.add_argument("--runs", type=int, default=400, help="most runs for each")
-    parser.add_argument("--seed", type=int, default=random.randrange(1 << 20), help="chooses the mutations and the runs")
-    parser.add_argument("--only", type=int, nargs="+", metavar="N", help="run only these mutations of the seed's sample")
+    parser.add_argument(
+        "--seed",
+        type=int,
+        default=random.randrange(1 << 20),
+        help="chooses the mutations and the runs",
+    )
+    parser.add_argument(
+        "--only",
+        type=int,
+        nargs="+",
+        metavar="N",
+        help="run only these mutations of the seed's sample",
+    )
     options = parser.parse_args()
     folder, sample = options.folder.resolve(), drawn(round(options.count * SURPLUS), options.seed)
     program, mutations = build(folder, [located(number, one) for number, one in enumerate(sample)])
     program, mutations = shutil.copy(program, folder / "mutated-sim"), mutations[: options.count]
-    trials = [Trial(mutation) for mutation in mutations if not options.only or mutation.number in options.only]
+    trials = [
+        Trial(mutation)
+        for mutation in mutations
+        if not options.only or mutation.number in options.only
+    ]
     resource.setrlimit(resource.RLIMIT_AS, (MAX_BYTES, MAX_BYTES))
     seeds = range(options.seed * 1000, options.seed * 1000 + options.runs)
     with ThreadPoolExecutor(os.cpu_count()) as pool:
         for runs, _ in enumerate(pool.map(lambda seed: try_seed(program, seed, trials), seeds), 1):
-            survivors = "".join(f"{trial}\n{excerpt(trial.mutation)}\n" for trial in trials if not trial.found)
+            survivors = "".join(
+                f"{trial}\n{excerpt(trial.mutation)}\n" for trial in trials if not trial.found
+            )
             (folder / "survivors.txt").write_text(f"After {runs} runs:\n\n{survivors}")
     print(f"{sum(bool(trial.found) for trial in trials)} of {len(trials)} mutations were found")
 

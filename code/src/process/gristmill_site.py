@@ -1,9 +1,10 @@
 """Adapts an interpreter to the sandbox. It runs at every start, so it imports little.
 
 - A crash prints the stack of Python calls.
-- A missing module prints the folders of `sys.path` that cannot be read. Python skips them in silence.
-- `multiprocessing` gets its locks without /dev/shm, which all processes of the machine share. It forks by default, as it did
-  before Python 3.14: other processes cannot share these locks.
+- A missing module prints the folders of `sys.path` that cannot be read. Python skips them in
+  silence.
+- `multiprocessing` gets its locks without /dev/shm, which all processes of the machine share. It
+  forks by default, as it did before Python 3.14: other processes cannot share these locks.
 """
 
 from __future__ import annotations
@@ -47,9 +48,11 @@ def denied_folders(error: BaseException) -> list[str]:
 
 
 class MultiprocessingFinder:
-    """Adapts `LOCKS` and `CONTEXT` when they are imported. Semaphores are replaced only if named ones are denied.
+    """Adapts `LOCKS` and `CONTEXT` when they are imported. Semaphores are replaced only if named
+    ones are denied.
 
-    `_multiprocessing` itself stays as it is: joblib tries it, and works without processes if it fails.
+    `_multiprocessing` itself stays as it is: joblib tries it, and works without processes if it
+    fails.
     """
 
     def find_spec(self, name: str, path: Any, target: Any = None) -> Any:
@@ -77,7 +80,9 @@ def replace_semaphores(module: Any) -> None:
     from types import SimpleNamespace
 
     try:
-        module._multiprocessing.SemLock(module.SEMAPHORE, 1, 1, f"/gristmill-{os.urandom(8).hex()}", True)
+        module._multiprocessing.SemLock(
+            module.SEMAPHORE, 1, 1, f"/gristmill-{os.urandom(8).hex()}", True
+        )
     except OSError:
         # Python calls sem_close on each semaphore. Only glibc tolerates that for an unnamed one.
         if "CS_GNU_LIBC_VERSION" in os.confstr_names:

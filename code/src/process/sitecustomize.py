@@ -1,4 +1,6 @@
-"""Every interpreter of user code imports this file when it starts, so Python 2 must be able to read it."""
+"""Every interpreter of user code imports this file when it starts, so Python 2 must be able to read
+it.
+"""
 
 import os
 import sys

@@ -1,1 +1,3 @@
-"""Calls user functions: retries them, runs them in other interpreters, and reuses results from a checkpoint's journal."""
+"""Calls user functions: retries them, runs them in other interpreters, and reuses results from a
+checkpoint's journal.
+"""

@@ -10,7 +10,15 @@ from gristmill._calls.attempts import Attempts
 from gristmill._calls.awaiting import awaited
 from gristmill._calls.copies import Changes, packed, unpacked
 from gristmill._calls.function import Function
-from gristmill._calls.outcomes import MAX_RESULT_BYTES, REPLY_BYTES, Item, Outcome, Piece, Reply, gather
+from gristmill._calls.outcomes import (
+    MAX_RESULT_BYTES,
+    REPLY_BYTES,
+    Item,
+    Outcome,
+    Piece,
+    Reply,
+    gather,
+)
 from gristmill._calls.window import SHARED
 from gristmill._program import context, generators, process
 from gristmill._program.context import Scope
@@ -28,10 +36,13 @@ Save = Callable[[bytes, Outcome], None]
 KEPT: dict[str, Actor] = {}
 
 
-def actor_of(function: Function, seeds: Mapping[str, int], number: int, count: int, instance: str | None) -> Actor:
+def actor_of(
+    function: Function, seeds: Mapping[str, int], number: int, count: int, instance: str | None
+) -> Actor:
     """Reuses the actor that an earlier job kept for this `instance`, or builds a new one."""
     kept = KEPT.pop(function.call.__qualname__, None) if instance else None
-    # Compare the classes too: an edited module is imported again, so its classes are new objects and the kept actor is stale.
+    # Compare the classes too: an edited module is imported again, so its classes are new objects
+    # and the kept actor is stale.
     if kept and kept.instance == instance and kept.function.call is function.call:
         kept.function, kept.seeds, kept.has_changed = function, seeds, False
         if kept.concurrent:
@@ -45,10 +56,21 @@ def actor_of(function: Function, seeds: Mapping[str, int], number: int, count: i
 
 
 class Actor:
-    def __init__(self, function: Function, seeds: Mapping[str, int], number: int, count: int, instance: str | None) -> None:
-        """`number` is this actor's index among the function's `count` actors on this machine. For `instance`, see `Staff.instances`."""
+    def __init__(
+        self,
+        function: Function,
+        seeds: Mapping[str, int],
+        number: int,
+        count: int,
+        instance: str | None,
+    ) -> None:
+        """`number` is this actor's index among the function's `count` actors on this machine.
+
+        For `instance`, see `Staff.instances`.
+        """
         self.function, self.seeds, self.instance = function, seeds, instance
-        # The number of finished calls, and whether any call has mutated an object that several records share.
+        # The number of finished calls, and whether any call has mutated an object that several
+        # records share.
         self.ended, self.has_changed = 0, False
         self.concurrent: Concurrent | None = None
         if function.is_concurrent:
@@ -58,15 +80,26 @@ class Actor:
         self.call: UserFunction = self.run(self.build)
 
     def run(self, work: Callable[[], Record]) -> Record:
-        """Runs `work`, in the event loop if the function is async: asyncio clients must be created and closed in their loop."""
-        return self.concurrent.run(work) if self.concurrent and self.function.is_async else awaited(work())
+        """Runs `work`, in the event loop if the function is async: asyncio clients must be created
+        and closed in their loop.
+        """
+        return (
+            self.concurrent.run(work)
+            if self.concurrent and self.function.is_async
+            else awaited(work())
+        )
 
     def build(self) -> Record:
         arguments = self.function.arguments
-        return self.function.call(*arguments[0], **arguments[1]) if arguments else self.function.call
+        return (
+            self.function.call(*arguments[0], **arguments[1]) if arguments else self.function.call
+        )
 
     def release(self) -> None:
-        """Closes the actor at the end of a job. A kept actor with no calls in flight stays open for the next job."""
+        """Closes the actor at the end of a job.
+
+        A kept actor with no calls in flight stays open for the next job.
+        """
         concurrent = self.concurrent
         stays = self.instance and not (concurrent and concurrent.run(lambda: concurrent.pieces))
         if not (stays and KEPT.setdefault(self.function.call.__qualname__, self) is self):
@@ -74,7 +107,11 @@ class Actor:
 
     def close(self) -> None:
         names = ("aclose", "close") if self.function.is_async else ("close",)
-        close = next(filter(None, (getattr(self.call, name, None) for name in names)), None) if self.function.arguments else None
+        close = (
+            next(filter(None, (getattr(self.call, name, None) for name in names)), None)
+            if self.function.arguments
+            else None
+        )
         try:
             if self.concurrent:
                 self.concurrent.cancel()
@@ -84,22 +121,36 @@ class Actor:
             if self.concurrent:
                 self.concurrent.stop()
 
-    def begin(self, piece: Piece, save: Save, done: Callable[[Iterator[tuple[Reply, bool]]], None]) -> None:
+    def begin(
+        self, piece: Piece, save: Save, done: Callable[[Iterator[tuple[Reply, bool]]], None]
+    ) -> None:
         """Starts the calls of a piece, and passes `done` an iterator of (reply, is_last).
 
         If the function is not concurrent, the calls are made lazily, as that iterator is consumed.
         """
         if not self.concurrent:
-            return done(self.replies(len(piece.items), (outcome for item in piece.items for outcome in self.serially(item, save))))
+            return done(
+                self.replies(
+                    len(piece.items),
+                    (outcome for item in piece.items for outcome in self.serially(item, save)),
+                )
+            )
 
         def ended(item: Item, call: Ended) -> Iterable[Outcome]:
             self.ended, self.has_changed = self.ended + 1, self.has_changed or call.has_changed
             if type(call.results) is not list:
-                return self.outcomes(item, call.scope, iter(call.results), lambda data: bytes(data), save)
+                return self.outcomes(
+                    item, call.scope, iter(call.results), lambda data: bytes(data), save
+                )
             save(item.key, outcome := Outcome(call.results, (call.scope.counts, call.scope.skips)))
             return (outcome,)
 
-        self.concurrent.begin(self.call, piece, ended, lambda all_: done(self.replies(len(all_), (one for own in all_ for one in own))))
+        self.concurrent.begin(
+            self.call,
+            piece,
+            ended,
+            lambda all_: done(self.replies(len(all_), (one for own in all_ for one in own))),
+        )
 
     def begin_here(self, piece: Piece, save: Save) -> Callable[[bool], Reply | None]:
         """Like `begin`, for a task in this interpreter.
@@ -113,20 +164,34 @@ class Actor:
 
     def serially(self, item: Item, save: Save) -> Iterator[Outcome]:
         scope, record = Scope(item.file), unpacked(item.data)
-        changes, results = Changes(record, item.shared), Attempts(self.function, self.call, scope, False).results((record,), None)
+        changes, results = (
+            Changes(record, item.shared),
+            Attempts(self.function, self.call, scope, False).results((record,), None),
+        )
         outcomes = self.outcomes(item, scope, results, packed, save)
         if self.seeds:
             with generators.restored(self.seeds):
                 generators.seed(self.seeds, item.position)
                 outcomes = iter(list(outcomes))
         for outcome in outcomes:
-            self.ended, self.has_changed = self.ended + 1, self.has_changed or (outcome.is_last and bool(changes))
+            self.ended, self.has_changed = (
+                self.ended + 1,
+                self.has_changed or (outcome.is_last and bool(changes)),
+            )
             yield outcome
 
     def outcomes(
-        self, item: Item, scope: Scope, results: Iterator[Record], pack: Callable[[Record], bytes], save: Save
+        self,
+        item: Item,
+        scope: Scope,
+        results: Iterator[Record],
+        pack: Callable[[Record], bytes],
+        save: Save,
     ) -> Iterator[Outcome]:
-        """Splits the results of a call into outcomes of about `REPLY_BYTES`. The journal saves them as a single outcome."""
+        """Splits the results of a call into outcomes of about `REPLY_BYTES`.
+
+        The journal saves them as a single outcome.
+        """
         whole: list[bytes] = []
         total, room, is_last = Scope(None), MAX_RESULT_BYTES if item.key else -1, False
         while not is_last:
@@ -137,13 +202,18 @@ class Actor:
                     is_last = gather(results, pack, REPLY_BYTES, part) is None
             except BaseException as error:
                 failure, is_last = described(error) if process.is_supervised else error, True
-            outcome, room = Outcome(part, scope.take(), failure, is_last), room - sum(map(len, part))
+            outcome, room = (
+                Outcome(part, scope.take(), failure, is_last),
+                room - sum(map(len, part)),
+            )
             whole = whole + part if room >= 0 else []
             total.add(outcome.tally)
             if is_last and room >= 0:
                 save(item.key, Outcome(whole, total.take(), failure))
             elif is_last and item.key:
-                note(f"does not save a call in the checkpoint, because its results exceed {MAX_RESULT_BYTES >> 20} MiB")
+                note(
+                    f"does not save a call in the checkpoint, because its results exceed {MAX_RESULT_BYTES >> 20} MiB"
+                )
             yield outcome
 
     def replies(self, calls: int, outcomes: Iterator[Outcome]) -> Iterator[tuple[Reply, bool]]:
@@ -151,9 +221,20 @@ class Actor:
         group, size, started = [], 0, perf_counter()
         for outcome in outcomes:
             group.append(outcome)
-            calls, size = 0 if outcome.failure is not None else calls - outcome.is_last, size + sum(map(len, outcome.results))
+            calls, size = (
+                0 if outcome.failure is not None else calls - outcome.is_last,
+                size + sum(map(len, outcome.results)),
+            )
             if not calls or size > REPLY_BYTES:
-                yield Reply(group, perf_counter() - started, profile.take(), SHARED if self.has_changed else None), not calls
+                yield (
+                    Reply(
+                        group,
+                        perf_counter() - started,
+                        profile.take(),
+                        SHARED if self.has_changed else None,
+                    ),
+                    not calls,
+                )
                 group, size, started = [], 0, perf_counter()
             if not calls:
                 return

@@ -1,4 +1,5 @@
-"""Sends a task's records to the actors of a function. The window is bounded, so a slow function applies backpressure to reading.
+"""Sends a task's records to the actors of a function. The window is bounded, so a slow function
+applies backpressure to reading.
 
 After a crash, the task resends the records one at a time to find the record that caused it.
 """
@@ -28,8 +29,9 @@ from gristmill._task.writer import Record, Records, Writer
 if TYPE_CHECKING:
     from gristmill._calls.actor import Actor
 
-# Window size: `PIECES` pieces per actor or, with `concurrency`, `RECORDS` records per concurrent call. The window is larger than the
-# concurrency so that later calls can continue while one call retries.
+# Window size: `PIECES` pieces per actor or, with `concurrency`, `RECORDS` records per concurrent
+# call. The window is larger than the concurrency so that later calls can continue while one call
+# retries.
 PIECES, RECORDS = 4, 64
 # Maximum bytes of the window's records and expected results. A single piece may exceed it.
 MAX_BYTES = 64 << 20
@@ -40,10 +42,11 @@ class Staff(NamedTuple):
 
     functions: list[Function]
     seeds: Mapping[str, int]
-    # The assumed maximum number of running tasks, used if the cluster's leader does not assign shares of `concurrency`. Each task then gets
-    # an equal share.
+    # The assumed maximum number of running tasks, used if the cluster's leader does not assign
+    # shares of `concurrency`. Each task then gets an equal share.
     most_tasks: int
-    # With `in_process`: the single actor of each function, built when its first record arrives. Otherwise None.
+    # With `in_process`: the single actor of each function, built when its first record arrives.
+    # Otherwise None.
     here: dict[int, Actor] | None
     # Digest of the class and arguments of each function with `keep`, by function number.
     instances: Mapping[int, str]
@@ -54,17 +57,40 @@ class Crash(Exception):
 
 
 class Actors(Window):
-    def __init__(self, task: Task, out: Writer, function: Function, staff: Staff, kept: journal.Journal | None, is_fresh: bool) -> None:
-        super().__init__(task, out, next(n for n, one in enumerate(staff.functions) if one is function), kept, is_fresh)
+    def __init__(
+        self,
+        task: Task,
+        out: Writer,
+        function: Function,
+        staff: Staff,
+        kept: journal.Journal | None,
+        is_fresh: bool,
+    ) -> None:
+        super().__init__(
+            task,
+            out,
+            next(n for n, one in enumerate(staff.functions) if one is function),
+            kept,
+            is_fresh,
+        )
         self.called, self.staff, told = function, staff, task.told
-        self.label = f"{told.pass_ and (told.pass_['step'], told.pass_['source'])} {told.number}" if staff.seeds else ""
+        self.label = (
+            f"{told.pass_ and (told.pass_['step'], told.pass_['source'])} {told.number}"
+            if staff.seeds
+            else ""
+        )
         # Tasks on a cluster cannot coordinate, so each gets a fixed share of the concurrency.
-        own, units = (told.share or (1, min(max(told.maps, 1), staff.most_tasks))) if function.is_bounded else (1, 0)
+        own, units = (
+            (told.share or (1, min(max(told.maps, 1), staff.most_tasks)))
+            if function.is_bounded
+            else (1, 0)
+        )
         self.lane = (told.number, own) if units else ()
         self.limit = (function.concurrency or 0) * own // (units or 1) * function.is_concurrent
         # Counts of records added so far, records in the window, and actors.
         self.added, self.records, self.actors = 0, 0, 1
-        # Recent estimates of the seconds and the result bytes per record. `result_bytes` is None until the first reply.
+        # Recent estimates of the seconds and the result bytes per record. `result_bytes` is None
+        # until the first reply.
         self.seconds, self.begun = PIECE, 0.0
         self.result_bytes: float | None = None
         # With `in_process`: the poll functions from `Actor.begin_here`, by piece number.
@@ -77,12 +103,18 @@ class Actors(Window):
             if type(record) is Empty:
                 continue
             self.begun = self.begun if self.current.items else perf_counter()
-            self.add(record, packed(record, self.called.is_batched), self.label and f"{self.label} {self.added}")
+            self.add(
+                record,
+                packed(record, self.called.is_batched),
+                self.label and f"{self.label} {self.added}",
+            )
             self.added, self.records = self.added + 1, self.records + 1
             if saved := self.current.saved.get(len(self.current.items) - 1):
                 self.measure([saved])
             n = len(self.current.items)
-            is_long = n >= min(self.limit // 8, RECORDS) if self.limit else n * self.seconds >= PIECE
+            is_long = (
+                n >= min(self.limit // 8, RECORDS) if self.limit else n * self.seconds >= PIECE
+            )
             is_large = self.current.bytes + n * (self.result_bytes or 0) >= PIECE_BYTES
             if is_long or is_large or self.has_enough() or perf_counter() - self.begun > PIECE:
                 self.end_piece()
@@ -93,7 +125,9 @@ class Actors(Window):
         return self.task.limit is not None and self.records >= self.task.limit.left
 
     def is_full(self) -> bool:
-        size = sum(pending.bytes for pending in self.pending) + self.records * (self.result_bytes or 0)
+        size = sum(pending.bytes for pending in self.pending) + self.records * (
+            self.result_bytes or 0
+        )
         if self.has_enough() or (len(self.pending) > 1 and size > MAX_BYTES):
             return True
         if self.limit:
@@ -107,8 +141,12 @@ class Actors(Window):
         if self.function not in here:
             from gristmill._calls.actor import actor_of
 
-            here[self.function] = actor_of(self.called, self.staff.seeds, 0, 1, self.staff.instances.get(self.function))
-        self.begun_here[pending.number] = here[self.function].begin_here(piece, functools.partial(journal.save, self.task.streams, 0))
+            here[self.function] = actor_of(
+                self.called, self.staff.seeds, 0, 1, self.staff.instances.get(self.function)
+            )
+        self.begun_here[pending.number] = here[self.function].begin_here(
+            piece, functools.partial(journal.save, self.task.streams, 0)
+        )
 
     def receive(self, pending: Pending, waits: bool) -> bool:
         """Stores the next reply's outcomes in `pending`. Returns whether a reply arrived."""
@@ -129,7 +167,9 @@ class Actors(Window):
             self.seconds = max(reply.seconds / len(reply.outcomes), self.seconds / 4)
             pending.outcomes = deque(reply.outcomes)
             if reply.doubt:
-                warn(f"{profile.name_of(self.called.call)} {SHARED}, but gets a copy of each record; let it return a new object instead")
+                warn(
+                    f"{profile.name_of(self.called.call)} {SHARED}, but gets a copy of each record; let it return a new object instead"
+                )
         return bool(reply)
 
     def measure(self, outcomes: list[Outcome]) -> None:
@@ -153,7 +193,9 @@ class Actors(Window):
 
     def after(self, crash: Crash, pending: Pending) -> None:
         self.crashed.add(pending.number)
-        note(f"repeats calls of {profile.name_of(self.called.call)} one by one, because their interpreter has ended: {crash}")
+        note(
+            f"repeats calls of {profile.name_of(self.called.call)} one by one, because their interpreter has ended: {crash}"
+        )
 
     def computed(self, pending: Pending, item: Item) -> Iterator[Record]:
         if pending.number not in self.crashed:
@@ -172,13 +214,17 @@ class Actors(Window):
         return pending.outcomes.popleft()
 
     def streamed(self, pending: Pending, outcome: Outcome) -> Iterator[Record]:
-        """Yields the results of one call: those in `outcome`, then those in the call's remaining outcomes."""
+        """Yields the results of one call: those in `outcome`, then those in the call's remaining
+        outcomes.
+        """
         yield from self.results(outcome)
         while not outcome.is_last:
             try:
                 outcome = self.next_outcome(pending)
             except Crash as crash:
-                raise Wrong(f"the function has crashed its interpreter after its first results were passed on: {crash}") from None
+                raise Wrong(
+                    f"the function has crashed its interpreter after its first results were passed on: {crash}"
+                ) from None
             yield from self.results(outcome)
 
     def alone(self, item: Item) -> Records:
@@ -195,6 +241,10 @@ class Actors(Window):
         if not self.called.skips:
             raise Wrong(reason)
         if self.called.is_divisible and len(record) > 1:
-            return (result for half, _ in halves(record) for result in self.alone(Item(packed(half, True), item.file, b"")))
+            return (
+                result
+                for half, _ in halves(record)
+                for result in self.alone(Item(packed(half, True), item.file, b""))
+            )
         self.task.scope.skip(skip_of(self.called, reason, item.file, record))
         return ()

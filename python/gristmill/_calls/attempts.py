@@ -1,6 +1,7 @@
 """Calls a function on one record at a time, with retries, a timeout and skipping.
 
-Tasks and actors both use this module. Error messages read the record from the local variable `record`, so keep that name.
+Tasks and actors both use this module. Error messages read the record from the local variable
+`record`, so keep that name.
 """
 
 from __future__ import annotations
@@ -31,25 +32,32 @@ from gristmill._task.position import Position
 from gristmill._task.tracebacks import reason_of
 from gristmill._task.writer import Record, Records, UserFunction
 
-# The delay before the first retry, and the maximum delay, in seconds. The delay doubles with each retry, and jitter shortens it by up to
-# half.
+# The delay before the first retry, and the maximum delay, in seconds. The delay doubles with each
+# retry, and jitter shortens it by up to half.
 BACKOFF, MAX_BACKOFF = 0.1, 30.0
 JITTER = random.Random()
 # Seconds that a call may run beyond its time limit before its interpreter exits.
 GRACE = 2.0
-# Maximum compressed size in bytes of a skipped record. A larger record is still reported, but its content is not stored.
+# Maximum compressed size in bytes of a skipped record. A larger record is still reported, but its
+# content is not stored.
 MAX_SKIPPED = 256 << 10
-# Prefix of the skip reason when a function failed. It distinguishes these records from those that a parser rejected.
+# Prefix of the skip reason when a function failed. It distinguishes these records from those that a
+# parser rejected.
 BY_FUNCTION = "a function failed: "
 
 
 class Expired(BaseException):
-    """Raised to interrupt a call at its time limit. It is a BaseException, so that the function's own `except Exception` misses it."""
+    """Raised to interrupt a call at its time limit.
+
+    It is a BaseException, so that the function's own `except Exception` misses it.
+    """
 
 
 def is_of_record(error: BaseException) -> bool:
     """Whether an error fails only the call, so that its record may be tried again or skipped."""
-    return (isinstance(error, Exception) and not isinstance(error, Wrong)) or type(error).__name__ == "CancelledError"
+    return (isinstance(error, Exception) and not isinstance(error, Wrong)) or type(
+        error
+    ).__name__ == "CancelledError"
 
 
 def backoff(retry: int) -> float:
@@ -63,7 +71,8 @@ def timed_out(function: Function) -> TimeoutError:
 def skip_of(function: Function, reason: str, file: str | None, record: Record) -> Skip:
     """Builds the skip entry for a record, a one-record batch or a group.
 
-    The entry's content is the record's text, a NUL, and a pickle that `_operators/skipped.py` reads.
+    The entry's content is the record's text, a NUL, and a pickle that `_operators/skipped.py`
+    reads.
     """
     record = formatted(record, "list") if function.is_batched else record
     record, kept = record[0] if function.is_divisible else record, b""
@@ -71,28 +80,39 @@ def skip_of(function: Function, reason: str, file: str | None, record: Record) -
         kept = zlib.compress(masked(dumps((file or None, record))), 1)
     if not 0 < len(kept) <= MAX_SKIPPED:
         why = f"exceeds {MAX_SKIPPED >> 10} KiB" if kept else "cannot be pickled"
-        reason, kept = f"{reason}; the record is not kept, as it {why}", zlib.compress(dumps((file, None)))
+        reason, kept = (
+            f"{reason}; the record is not kept, as it {why}",
+            zlib.compress(dumps((file, None))),
+        )
     return BY_FUNCTION + reason, f"{shown(record)}\0{base64.b64encode(kept).decode()}", None
 
 
 class Attempts:
-    def __init__(self, function: Function, call: UserFunction, scope: Scope, may_restart: bool) -> None:
+    def __init__(
+        self, function: Function, call: UserFunction, scope: Scope, may_restart: bool
+    ) -> None:
         """`call` is the function, or the instance of its class.
 
-        With `may_restart`, large results are streamed before the call ends. If the call then fails, the task restarts.
+        With `may_restart`, large results are streamed before the call ends. If the call then fails,
+        the task restarts.
         """
         self.function, self.call, self.scope, self.may_restart = function, call, scope, may_restart
         self.results_of, self.is_flat = function.results_of, function.method in FLAT
         self.may_fail = bool(function.retries or function.skips)
 
     def apply(self, records: Records, position: Position | None = None) -> Iterator[Record]:
-        """Calls the function on each record, and yields the results. The counters of failed attempts are discarded.
+        """Calls the function on each record, and yields the results. The counters of failed
+        attempts are discarded.
 
-        Pass `position` if the records come straight from the input. A retry then decodes its record again, so no snapshot is needed.
+        Pass `position` if the records come straight from the input. A retry then decodes its record
+        again, so no snapshot is needed.
         """
         records = iter(records)
         for first in records:
-            return self.results(chain((first,), records), position if position and position.can_restore(first) else None)
+            return self.results(
+                chain((first,), records),
+                position if position and position.can_restore(first) else None,
+            )
         return iter(())
 
     def results(self, records: Records, position: Position | None) -> Iterator[Record]:
@@ -100,7 +120,9 @@ class Attempts:
         is_simple = self.function.method == "map" and not self.function.timeout
         needs_snapshot = may_fail and not position
         for record in records:
-            original = snapshot(record) if needs_snapshot and type(record) not in IMMUTABLE else record
+            original = (
+                snapshot(record) if needs_snapshot and type(record) not in IMMUTABLE else record
+            )
             before = counts.copy() if counts else None
             try:
                 made = function(record) if is_simple else self.attempt(record)
@@ -109,7 +131,9 @@ class Attempts:
                 if not (may_fail and is_of_record(error)):
                     raise
                 self.scope.reset(before)
-                record = restored(original := snapshot(position.original()) if position else original)
+                record = restored(
+                    original := snapshot(position.original()) if position else original
+                )
                 made = self.recovered(error, original)
             else:
                 if is_simple:
@@ -129,13 +153,21 @@ class Attempts:
     def called(self, record: Record) -> Records:
         function = self.call
         made = function(self.function.argument_of(record))
-        results = self.results_of(record, made if type(made) in READY else awaited(made, self.is_flat))
-        return results if type(results) in (list, tuple) else self.held(iter(results), self.may_fail or bool(self.function.timeout))
+        results = self.results_of(
+            record, made if type(made) in READY else awaited(made, self.is_flat)
+        )
+        return (
+            results
+            if type(results) in (list, tuple)
+            else self.held(iter(results), self.may_fail or bool(self.function.timeout))
+        )
 
     def held(self, results: Iterator[Record], must_end: bool) -> Records:
-        """Buffers a generator's results until it ends, so that a live call behaves like one replayed from the journal.
+        """Buffers a generator's results until it ends, so that a live call behaves like one
+        replayed from the journal.
 
-        Results that exceed the buffer are streamed instead, if `may_restart` is set or `must_end` is not.
+        Results that exceed the buffer are streamed instead, if `may_restart` is set or `must_end`
+        is not.
         """
         held = Held()
         for result in results:
@@ -145,16 +177,25 @@ class Attempts:
         return held
 
     def rest(self, results: Records) -> Iterator[Record]:
-        """Yields the remaining results of a streamed call. Its first results are already written, so an error restarts the task."""
+        """Yields the remaining results of a streamed call.
+
+        Its first results are already written, so an error restarts the task.
+        """
         try:
             yield from results
         except BaseException as error:
             if not is_of_record(error):
                 raise
-            raise Restart("actors", f"a call has failed after its first results were passed on: {reason_of(error)}") from None
+            raise Restart(
+                "actors",
+                f"a call has failed after its first results were passed on: {reason_of(error)}",
+            ) from None
 
     def recovered(self, error: BaseException, original: Record) -> Records:
-        """Retries a record whose first attempt failed. If all retries fail, skips the record or raises the last error."""
+        """Retries a record whose first attempt failed.
+
+        If all retries fail, skips the record or raises the last error.
+        """
         for retry in range(self.function.retries):
             time.sleep(backoff(retry))
             before = self.scope.counts.copy()
@@ -180,11 +221,16 @@ def expire(*_: object) -> None:
 
 @contextlib.contextmanager
 def alarm(seconds: float) -> Iterator[None]:
-    """Raises `Expired` after `seconds`. Does nothing outside the main thread, because signals interrupt only that thread."""
+    """Raises `Expired` after `seconds`.
+
+    Does nothing outside the main thread, because signals interrupt only that thread.
+    """
     with contextlib.ExitStack() as stack:
         if threading.current_thread() is threading.main_thread():
             if process.is_supervised:
-                faulthandler.dump_traceback_later(seconds + GRACE, exit=True, file=stack.enter_context(open(os.devnull, "w")))
+                faulthandler.dump_traceback_later(
+                    seconds + GRACE, exit=True, file=stack.enter_context(open(os.devnull, "w"))
+                )
                 stack.callback(faulthandler.cancel_dump_traceback_later)
             stack.callback(signal.signal, signal.SIGALRM, signal.signal(signal.SIGALRM, expire))
             stack.callback(signal.setitimer, signal.ITIMER_REAL, 0)

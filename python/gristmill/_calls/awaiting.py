@@ -11,7 +11,8 @@ from gristmill._program.values import IMMUTABLE
 if TYPE_CHECKING:
     import asyncio
 
-# A cache of types that are known not to be awaitable. Hot loops check it to avoid calling `awaited`.
+# A cache of types that are known not to be awaitable. Hot loops check it to avoid calling
+# `awaited`.
 READY: set[type] = {*IMMUTABLE, dict, list, tuple}
 MAX_READY = 1000
 
@@ -21,7 +22,10 @@ def is_awaitable(made: object) -> bool:
 
 
 def awaited(made: Any, is_flat: bool = False) -> Any:
-    """Awaits `made` if necessary. An async generator becomes an iterator if `is_flat`, and a list otherwise."""
+    """Awaits `made` if necessary.
+
+    An async generator becomes an iterator if `is_flat`, and a list otherwise.
+    """
     while is_awaitable(made):
         made = result_of(made)
     if type(made) is AsyncGeneratorType:
@@ -65,7 +69,8 @@ def result_of(awaitable: Awaitable[Any]) -> Any:
     try:
         if not asyncio._get_running_loop():
             return event_loop().run_until_complete(task)
-        # Another event loop, such as Jupyter's, is already running in this thread, so run ours in a separate thread.
+        # Another event loop, such as Jupyter's, is already running in this thread, so run ours in a
+        # separate thread.
         with ThreadPoolExecutor(1) as thread:
             return thread.submit(event_loop().run_until_complete, task).result()
     finally:

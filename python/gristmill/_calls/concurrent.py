@@ -1,6 +1,8 @@
-"""Calls a function on many records concurrently, from an event loop in a dedicated thread. Sync functions run in a thread pool.
+"""Calls a function on many records concurrently, from an event loop in a dedicated thread. Sync
+functions run in a thread pool.
 
-Retries and skipping work as in `attempts.py`. Error messages read the record from the local variable `record`.
+Retries and skipping work as in `attempts.py`. Error messages read the record from the local
+variable `record`.
 """
 
 from __future__ import annotations
@@ -34,7 +36,8 @@ from gristmill._task.writer import Record, Records, UserFunction
 T = TypeVar("T")
 # Extra threads in the pool, for calls that have timed out but whose threads are still running.
 MAX_ABANDONED = 500
-# Maximum threads for calls on a cluster. The sandbox of a worker allows 512 processes and threads in all.
+# Maximum threads for calls on a cluster. The sandbox of a worker allows 512 processes and threads
+# in all.
 MAX_THREADS = 480
 # Seconds between checks for a blocked event loop.
 TICK = 0.1
@@ -43,14 +46,18 @@ TICK = 0.1
 class Ended(NamedTuple):
     """The final result of a call, after all its attempts."""
 
-    # The packed results: a list if they are small and the call has succeeded, otherwise a lazy iterable, which may raise.
+    # The packed results: a list if they are small and the call has succeeded, otherwise a lazy
+    # iterable, which may raise.
     results: Iterable[bytes]
     scope: Scope
     has_changed: bool = False
 
 
 class Lane:
-    """A semaphore that limits the calls in flight. Retries jump the queue, so that they do not wait behind all later records."""
+    """A semaphore that limits the calls in flight.
+
+    Retries jump the queue, so that they do not wait behind all later records.
+    """
 
     def __init__(self, free: int, threads: Lane | None = None) -> None:
         """Each call also needs a slot in `threads`, which several lanes share."""
@@ -80,7 +87,8 @@ class Lane:
 class Deadline:
     """Cancels an asyncio task at its time limit.
 
-    Time during which the event loop is blocked extends the limit, by at most one timeout per concurrent call.
+    Time during which the event loop is blocked extends the limit, by at most one timeout per
+    concurrent call.
     """
 
     def __init__(self, owner: Concurrent, seconds: float, calls: int) -> None:
@@ -104,7 +112,9 @@ class Deadline:
 class Calls(Generic[T]):
     """The calls for one piece."""
 
-    def __init__(self, size: int, ended: Callable[[Item, Ended], T], done: Callable[[list[T]], None]) -> None:
+    def __init__(
+        self, size: int, ended: Callable[[Item, Ended], T], done: Callable[[list[T]], None]
+    ) -> None:
         self.size, self.ended, self.done = size, ended, done
         self.finished: dict[int, T] = {}
 
@@ -125,7 +135,8 @@ class Concurrent:
         self.use(function)
         self.threads = ThreadPoolExecutor((function.concurrency or 0) + MAX_ABANDONED)
         self.tasks: set[asyncio.Task[Ended]] = set()
-        # The number of pieces in progress, and the time up to which their duration has been added to the profile.
+        # The number of pieces in progress, and the time up to which their duration has been added
+        # to the profile.
         self.pieces, self.since = 0, 0.0
         # Total seconds for which the event loop was blocked, and the time of the last check.
         self.blocked, self.looked = 0.0, perf_counter()
@@ -135,15 +146,22 @@ class Concurrent:
         self.thread.start()
 
     def use(self, function: Function) -> None:
-        """Adopts the method and options of `function`. A kept actor calls this again for each job."""
-        self.function, self.results_of, self.is_flat = function, function.results_of, function.method in FLAT
+        """Adopts the method and options of `function`.
+
+        A kept actor calls this again for each job.
+        """
+        self.function, self.results_of, self.is_flat = (
+            function,
+            function.results_of,
+            function.method in FLAT,
+        )
         self.lanes: dict[tuple[int, ...], Lane] = {}
         self.all_threads = Lane(MAX_THREADS)
 
     def serve(self) -> None:
         while not self.is_stopped:
-            # Keep the loop running even if a function stops it, or calls sys.exit in an asyncio task of its own. In the latter case, only
-            # the call that awaits that task fails.
+            # Keep the loop running even if a function stops it, or calls sys.exit in an asyncio
+            # task of its own. In the latter case, only the call that awaits that task fails.
             with contextlib.suppress(SystemExit, KeyboardInterrupt):
                 self.loop.run_forever()
 
@@ -183,33 +201,53 @@ class Concurrent:
 
     def blocked_by_now(self) -> float:
         now = perf_counter()
-        self.blocked, self.looked = self.blocked + (now - self.looked) * (now - self.looked > 1.5 * TICK), now
+        self.blocked, self.looked = (
+            self.blocked + (now - self.looked) * (now - self.looked > 1.5 * TICK),
+            now,
+        )
         return self.blocked
 
     def tick(self, timeout: float) -> None:
-        """A watchdog that runs while pieces are pending. Exits the interpreter if a call blocks the loop far beyond its timeout."""
+        """A watchdog that runs while pieces are pending.
+
+        Exits the interpreter if a call blocks the loop far beyond its timeout.
+        """
         self.blocked_by_now()
         if process.is_supervised and self.pieces:
-            # Allow more time if several calls are in flight, since they may all block in the same loop iteration.
-            faulthandler.dump_traceback_later(timeout * (1 + 3 * (len(self.tasks) > 1)) + GRACE, exit=True, file=self.nowhere)
+            # Allow more time if several calls are in flight, since they may all block in the same
+            # loop iteration.
+            faulthandler.dump_traceback_later(
+                timeout * (1 + 3 * (len(self.tasks) > 1)) + GRACE, exit=True, file=self.nowhere
+            )
         elif process.is_supervised:
             faulthandler.cancel_dump_traceback_later()
         self.is_ticking = bool(self.pieces)
         if self.is_ticking:
             self.loop.call_later(TICK, self.tick, timeout)
 
-    def begin(self, call: UserFunction, piece: Piece, ended: Callable[[Item, Ended], T], done: Callable[[list[T]], None]) -> None:
+    def begin(
+        self,
+        call: UserFunction,
+        piece: Piece,
+        ended: Callable[[Item, Ended], T],
+        done: Callable[[list[T]], None],
+    ) -> None:
         """Starts the calls of a piece.
 
-        `ended` is called as each call ends. At the end, `done` is called with the values that `ended` returned, in record order.
+        `ended` is called as each call ends. At the end, `done` is called with the values that
+        `ended` returned, in record order.
         """
-        self.loop.call_soon_threadsafe(self.queue, call, piece, Calls(len(piece.items), ended, done))
+        self.loop.call_soon_threadsafe(
+            self.queue, call, piece, Calls(len(piece.items), ended, done)
+        )
 
     def queue(self, call: UserFunction, piece: Piece, calls: Calls[T]) -> None:
         if piece.lane not in self.lanes:
             # A piece has a lane only on a cluster, where the sandbox limits the number of threads.
             threads = self.all_threads if piece.lane and not self.function.is_async else None
-            self.lanes[piece.lane] = Lane(piece.limit // self.count + (self.number < piece.limit % self.count), threads)
+            self.lanes[piece.lane] = Lane(
+                piece.limit // self.count + (self.number < piece.limit % self.count), threads
+            )
         lane = self.lanes[piece.lane]
 
         def start(n: int, item: Item) -> None:
@@ -221,8 +259,15 @@ class Concurrent:
             if self.is_cancelled:
                 return
             lane.advance(1)
-            # The task may have been cancelled before it started, because a user function can cancel all asyncio tasks.
-            if calls.add(n, item, Ended(failing(asyncio.CancelledError()), Scope(None)) if task.cancelled() else task.result()):
+            # The task may have been cancelled before it started, because a user function can cancel
+            # all asyncio tasks.
+            if calls.add(
+                n,
+                item,
+                Ended(failing(asyncio.CancelledError()), Scope(None))
+                if task.cancelled()
+                else task.result(),
+            ):
                 before, self.since, self.pieces = self.since, perf_counter(), self.pieces - 1
                 profile.add(profile.name_of(call), "", self.since - before)
                 calls.done([calls.finished[n] for n in range(calls.size)])
@@ -232,7 +277,9 @@ class Concurrent:
         lane.advance()
         if self.all_threads.waiting:
             advice = "for more, make the function async, or add interpreters=..."
-            note(f"makes only {MAX_THREADS} calls of {profile.name_of(call)} at once in an interpreter of a cluster; {advice}")
+            note(
+                f"makes only {MAX_THREADS} calls of {profile.name_of(call)} at once in an interpreter of a cluster; {advice}"
+            )
         if self.function.timeout and not self.is_ticking:
             self.looked = perf_counter()
             self.tick(self.function.timeout)
@@ -245,10 +292,18 @@ class Concurrent:
                 record = unpacked(item.data)
                 changes = Changes(record, item.shared) if item.shared else None
                 try:
-                    results = await (self.in_time(call, record, function.timeout) if function.timeout else self.attempt(call, record))
+                    results = await (
+                        self.in_time(call, record, function.timeout)
+                        if function.timeout
+                        else self.attempt(call, record)
+                    )
                     return Ended(results, scope, bool(changes))
                 except BaseException as error:
-                    if self.is_cancelled or not is_of_record(error) or (retry == function.retries and not function.skips):
+                    if (
+                        self.is_cancelled
+                        or not is_of_record(error)
+                        or (retry == function.retries and not function.skips)
+                    ):
                         raise
                     reason = reason_of(error) if retry == function.retries else ""
                 if reason:
@@ -256,7 +311,9 @@ class Concurrent:
                 await lane.pause(backoff(retry))
             scope, record, parts = Scope(item.file), unpacked(item.data), []
             for half, _ in halves(record) if function.is_divisible else ():
-                parts.append(await self.attempts(call, lane, Item(packed(half, True), item.file, b"")))
+                parts.append(
+                    await self.attempts(call, lane, Item(packed(half, True), item.file, b""))
+                )
                 scope.add(parts[-1].scope.take())
             if not parts:
                 scope.skip(skip_of(function, reason, item.file, record))
@@ -275,8 +332,8 @@ class Concurrent:
         finally:
             deadline.timer.cancel()
             for _ in range(deadline.cancels):
-                # Undo our cancellations. Since Python 3.11, a task counts them, and a stale count would confuse `asyncio.timeout` in the
-                # function.
+                # Undo our cancellations. Since Python 3.11, a task counts them, and a stale count
+                # would confuse `asyncio.timeout` in the function.
                 getattr(deadline.task, "uncancel", int)()
 
     async def attempt(self, function: UserFunction, record: Record) -> Iterable[bytes]:
@@ -302,10 +359,13 @@ class Concurrent:
                 results.add(packed(result))
         return listed(results)
 
-    def in_thread(self, function: UserFunction, record: Record) -> tuple[Any, Iterable[bytes] | None, BaseException | None]:
+    def in_thread(
+        self, function: UserFunction, record: Record
+    ) -> tuple[Any, Iterable[bytes] | None, BaseException | None]:
         """Calls a sync function, and returns (its return value, its packed results, its exception).
 
-        The results are None if the return value must still be awaited. This never raises, because a future cannot hold a StopIteration.
+        The results are None if the return value must still be awaited. This never raises, because a
+        future cannot hold a StopIteration.
         """
         try:
             made = function(self.function.argument_of(record))
@@ -316,7 +376,11 @@ class Concurrent:
 
 
 def held(results: Records) -> Iterable[bytes]:
-    if type(results) is tuple and len(results) == 1 and len(data := packed(results[0])) < REPLY_BYTES:
+    if (
+        type(results) is tuple
+        and len(results) == 1
+        and len(data := packed(results[0])) < REPLY_BYTES
+    ):
         return [data]
     kept = Held()
     for result in results:

@@ -1,4 +1,6 @@
-"""Copies records and results, to send them to other interpreters, to save them in the journal, or to retry a call."""
+"""Copies records and results, to send them to other interpreters, to save them in the journal, or
+to retry a call.
+"""
 
 from __future__ import annotations
 
@@ -23,10 +25,12 @@ from gristmill._program.modules import is_installed
 from gristmill._program.values import IMMUTABLE
 from gristmill._task.writer import Record
 
-# Prefixes that mark an Arrow stream and a pickle from `NamingPickler`. No plain pickle starts with either.
+# Prefixes that mark an Arrow stream and a pickle from `NamingPickler`. No plain pickle starts with
+# either.
 ARROW, WITH_NAMES = b"A", b"N"
 PICKLED_NAN = b"G" + struct.pack(">d", math.nan)
-# Maximum bytes of results that are buffered in memory, and the estimated size in bytes of a small value.
+# Maximum bytes of results that are buffered in memory, and the estimated size in bytes of a small
+# value.
 HELD_BYTES, SMALL = 4 << 20, 200
 # Maximum number of a record's items that are checked for objects shared with other records.
 MAX_PARTS = 64
@@ -39,7 +43,8 @@ def equals_only_itself(cls: Any) -> bool:
 
 
 class Pickler(classes.Pickler):
-    # Whether to refuse objects that compare by identity. A copy would not equal its original, which another function could notice.
+    # Whether to refuse objects that compare by identity. A copy would not equal its original, which
+    # another function could notice.
     is_strict = False
 
     def reducer_override(self, value: Any) -> Any:
@@ -53,7 +58,9 @@ class NamingPickler(Pickler):
 
     def persistent_id(self, value: Any) -> str | None:
         names = ("math", "numpy") if type(value) is float else ()
-        return next((name for name in names if value is getattr(sys.modules.get(name), "nan", None)), None)
+        return next(
+            (name for name in names if value is getattr(sys.modules.get(name), "nan", None)), None
+        )
 
 
 class NamingUnpickler(pickle.Unpickler):
@@ -76,7 +83,9 @@ def packed(value: Record, is_batch: bool = False) -> bytes:
             return ARROW + bytes(arrow.serialised(arrow.compact(value)))
         data = classes.dumps(value)
     except Exception as error:
-        raise Wrong(f"a record or a result of a function with interpreters of its own cannot be pickled: {error}") from error
+        raise Wrong(
+            f"a record or a result of a function with interpreters of its own cannot be pickled: {error}"
+        ) from error
     return with_names(value, data)
 
 
@@ -87,7 +96,9 @@ def with_names(value: Record, data: bytes) -> bytes:
 
 
 def packed_if_exact(value: Record, is_strict: bool, is_batch: bool = False) -> bytes | None:
-    """Packs a value. Returns None if it cannot be pickled, or if a function could distinguish the copy from the original."""
+    """Packs a value. Returns None if it cannot be pickled, or if a function could distinguish the
+    copy from the original.
+    """
     try:
         if is_batch and type(value) is not list:
             return packed(value, True)
@@ -102,7 +113,11 @@ def unpacked(data: bytes) -> Record:
         import pyarrow
 
         return pyarrow.ipc.open_stream(data[1:]).read_next_batch()
-    return NamingUnpickler(io.BytesIO(data[1:])).load() if data.startswith(WITH_NAMES) else pickle.loads(data)
+    return (
+        NamingUnpickler(io.BytesIO(data[1:])).load()
+        if data.startswith(WITH_NAMES)
+        else pickle.loads(data)
+    )
 
 
 class Packed(bytes):
@@ -110,20 +125,28 @@ class Packed(bytes):
 
 
 class Copied(NamedTuple):
-    """A deep-copied snapshot, for a record that holds an open file and so cannot be pickled. The copy has its own file position."""
+    """A deep-copied snapshot, for a record that holds an open file and so cannot be pickled.
+
+    The copy has its own file position.
+    """
 
     value: Record
 
 
 def snapshot(value: Record, is_strict: bool = False) -> Record:
-    """Takes a snapshot of a value, which later mutation does not affect. `restored` returns a copy of it.
+    """Takes a snapshot of a value, which later mutation does not affect. `restored` returns a copy
+    of it.
 
     A value that cannot be pickled is returned as it is.
     """
     kind = type(value)
     if kind is dict and IMMUTABLE.issuperset(map(type, value.values())):
         return value.copy()
-    if kind in IMMUTABLE or (kind is tuple and IMMUTABLE.issuperset(map(type, value))) or kind.__name__ == "RecordBatch":
+    if (
+        kind in IMMUTABLE
+        or (kind is tuple and IMMUTABLE.issuperset(map(type, value)))
+        or kind.__name__ == "RecordBatch"
+    ):
         return value
     try:
         return Packed(with_names(value, pickled(value, Pickler, is_strict)))
@@ -136,11 +159,16 @@ def snapshot(value: Record, is_strict: bool = False) -> Record:
 def restored(kept: Record) -> Record:
     if type(kept) is Copied:
         return copy.deepcopy(kept.value)
-    return unpacked(kept) if type(kept) is Packed else copy.copy(kept) if type(kept) is dict else kept
+    return (
+        unpacked(kept) if type(kept) is Packed else copy.copy(kept) if type(kept) is dict else kept
+    )
 
 
 class Held:
-    """Buffers the results of a call until it has succeeded. Spills to a file beyond `HELD_BYTES`."""
+    """Buffers the results of a call until it has succeeded.
+
+    Spills to a file beyond `HELD_BYTES`.
+    """
 
     def __init__(self) -> None:
         self.results: list[Record] = []
@@ -157,7 +185,10 @@ class Held:
         # Copy the result, because the function may mutate and reuse it.
         self.results.append(kept := snapshot(result, True))
         parts = kept.values() if type(kept) is dict else kept if type(kept) is tuple else (kept,)
-        self.room -= SMALL + sum(len(part) if isinstance(part, (str, bytes)) else getattr(part, "nbytes", 0) for part in parts)
+        self.room -= SMALL + sum(
+            len(part) if isinstance(part, (str, bytes)) else getattr(part, "nbytes", 0)
+            for part in parts
+        )
 
     def __iter__(self) -> Iterator[Record]:
         if self.file:
@@ -170,12 +201,25 @@ class Held:
 
 def parts_of(record: Record) -> list[object]:
     """The record itself and its first items, leaving out immutable values."""
-    items = record.values() if isinstance(record, dict) else record if isinstance(record, (list, tuple)) else ()
-    return [part for part in (record, *islice(items, MAX_PARTS)) if type(part) not in IMMUTABLE and type(part) is not tuple]
+    items = (
+        record.values()
+        if isinstance(record, dict)
+        else record
+        if isinstance(record, (list, tuple))
+        else ()
+    )
+    return [
+        part
+        for part in (record, *islice(items, MAX_PARTS))
+        if type(part) not in IMMUTABLE and type(part) is not tuple
+    ]
 
 
 class Aliases:
-    """Detects objects that a record shares with recent records. Copying breaks that sharing, which matters if a function mutates them."""
+    """Detects objects that a record shares with recent records.
+
+    Copying breaks that sharing, which matters if a function mutates them.
+    """
 
     def __init__(self) -> None:
         # Recent objects by `id`. Holding the references keeps Python from reusing the ids.

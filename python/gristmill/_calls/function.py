@@ -1,4 +1,6 @@
-"""A user function with its options, and how each Dataset method turns the function's return value into results."""
+"""A user function with its options, and how each Dataset method turns the function's return value
+into results.
+"""
 
 from __future__ import annotations
 
@@ -14,14 +16,19 @@ from gristmill._program.subscripts import fields_read
 from gristmill._program.values import shown
 from gristmill._task.writer import Record, Records, UserFunction
 
-# Turns a record and the function's return value into results. A tuple or a list is complete; an iterator may still raise.
+# Turns a record and the function's return value into results. A tuple or a list is complete; an
+# iterator may still raise.
 ResultsOf = Callable[[Record, Any], Records]
 
 
 class Function(NamedTuple):
-    """A user function with its options. Plans store this tuple, so a new field must come last and have a default."""
+    """A user function with its options.
 
-    # The name of the Dataset method that calls the function. `format` is the batch format, for `map_batches`.
+    Plans store this tuple, so a new field must come last and have a default.
+    """
+
+    # The name of the Dataset method that calls the function. `format` is the batch format, for
+    # `map_batches`.
     method: str
     call: UserFunction
     format: str = "list"
@@ -54,7 +61,10 @@ class Function(NamedTuple):
 
     @property
     def is_concurrent(self) -> bool:
-        """Whether an actor calls the function from an event loop. Otherwise the thread that built it makes one call at a time."""
+        """Whether an actor calls the function from an event loop.
+
+        Otherwise the thread that built it makes one call at a time.
+        """
         return self.is_async or (self.concurrency or 0) > (self.interpreters or 1)
 
     @property
@@ -63,25 +73,40 @@ class Function(NamedTuple):
             return functools.partial(of_group, self.format)
         if self.is_batched:
             return functools.partial(of_batch, self.format, self.column)
-        return METHODS[self.method] if self.column is None else lambda record, made: ({**fields_of(record), self.column: made},)
+        return (
+            METHODS[self.method]
+            if self.column is None
+            else lambda record, made: ({**fields_of(record), self.column: made},)
+        )
 
     def argument_of(self, record: Record) -> Any:
         if not self.is_batched:
             return as_pair(record)[1] if self.method == "map_values" else record
         # Convert only the columns that the function reads, to save time.
-        reads = fields_read(self.call) if type(record) is not list and self.format != "list" else None
-        return formatted(record.select([name for name in record.schema.names if name in reads]) if reads else record, self.format)
+        reads = (
+            fields_read(self.call) if type(record) is not list and self.format != "list" else None
+        )
+        return formatted(
+            record.select([name for name in record.schema.names if name in reads])
+            if reads
+            else record,
+            self.format,
+        )
 
 
 def as_pair(record: Record) -> tuple[Any, Any]:
     if not isinstance(record, (tuple, list)) or len(record) != 2:
-        raise TypeError(f"expected a pair of a key and a value, not {shown(record)}; add .map(lambda record: (key, value))")
+        raise TypeError(
+            f"expected a pair of a key and a value, not {shown(record)}; add .map(lambda record: (key, value))"
+        )
     return record[0], record[1]
 
 
 def nothing(_: Record, made: Any) -> Records:
     if isinstance(made, (GeneratorType, AsyncGeneratorType)):
-        raise Wrong("the function of foreach is a generator, which would never run; remove its yield")
+        raise Wrong(
+            "the function of foreach is a generator, which would never run; remove its yield"
+        )
     return ()
 
 
@@ -97,6 +122,9 @@ FLAT = ("flat_map", "map_batches", "map_groups")
 
 
 def halves(batch: Record, first: int = 0) -> Iterator[tuple[Record, int]]:
-    """The two halves of a batch, each with the index of its first record. Repeated halving isolates the records that fail."""
+    """The two halves of a batch, each with the index of its first record.
+
+    Repeated halving isolates the records that fail.
+    """
     half = len(batch) // 2
     return iter(((batch[:half], first), (batch[half:], first + half)) if half else ())

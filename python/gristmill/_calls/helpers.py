@@ -1,7 +1,9 @@
-"""Calls functions within their task, and offloads records of slow functions to idle interpreters, called helpers.
+"""Calls functions within their task, and offloads records of slow functions to idle interpreters,
+called helpers.
 
-A helper stops at the first record whose results cannot be pickled, or on which a function without options raises. The task then repeats
-that call itself. With a checkpoint, both tasks and helpers save slow calls in the journal.
+A helper stops at the first record whose results cannot be pickled, or on which a function without
+options raises. The task then repeats that call itself. With a checkpoint, both tasks and helpers
+save slow calls in the journal.
 """
 
 from __future__ import annotations
@@ -14,7 +16,17 @@ from typing import Callable, Iterator, Mapping, NamedTuple, Sequence
 
 from gristmill._calls import journal
 from gristmill._calls.copies import MAX_PARTS, Changes, packed_if_exact, unpacked
-from gristmill._calls.outcomes import MAX_RESULT_BYTES, REPLY_BYTES, Item, Outcome, Piece, Reply, gather, piece_of, reply_of
+from gristmill._calls.outcomes import (
+    MAX_RESULT_BYTES,
+    REPLY_BYTES,
+    Item,
+    Outcome,
+    Piece,
+    Reply,
+    gather,
+    piece_of,
+    reply_of,
+)
 from gristmill._calls.window import PIECE, PIECE_BYTES, SHARED, Pending, Window
 from gristmill._program import process
 from gristmill._program.failures import Restart
@@ -27,27 +39,29 @@ from gristmill._task.position import Place
 from gristmill._task.task import Task
 from gristmill._task.writer import Record, Records, UserFunction, Writer
 
-# The estimated overhead of sending work to a helper, in seconds: per record, per result, and per byte of either. Records are shared only if
-# a call takes longer than this overhead.
+# The estimated overhead of sending work to a helper, in seconds: per record, per result, and per
+# byte of either. Records are shared only if a call takes longer than this overhead.
 PER_RECORD, PER_RESULT, PER_BYTE = 1e-4, 5e-6, 2e-9
-# Two multiples of the time that pickling a sample takes. A call must take `PER_PACKING` times as long to be worth sharing. After pickling a
-# sample, the task waits `PAUSE_PER_PACKING` times as long before the next trial.
+# Two multiples of the time that pickling a sample takes. A call must take `PER_PACKING` times as
+# long to be worth sharing. After pickling a sample, the task waits `PAUSE_PER_PACKING` times as
+# long before the next trial.
 PER_PACKING, PAUSE_PER_PACKING = 4, 50
-# The task decides whether to share after each stretch of records. These are a stretch's target seconds and maximum records.
+# The task decides whether to share after each stretch of records. These are a stretch's target
+# seconds and maximum records.
 STRETCH, MAX_STRETCH = 0.005, 2048
-# A trial is a stretch in which the functions are timed. These are the maximum records and results of a trial, and the maximum seconds
-# between trials.
+# A trial is a stretch in which the functions are timed. These are the maximum records and results
+# of a trial, and the maximum seconds between trials.
 TRIAL_RECORDS, TRIAL_RESULTS, MAX_PAUSE = 64, 1000, 0.25
-# If a single trial takes more than this many seconds, the function is considered slow. A shorter time needs a second trial, because the
-# first call may have spent it on imports.
+# If a single trial takes more than this many seconds, the function is considered slow. A shorter
+# time needs a second trial, because the first call may have spent it on imports.
 CERTAIN = 0.5
 # Maximum pending pieces per helper, and maximum bytes of all their records.
 MAX_PIECES, MAX_BYTES = 16, 32 << 20
-# Once helpers have returned `MAX_REFUSALS` pieces without any result, sharing pauses for `REST` seconds. Each further pause is twice as
-# long.
+# Once helpers have returned `MAX_REFUSALS` pieces without any result, sharing pauses for `REST`
+# seconds. Each further pause is twice as long.
 MAX_REFUSALS, REST = 3, 2.0
-# The estimated cost of saving a call in the journal, in seconds: a fixed part, and a part per byte. For a function without options, a call
-# is saved only if it took longer than that.
+# The estimated cost of saving a call in the journal, in seconds: a fixed part, and a part per byte.
+# For a function without options, a call is saved only if it took longer than that.
 KEPT, KEPT_PER_BYTE = 1e-3, 2e-8
 
 
@@ -58,33 +72,54 @@ class Stage(NamedTuple):
     # The functions of the stage, and of the whole task.
     functions: Sequence[UserFunction]
     all_functions: Sequence[UserFunction]
-    # Whether the stage's function has options, which suggests that each call may cost money. `is_task_paid` says whether any function of
-    # the task has options.
+    # Whether the stage's function has options, which suggests that each call may cost money.
+    # `is_task_paid` says whether any function of the task has options.
     is_paid: bool
     is_task_paid: bool
     is_batched: bool
-    # Whether the stage is the task's first, and whether it is the last. A function before or after the stage could notice that a record or
-    # a result was copied, so the other stages need stricter pickling.
+    # Whether the stage is the task's first, and whether it is the last. A function before or after
+    # the stage could notice that a record or a result was copied, so the other stages need stricter
+    # pickling.
     is_first: bool
     is_last: bool
 
 
 class Helpers(Window):
-    def __init__(self, task: Task, out: Writer, stage: Stage, may_share: bool, kept: journal.Journal | None, is_fresh: bool) -> None:
-        super().__init__(task, out, len(task.windows), kept if may_share or stage.is_paid else None, is_fresh)
+    def __init__(
+        self,
+        task: Task,
+        out: Writer,
+        stage: Stage,
+        may_share: bool,
+        kept: journal.Journal | None,
+        is_fresh: bool,
+    ) -> None:
+        super().__init__(
+            task, out, len(task.windows), kept if may_share or stage.is_paid else None, is_fresh
+        )
         self.stage, self.may_share, self.has_doubted = stage, may_share, False
-        self.stretch, self.pause, self.next_trial, self.refusals, self.rest = 1, STRETCH, 0.0, 0, REST
+        self.stretch, self.pause, self.next_trial, self.refusals, self.rest = (
+            1,
+            STRETCH,
+            0.0,
+            0,
+            REST,
+        )
         # Total seconds and number of the consecutive trials that have found the stage slow.
         self.slow_seconds, self.slow_trials = 0.0, 0
         # Recent averages per record: seconds of the call, pickled bytes, and seconds of pickling.
         self.seconds = self.bytes = self.packing = 0.0
-        # A sample from the last trial: its last record, its last result, and the average number of results per record.
+        # A sample from the last trial: its last record, its last result, and the average number of
+        # results per record.
         self.sample: tuple[Record, Record, float] | None = None
-        # The number of helpers (0 unless the task is sharing), and the number of offered pieces that no helper has taken.
+        # The number of helpers (0 unless the task is sharing), and the number of offered pieces
+        # that no helper has taken.
         self.helpers = self.waiting = 0
-        # Minimum seconds that a call must take to be worth saving, estimated from the size of the last call.
+        # Minimum seconds that a call must take to be worth saving, estimated from the size of the
+        # last call.
         self.worth = 0.0 if stage.is_paid else KEPT
-        # The last summary of the variables that the functions can mutate, to detect a function that keeps state between calls.
+        # The last summary of the variables that the functions can mutate, to detect a function that
+        # keeps state between calls.
         self.state: Summary | None = None
         # Whether the task has made a call since it last reused one from the journal.
         self.has_called = False
@@ -105,16 +140,24 @@ class Helpers(Window):
                 if started < self.next_trial or not self.may_share:
                     self.out.write(self.here(chain((first,), islice(records, self.stretch - 1))))
                 else:
-                    self.out.write(self.trial(chain((first,), islice(records, min(self.stretch, TRIAL_RECORDS) - 1))))
+                    self.out.write(
+                        self.trial(
+                            chain((first,), islice(records, min(self.stretch, TRIAL_RECORDS) - 1))
+                        )
+                    )
                     self.begin()
-                self.stretch = min(int(self.stretch * min(4, STRETCH / (perf_counter() - started + 1e-9))) + 1, MAX_STRETCH)
+                self.stretch = min(
+                    int(self.stretch * min(4, STRETCH / (perf_counter() - started + 1e-9))) + 1,
+                    MAX_STRETCH,
+                )
 
     # Making calls.
 
     def here(self, records: Records) -> Records:
         """Runs the stage in this task.
 
-        Saves its calls in the journal, unless a trial has shown that they are too fast to be worth saving.
+        Saves its calls in the journal, unless a trial has shown that they are too fast to be worth
+        saving.
         """
         self.has_called = True
         if not self.journal or (self.worth and self.seconds and self.seconds < self.worth):
@@ -133,7 +176,8 @@ class Helpers(Window):
     def replay(self, own: journal.Journal, record: Record) -> bool:
         """Writes a record's results from the journal, and returns whether it found an entry.
 
-        Also resets the stretch to one record, so that the next record is looked up in the journal too.
+        Also resets the stretch to one record, so that the next record is looked up in the journal
+        too.
         """
         self.stretch, data = 1, packed_if_exact(record, False, self.stage.is_batched)
         key = data and self.key(data)
@@ -147,32 +191,46 @@ class Helpers(Window):
         return bool(outcome)
 
     def call(self, record: Record, item: Item, state: Summary) -> tuple[Outcome, str | None]:
-        """Makes a call and saves it. Returns the outcome, and part of a warning message if the call mutated state or shared objects.
+        """Makes a call and saves it. Returns the outcome, and part of a warning message if the call
+        mutated state or shared objects.
 
         `state` is the state of the functions in the task that owns the record.
         """
         if not (item.key or item.shared):
             return self.outcome_of(record, item.file), None
-        # A later run replays a saved call without running it, so any side effects would be lost. For a function without options, save the
-        # call only if it changed no state.
+        # A later run replays a saved call without running it, so any side effects would be lost.
+        # For a function without options, save the call only if it changed no state.
         is_checked = bool(item.key) and not self.stage.is_paid
-        shared, any_part = Changes(record, item.shared), Changes(record, range(MAX_PARTS + 1) if is_checked and self.aliases else ())
+        shared, any_part = (
+            Changes(record, item.shared),
+            Changes(record, range(MAX_PARTS + 1) if is_checked and self.aliases else ()),
+        )
         self.state = self.watch.summary() if self.state is None and is_checked else self.state
         started = perf_counter()
         outcome = self.outcome_of(record, item.file)
-        self.worth = self.worth and KEPT + KEPT_PER_BYTE * (len(item.data) + sum(map(len, outcome.results)))
-        doubt, is_saved = SHARED if shared else None, bool(item.key) and not outcome.rest and perf_counter() - started > self.worth
+        self.worth = self.worth and KEPT + KEPT_PER_BYTE * (
+            len(item.data) + sum(map(len, outcome.results))
+        )
+        doubt, is_saved = (
+            SHARED if shared else None,
+            bool(item.key) and not outcome.rest and perf_counter() - started > self.worth,
+        )
         if is_saved and is_checked:
             before = self.state or {}
             self.state = self.watch.learn(before, record)
             doubt = doubt or remembers(changed(before, self.state) or changed(state, self.state))
-            is_saved = not (doubt or any_part) and all(before.get(path, text) == text for path, text in self.state.items())
+            is_saved = not (doubt or any_part) and all(
+                before.get(path, text) == text for path, text in self.state.items()
+            )
         if is_saved:
             journal.save(self.task.streams, 0, item.key, outcome)
         return outcome, doubt
 
     def outcome_of(self, record: Record, file: str | None) -> Outcome:
-        """Runs the stage for one record. Its counters and skipped records go into the outcome, not to the task."""
+        """Runs the stage for one record.
+
+        Its counters and skipped records go into the outcome, not to the task.
+        """
         scope, is_strict, rest, failure = self.task.scope, not self.stage.is_last, None, None
         results: list[bytes] = []
         # Each mutable result and its index in `results`, keyed by `id`.
@@ -180,9 +238,13 @@ class Helpers(Window):
         kept: list[Record] = []
 
         def pack(result: Record) -> bytes | None:
-            data, (_, first) = packed_if_exact(result, is_strict), seen.get(id(result), (None, None))
+            data, (_, first) = (
+                packed_if_exact(result, is_strict),
+                seen.get(id(result), (None, None)),
+            )
             if first is not None and results[first] == data:
-                # The function yielded the same object twice. Separate pickles would turn it into two objects.
+                # The function yielded the same object twice. Separate pickles would turn it into
+                # two objects.
                 kept[:], results[first:] = [result, *map(unpacked, results[first + 1 :])], []
                 return None
             if is_strict and type(result) not in IMMUTABLE and type(result) is not tuple:
@@ -216,7 +278,12 @@ class Helpers(Window):
             if before is not None and not outcomes:
                 doubt = doubt or remembers(changed(piece.state, self.watch.learn(before, record)))
             outcomes.append(outcome)
-            if doubt or outcome.failure is not None or outcome.rest or (size := size + sum(map(len, outcome.results))) > REPLY_BYTES:
+            if (
+                doubt
+                or outcome.failure is not None
+                or outcome.rest
+                or (size := size + sum(map(len, outcome.results))) > REPLY_BYTES
+            ):
                 break
         seconds, self.task.position.at = perf_counter() - started, at
         return Reply(outcomes, seconds, profile.take(), doubt or self.change_since(piece.state))
@@ -229,11 +296,15 @@ class Helpers(Window):
             reply = self.compute(piece_of(piece), {})
         except Restart:
             reply = Reply([], 0.0, [])
-        # Drop the last outcome, so that the task repeats that call. A function may fail only in the helper, for example because its model
-        # does not fit on the GPU a second time.
-        if reply.outcomes and (reply.outcomes[-1].rest or (reply.outcomes[-1].failure and not self.stage.is_paid)):
+        # Drop the last outcome, so that the task repeats that call. A function may fail only in the
+        # helper, for example because its model does not fit on the GPU a second time.
+        if reply.outcomes and (
+            reply.outcomes[-1].rest or (reply.outcomes[-1].failure and not self.stage.is_paid)
+        ):
             reply.outcomes.pop()
-            note("repeats a call in its task: it has failed in a helper, or its results are too large or cannot be copied")
+            note(
+                "repeats a call in its task: it has failed in a helper, or its results are too large or cannot be copied"
+            )
         self.task.streams.write(Up.OUTCOMES, TICKET.pack(0), b"\1", reply.packed())
 
     # Deciding whether to share.
@@ -253,7 +324,9 @@ class Helpers(Window):
         seconds -= PER_RESULT * results
         self.seconds, self.sample = seconds / n, (record, result, results / n)
         is_slow = self.seconds > PER_RECORD
-        self.slow_seconds, self.slow_trials = (self.slow_seconds + seconds, self.slow_trials + 1) if is_slow else (0.0, 0)
+        self.slow_seconds, self.slow_trials = (
+            (self.slow_seconds + seconds, self.slow_trials + 1) if is_slow else (0.0, 0)
+        )
 
     def begin(self) -> None:
         """After a trial, starts sharing or schedules the next trial."""
@@ -261,9 +334,17 @@ class Helpers(Window):
         if sample and self.slow_seconds > (2 * STRETCH if self.slow_trials > 1 else CERTAIN):
             helpers = self.ask(Site.HELPERS, 0, 1).interpreters
             started = perf_counter()
-            self.helpers = helpers if helpers and self.can_pack(*sample) and self.pays() and self.is_stateless() else 0
+            self.helpers = (
+                helpers
+                if helpers and self.can_pack(*sample) and self.pays() and self.is_stateless()
+                else 0
+            )
         elif self.slow_trials:
-            self.state = self.watch.summary() if self.state is None and self.slow_seconds > STRETCH / 5 else self.state
+            self.state = (
+                self.watch.summary()
+                if self.state is None and self.slow_seconds > STRETCH / 5
+                else self.state
+            )
             return
         self.pause = min(2 * self.pause, MAX_PAUSE)
         self.next_trial = started + max(self.pause, PAUSE_PER_PACKING * (perf_counter() - started))
@@ -288,7 +369,10 @@ class Helpers(Window):
             started = process_time()
             if (data := packed_if_exact(value, is_strict, is_batch)) is None:
                 return False
-            self.bytes, self.packing = self.bytes + n * len(data), self.packing + n * (process_time() - started)
+            self.bytes, self.packing = (
+                self.bytes + n * len(data),
+                self.packing + n * (process_time() - started),
+            )
         return True
 
     def pays(self) -> bool:
@@ -305,18 +389,23 @@ class Helpers(Window):
     def doubt(self, doubt: str) -> None:
         """Handles evidence that helpers may have changed the results.
 
-        Restarts the task without helpers. If calls may cost money, it only warns, to avoid repeating them.
+        Restarts the task without helpers. If calls may cost money, it only warns, to avoid
+        repeating them.
         """
         self.may_share, self.has_doubted = False, True
         if not self.stage.is_task_paid:
             self.abandon()
             raise Restart("no_helpers", f"{self.name()} {doubt}")
-        warn(f"{self.name()} {doubt}, but other interpreters have made some of its calls; if that matters, run it with gm.local(threads=1)")
+        warn(
+            f"{self.name()} {doubt}, but other interpreters have made some of its calls; if that matters, run it with gm.local(threads=1)"
+        )
 
     # Sharing records with helpers.
 
     def share(self, record: Record) -> None:
-        if (data := packed_if_exact(record, not self.stage.is_first, self.stage.is_batched)) is None:
+        if (
+            data := packed_if_exact(record, not self.stage.is_first, self.stage.is_batched)
+        ) is None:
             self.end()
             return self.out.write(self.stage.apply((record,)))
         self.add(record, data)
@@ -327,7 +416,10 @@ class Helpers(Window):
         self.end_piece()
         while self.waiting > 2 * self.helpers and self.take(2 * self.helpers + 1):
             pass
-        while len(self.pending) > MAX_PIECES * (self.helpers + 1) or sum(pending.bytes for pending in self.pending) > MAX_BYTES:
+        while (
+            len(self.pending) > MAX_PIECES * (self.helpers + 1)
+            or sum(pending.bytes for pending in self.pending) > MAX_BYTES
+        ):
             self.advance()
         if not (self.helpers and self.pays()):
             self.end()
@@ -343,19 +435,25 @@ class Helpers(Window):
             self.pass_on()
 
     def take(self, least: int) -> bool:
-        """Receives a helper's reply. If there is none and at least `least` pieces are waiting, takes one back to run in this task.
+        """Receives a helper's reply. If there is none and at least `least` pieces are waiting,
+        takes one back to run in this task.
 
         Returns whether it did either.
         """
         answer = self.ask(Site.HELPERS, 0, least)
         self.helpers, self.waiting = answer.interpreters, answer.waiting
-        pending = next((pending for pending in self.pending if pending.number == answer.piece), None)
+        pending = next(
+            (pending for pending in self.pending if pending.number == answer.piece), None
+        )
         if answer.kind is Answer.NOTHING or not pending:
             return False
         if answer.kind is Answer.TAKE_BACK:
             pending.outcomes = deque()
             if pending is not self.pending[0]:
-                self.receive(pending, self.compute(Piece(pending.unsaved(), self.state or {}), pending.places))
+                self.receive(
+                    pending,
+                    self.compute(Piece(pending.unsaved(), self.state or {}), pending.places),
+                )
         elif answer.kind is Answer.OUTCOMES:
             self.receive(pending, reply_of(answer.payload))
         else:
@@ -367,22 +465,40 @@ class Helpers(Window):
 
     def receive(self, pending: Pending, reply: Reply) -> None:
         profile.merge(reply.times)
-        pending.outcomes, self.refusals = deque(reply.outcomes), self.refusals + (not reply.outcomes)
+        pending.outcomes, self.refusals = (
+            deque(reply.outcomes),
+            self.refusals + (not reply.outcomes),
+        )
         if reply.doubt and not self.has_doubted:
             self.doubt(reply.doubt)
         if calls := len(reply.outcomes):
-            size = sum(sum(map(len, outcome.results)) for outcome in reply.outcomes) / calls + pending.bytes / len(pending.items)
-            self.seconds, self.bytes = self.seconds + (reply.seconds / calls - self.seconds) / 4, self.bytes + (size - self.bytes) / 4
+            size = sum(
+                sum(map(len, outcome.results)) for outcome in reply.outcomes
+            ) / calls + pending.bytes / len(pending.items)
+            self.seconds, self.bytes = (
+                self.seconds + (reply.seconds / calls - self.seconds) / 4,
+                self.bytes + (size - self.bytes) / 4,
+            )
 
     def computed(self, pending: Pending, item: Item) -> Records:
-        return self.results(pending.outcomes.popleft()) if pending.outcomes else self.in_order(item, item is pending.items[-1])
+        return (
+            self.results(pending.outcomes.popleft())
+            if pending.outcomes
+            else self.in_order(item, item is pending.items[-1])
+        )
 
     def in_order(self, item: Item, is_last: bool) -> Iterator[Record]:
-        """Makes a call that no helper has completed. Helpers may already have made the calls for later records."""
+        """Makes a call that no helper has completed.
+
+        Helpers may already have made the calls for later records.
+        """
         changes, state = Changes(record := unpacked(item.data), item.shared), self.state
         yield from self.here((record,))
-        # Saving a call replaces `self.state`, so check for changes now. A later check would miss the changes that this call made.
-        doubt = SHARED if changes else (is_last or self.state is not state) and self.change_since(state)
+        # Saving a call replaces `self.state`, so check for changes now. A later check would miss
+        # the changes that this call made.
+        doubt = (
+            SHARED if changes else (is_last or self.state is not state) and self.change_since(state)
+        )
         if doubt and not self.has_doubted:
             self.doubt(doubt)
 

@@ -1,8 +1,10 @@
-"""Saves the outcomes of calls in a checkpoint, so that an interruption loses only the calls in flight.
+"""Saves the outcomes of calls in a checkpoint, so that an interruption loses only the calls in
+flight.
 
-The program stores each task's entries (code/src/python/calls/journal.rs). A key is a digest of the function and the record, so an entry is
-never used for a different call. If a record occurs several times, each occurrence gets its own entry. Keys and values are stored in
-checkpoints, so their format must stay compatible.
+The program stores each task's entries (code/src/python/calls/journal.rs). A key is a digest of the
+function and the record, so an entry is never used for a different call. If a record occurs several
+times, each occurrence gets its own entry. Keys and values are stored in checkpoints, so their
+format must stay compatible.
 """
 
 from __future__ import annotations
@@ -20,7 +22,8 @@ from gristmill._task.streams import Streams
 
 # An item of a function's index: the digest of a call, and the position of its entry.
 INDEXED = struct.Struct("16s12s")
-# Each saved value begins with this format version. In version 0, the result for a batch was not wrapped in `Whole`.
+# Each saved value begins with this format version. In version 0, the result for a batch was not
+# wrapped in `Whole`.
 VERSION = 1
 REUSING = "reusing the results of calls from the checkpoint"
 UNUSED = (
@@ -35,9 +38,13 @@ class Journal:
     def __init__(self, streams: Streams, function: str, is_batched: bool, name: str | None) -> None:
         """`function` is the function's fingerprint.
 
-        If `name` is given and the journal has only calls with other fingerprints, the user gets a note that names the function.
+        If `name` is given and the journal has only calls with other fingerprints, the user gets a
+        note that names the function.
         """
-        self.streams, self.function = streams, hashlib.blake2b(function.encode(), digest_size=8).digest()
+        self.streams, self.function = (
+            streams,
+            hashlib.blake2b(function.encode(), digest_size=8).digest(),
+        )
         self.is_batched, self.name, self.has_told = is_batched, name, False
 
     @functools.cached_property
@@ -52,7 +59,10 @@ class Journal:
         return found
 
     def key(self, known: str | None, record: bytes) -> bytes:
-        """The journal key of a call. `known` holds the call's inputs other than the record: the file name and the random seed."""
+        """The journal key of a call.
+
+        `known` holds the call's inputs other than the record: the file name and the random seed.
+        """
         digest = hashlib.blake2b(marshal.dumps(known, 2), digest_size=16)
         digest.update(record)
         return self.function + digest.digest()
@@ -68,10 +78,23 @@ class Journal:
         if not positions:
             del self.unused[key]
         version, results, counts, *skips = marshal.loads(self.streams.ask(Up.LOAD, position))
-        return Outcome([packed(Whole(unpacked(one))) for one in results] if self.is_batched and not version else results, (counts, skips))
+        return Outcome(
+            [packed(Whole(unpacked(one))) for one in results]
+            if self.is_batched and not version
+            else results,
+            (counts, skips),
+        )
 
 
 def save(streams: Streams, ticket: int, key: bytes, outcome: Outcome) -> None:
-    """Saves an outcome, unless its call has failed or all of its records were skipped. `ticket` identifies an actor's piece."""
+    """Saves an outcome, unless its call has failed or all of its records were skipped.
+
+    `ticket` identifies an actor's piece.
+    """
     if key and outcome.failure is None and (outcome.results or not outcome.tally[1]):
-        streams.write(Up.SAVE, TICKET.pack(ticket), key, marshal.dumps((VERSION, outcome.results, outcome.tally[0], *outcome.tally[1])))
+        streams.write(
+            Up.SAVE,
+            TICKET.pack(ticket),
+            key,
+            marshal.dumps((VERSION, outcome.results, outcome.tally[0], *outcome.tally[1])),
+        )

@@ -1,6 +1,8 @@
-"""Messages for calls in other interpreters: pieces of records, and replies with outcomes. The journal stores outcomes too.
+"""Messages for calls in other interpreters: pieces of records, and replies with outcomes. The
+journal stores outcomes too.
 
-Each record in a piece is pickled separately, because each attempt needs a fresh copy and each saved call needs a key.
+Each record in a piece is pickled separately, because each attempt needs a fresh copy and each saved
+call needs a key.
 """
 
 from __future__ import annotations
@@ -14,8 +16,8 @@ from gristmill._program.failures import Failure
 from gristmill._program.state import Summary
 from gristmill._task.writer import Record
 
-# Bytes of results at which a reply is full. An actor then starts another reply, whereas a helper stops and leaves the remaining records to
-# the task.
+# Bytes of results at which a reply is full. An actor then starts another reply, whereas a helper
+# stops and leaves the remaining records to the task.
 REPLY_BYTES = 2 << 20
 # Maximum bytes of one call's results that a helper returns or the journal saves.
 MAX_RESULT_BYTES = 32 << 20
@@ -28,14 +30,18 @@ class Item(NamedTuple):
     file: str | None
     # The call's key in the journal, or empty if there is no journal.
     key: bytes
-    # The indexes in `copies.parts_of(record)` of the objects that the record shares with other records.
+    # The indexes in `copies.parts_of(record)` of the objects that the record shares with other
+    # records.
     shared: Sequence[int] = ()
     # The task and the record's index, which seed the call's random numbers.
     position: str = ""
 
 
 class Outcome(NamedTuple):
-    """The results, counters and skipped records of a call. An actor sends large results in several outcomes."""
+    """The results, counters and skipped records of a call.
+
+    An actor sends large results in several outcomes.
+    """
 
     results: list[bytes]
     tally: Tally
@@ -53,7 +59,8 @@ class Reply(NamedTuple):
     # The total seconds of these calls, and the timings for the profile.
     seconds: float
     times: list[tuple[str, str, float]]
-    # If set, the reason why the results might differ from calling the function on each record in order.
+    # If set, the reason why the results might differ from calling the function on each record in
+    # order.
     doubt: str | None = None
 
     def packed(self) -> bytes:
@@ -71,7 +78,8 @@ class Piece(NamedTuple):
     items: list[Item]
     # For helpers: a summary of the function's state in the task, to compare with the helper's own.
     state: Summary = {}
-    # For actors: the id of a concurrency lane. All pieces of one lane together have at most `limit` calls in flight.
+    # For actors: the id of a concurrency lane. All pieces of one lane together have at most `limit`
+    # calls in flight.
     lane: tuple[int, ...] = ()
     limit: int = 0
 
@@ -84,8 +92,11 @@ def piece_of(data: bytes | memoryview) -> Piece:
     return Piece(list(map(Item._make, items)), *others)
 
 
-def gather(results: Iterator[Record], pack: Callable[[Record], bytes | None], most: int, into: list[bytes]) -> Iterator[Record] | None:
-    """Packs results and appends them to `into`. Each is packed immediately, because the function may mutate and reuse it.
+def gather(
+    results: Iterator[Record], pack: Callable[[Record], bytes | None], most: int, into: list[bytes]
+) -> Iterator[Record] | None:
+    """Packs results and appends them to `into`. Each is packed immediately, because the function
+    may mutate and reuse it.
 
     Returns the remaining results if one cannot be packed or if they exceed `most` bytes.
     """

@@ -1,7 +1,8 @@
 """A window holds a task's records while other interpreters call a function on them.
 
-The task offers the records in pieces, and forwards the results in input order. Batching, combining and output stay in the task, so timing
-affects only which interpreter makes a call. `helpers` and `actors` decide when to offer a piece and how to handle failures.
+The task offers the records in pieces, and forwards the results in input order. Batching, combining
+and output stay in the task, so timing affects only which interpreter makes a call. `helpers` and
+`actors` decide when to offer a piece and how to handle failures.
 """
 
 from __future__ import annotations
@@ -32,24 +33,32 @@ class Pending:
     def __init__(self, number: int) -> None:
         self.number, self.bytes = number, 0
         self.items: list[Item] = []
-        # The offset of each record in the task's input, and the task's progress at the first record.
+        # The offset of each record in the task's input, and the task's progress at the first
+        # record.
         self.offsets: list[int] = []
         self.progress: Progress = 0, 0.0
         # With a cursor: the table row of each record, by `id` of its item.
         self.places: dict[int, Place] = {}
-        # Callbacks to run between records, such as at the end of a frame. Each is stored with the index of the record that follows it.
+        # Callbacks to run between records, such as at the end of a frame. Each is stored with the
+        # index of the record that follows it.
         self.events: list[tuple[int, Callable[[], None]]] = []
-        # The outcomes found in the journal, by record index. `outcomes` holds the outcomes received for the other records.
+        # The outcomes found in the journal, by record index. `outcomes` holds the outcomes received
+        # for the other records.
         self.saved: dict[int, Outcome] = {}
         self.outcomes: deque[Outcome] | None = None
 
     def unsaved(self) -> list[Item]:
-        return [item for n, item in enumerate(self.items) if n not in self.saved] if self.saved else self.items
+        return (
+            [item for n, item in enumerate(self.items) if n not in self.saved]
+            if self.saved
+            else self.items
+        )
 
 
 class Answered(NamedTuple):
     kind: Answer
-    # The number of helpers or actors, the number of waiting pieces, and the number of the piece that the answer is about.
+    # The number of helpers or actors, the number of waiting pieces, and the number of the piece
+    # that the answer is about.
     interpreters: int
     waiting: int
     piece: int
@@ -57,8 +66,13 @@ class Answered(NamedTuple):
 
 
 class Window(Writer):
-    def __init__(self, task: Task, out: Writer, function: int, journal: Journal | None, is_fresh: bool) -> None:
-        """`function` is the number that identifies this window in frames. `is_fresh` means that no two records share an object."""
+    def __init__(
+        self, task: Task, out: Writer, function: int, journal: Journal | None, is_fresh: bool
+    ) -> None:
+        """`function` is the number that identifies this window in frames.
+
+        `is_fresh` means that no two records share an object.
+        """
         self.task, self.out, self.function, self.journal = task, out, function, journal
         self.aliases, self.numbers = None if is_fresh else Aliases(), itertools.count()
         self.current = Pending(next(self.numbers))
@@ -77,7 +91,9 @@ class Window(Writer):
         raise NotImplementedError
 
     def computed(self, pending: Pending, item: Item) -> Records:
-        """Returns the results for `item`, the next record of `pending` that was not found in the journal."""
+        """Returns the results for `item`, the next record of `pending` that was not found in the
+        journal.
+        """
         raise NotImplementedError
 
     def help(self, piece: bytes) -> None:
@@ -93,7 +109,15 @@ class Window(Writer):
         if self.journal and (saved := self.journal.take(key)):
             current.saved[len(current.items)] = saved
         current.progress = current.progress if current.items else task.position.progress()
-        current.items.append(Item(data, task.scope.file, key, self.aliases.shared(record, len(data)) if self.aliases else (), position))
+        current.items.append(
+            Item(
+                data,
+                task.scope.file,
+                key,
+                self.aliases.shared(record, len(data)) if self.aliases else (),
+                position,
+            )
+        )
         current.offsets.append(task.position.offset())
         if self.cursor:
             current.places[id(current.items[-1])] = self.cursor.place()
@@ -101,15 +125,25 @@ class Window(Writer):
 
     def key(self, data: bytes, position: str = "") -> bytes:
         file = self.task.scope.file
-        return self.journal.key(f"{position} {file}" if position else file, data) if self.journal else b""
+        return (
+            self.journal.key(f"{position} {file}" if position else file, data)
+            if self.journal
+            else b""
+        )
 
     def tally(self, at: int) -> list[tuple[int, Callable[[], None]]]:
-        """If the task has a record limit, takes the counters and skipped records so far, and returns an event that adds them back.
+        """If the task has a record limit, takes the counters and skipped records so far, and
+        returns an event that adds them back.
 
-        The event runs just before record `at` is written. If the task reaches its limit earlier, they are never reported.
+        The event runs just before record `at` is written. If the task reaches its limit earlier,
+        they are never reported.
         """
         scope = self.task.scope
-        return [(at, functools.partial(scope.add, scope.take()))] if self.task.limit and (scope.counts or scope.skips) else []
+        return (
+            [(at, functools.partial(scope.add, scope.take()))]
+            if self.task.limit and (scope.counts or scope.skips)
+            else []
+        )
 
     def end_piece(self) -> None:
         pending, self.current = self.current, Pending(next(self.numbers))
@@ -123,15 +157,21 @@ class Window(Writer):
         self.task.streams.write(Up.OFFER, ADDRESS.pack(site, self.function, number), piece.packed())
 
     def ask(self, site: Site, number: int, least: int) -> Answered:
-        answer = self.task.streams.ask(Up.ASK, ADDRESS.pack(site, self.function, number), struct.pack("<I", least))
+        answer = self.task.streams.ask(
+            Up.ASK, ADDRESS.pack(site, self.function, number), struct.pack("<I", least)
+        )
         kind, interpreters, waiting, number = ANSWER.unpack_from(answer)
-        return Answered(Answer(kind), interpreters, waiting, number, memoryview(answer)[ANSWER.size :])
+        return Answered(
+            Answer(kind), interpreters, waiting, number, memoryview(answer)[ANSWER.size :]
+        )
 
     # Writing results.
 
     def hold(self, length: int) -> None:
         if self.pending or self.current.items or self.current.events:
-            self.current.events.append((len(self.current.items), functools.partial(self.out.hold, length)))
+            self.current.events.append(
+                (len(self.current.items), functools.partial(self.out.hold, length))
+            )
         else:
             self.out.hold(length)
 
@@ -163,19 +203,36 @@ class Window(Writer):
         yield from map(unpacked, outcome.results)
         yield from outcome.rest or ()
         if outcome.failure is not None:
-            raise outcome.failure if isinstance(outcome.failure, BaseException) else Forwarded(outcome.failure)
+            raise (
+                outcome.failure
+                if isinstance(outcome.failure, BaseException)
+                else Forwarded(outcome.failure)
+            )
 
     def pass_on(self) -> None:
         """Writes the results of the oldest piece."""
-        pending, position, scope, start = self.pending.popleft(), self.task.position, self.task.scope, 0
+        pending, position, scope, start = (
+            self.pending.popleft(),
+            self.task.position,
+            self.task.scope,
+            0,
+        )
         before, place = (scope.file, position.of_piece, position.at), self.move_cursor(None)
 
         def results(start: int, end: int) -> Iterator[Record]:
             for n in range(start, end):
-                scope.file, position.of_piece, position.at = pending.items[n].file, (pending.offsets[n], pending.progress), None
+                scope.file, position.of_piece, position.at = (
+                    pending.items[n].file,
+                    (pending.offsets[n], pending.progress),
+                    None,
+                )
                 if self.cursor:
                     self.cursor.of_piece = pending.places[id(pending.items[n])]
-                yield from self.results(pending.saved[n]) if n in pending.saved else self.computed(pending, pending.items[n])
+                yield from (
+                    self.results(pending.saved[n])
+                    if n in pending.saved
+                    else self.computed(pending, pending.items[n])
+                )
 
         try:
             for end, event in pending.events:
@@ -192,6 +249,8 @@ class Window(Writer):
             (self.pending[0] if self.pending else self.current).events[:0] = self.tally(0)
 
     def abandon(self) -> None:
-        """Drops all pieces after an error, so that an error for a later record cannot hide the first error."""
+        """Drops all pieces after an error, so that an error for a later record cannot hide the
+        first error.
+        """
         self.pending.clear()
         self.current = Pending(next(self.numbers))

@@ -1,9 +1,12 @@
 """Fingerprints a job's functions, so that a checkpoint can detect stale tasks.
 
-A walk follows a function's code, ignoring line numbers, to everything that it references. When in doubt, it adds dependencies:
-- Library code outside `TRANSPARENT` makes the walk *opaque*. The function then also depends on the environment, all installed packages, all
-  source files that it could import, and the data and classes of the job's main module.
-- A name in `REFLECTION`, or an object that cannot be inspected, additionally makes the function depend on all functions of the main module.
+A walk follows a function's code, ignoring line numbers, to everything that it references. When in
+doubt, it adds dependencies:
+- Library code outside `TRANSPARENT` makes the walk *opaque*. The function then also depends on the
+  environment, all installed packages, all source files that it could import, and the data and
+  classes of the job's main module.
+- A name in `REFLECTION`, or an object that cannot be inspected, additionally makes the function
+  depend on all functions of the main module.
 """
 
 from __future__ import annotations
@@ -26,8 +29,8 @@ from gristmill._program.bytecode import all_code, cells_of, is_imported, operand
 from gristmill._program.context import params
 from gristmill._program.modules import is_installed, is_own
 
-# Modules that add no dependencies. Their functions depend only on their arguments, on `settings`, and on the clock and files, which
-# checkpoints never track.
+# Modules that add no dependencies. Their functions depend only on their arguments, on `settings`,
+# and on the clock and files, which checkpoints never track.
 TRANSPARENT = set(
     """abc array base64 binascii bisect builtins bz2 calendar cmath codecs collections contextlib copy copyreg csv dataclasses
     datetime decimal difflib enum fractions functools future__ gristmill gzip hashlib heapq hmac html io ipaddress itertools json
@@ -41,7 +44,12 @@ REFLECTION = set(
 )
 # Class attributes that do not affect behaviour.
 IGNORED = {"__dict__", "__doc__", "__firstlineno__", "__weakref__", "__slotnames__", "_abc_impl"}
-DESCRIPTORS = (types.MemberDescriptorType, types.GetSetDescriptorType, types.WrapperDescriptorType, types.MethodDescriptorType)
+DESCRIPTORS = (
+    types.MemberDescriptorType,
+    types.GetSetDescriptorType,
+    types.WrapperDescriptorType,
+    types.MethodDescriptorType,
+)
 # `Py_TPFLAGS_HEAPTYPE`: the class was created at run time.
 HEAP_TYPE = 1 << 9
 SCALARS = (float, bool, complex, type(None), type(...))
@@ -53,23 +61,31 @@ class Main(NamedTuple):
     """Describes the main module: the job's file, or the script of a Dataset."""
 
     path: str | None
-    # The globals that the job's functions can reach. If None, all globals that any of the functions references are used.
+    # The globals that the job's functions can reach. If None, all globals that any of the functions
+    # references are used.
     namespace: dict[str, Any] | None
     # The folder of the shipped files.
     shipped: str | None = None
-    # Names of the job's temporary folders. They appear in paths such as `__file__`, and differ between runs.
+    # Names of the job's temporary folders. They appear in paths such as `__file__`, and differ
+    # between runs.
     temporary: Sequence[str] = ()
     # Fallback serialiser for an object whose `__reduce_ex__` fails.
     pickled: Callable[[Any], bytes] = lambda _: b""
 
 
 def is_function(value: Any) -> bool:
-    """Whether a value is a function or a module. Modules are included because they only give access to other objects."""
+    """Whether a value is a function or a module.
+
+    Modules are included because they only give access to other objects.
+    """
     return isinstance(getattr(value, "__wrapped__", value), (types.FunctionType, types.ModuleType))
 
 
 class Walk:
-    """Finds the dependencies of values. Each dependency, called a part, has a user-facing name and a digest."""
+    """Finds the dependencies of values.
+
+    Each dependency, called a part, has a user-facing name and a digest.
+    """
 
     def __init__(self, main: Main) -> None:
         self.main = main
@@ -77,22 +93,25 @@ class Walk:
         self.waiting: dict[str, Any] = {}
         # The globals of the main module that were reached.
         self.globals: dict[str, Any] = {}
-        # Seen so far: the names in the code, its strings, and the top-level names of the modules reached.
+        # Seen so far: the names in the code, its strings, and the top-level names of the modules
+        # reached.
         self.names: set[str] = set()
         self.strings: set[str] = set()
         self.modules: set[str] = set()
         # The subset of `modules` that the user wrote.
         self.own: set[str] = set()
         self.is_opaque = self.reflects = False
-        # Whether the walk found functions or classes that a later step may call: a record can hold a function, or be an instance of a
-        # class.
+        # Whether the walk found functions or classes that a later step may call: a record can hold
+        # a function, or be an instance of a class.
         self.has_definitions = False
         self.hash = hashlib.blake2b(digest_size=16)
-        # The sequence number of each visited object, by `id`. `seen` numbers objects within the current part, and `objects` across all
-        # parts. `objects` also holds references, so that Python does not reuse the ids.
+        # The sequence number of each visited object, by `id`. `seen` numbers objects within the
+        # current part, and `objects` across all parts. `objects` also holds references, so that
+        # Python does not reuse the ids.
         self.seen: dict[int, int] = {}
         self.objects: dict[int, tuple[int, object]] = {}
-        # The numbers from `objects` in visiting order. They show whether two variables refer to the same object.
+        # The numbers from `objects` in visiting order. They show whether two variables refer to the
+        # same object.
         self.order: list[int] | None = []
 
     def depend(self, name: str, value: Any) -> None:
@@ -121,41 +140,68 @@ class Walk:
 
     def add_global(self, namespace: dict[str, Any], name: str) -> None:
         value = namespace[name]
-        if name.startswith("__") and name.endswith("__") and not isinstance(value, (str, types.FunctionType)):
+        if (
+            name.startswith("__")
+            and name.endswith("__")
+            and not isinstance(value, (str, types.FunctionType))
+        ):
             return
-        self.has_definitions |= callable(value) and not is_installed(getattr(value, "__module__", None))
+        self.has_definitions |= callable(value) and not is_installed(
+            getattr(value, "__module__", None)
+        )
         if is_imported(namespace):
             name = f"{namespace['__name__']}.{name}"
         else:
-            # Functions created by `exec` have their own globals, so one name may have several values. Give each value a unique name.
+            # Functions created by `exec` have their own globals, so one name may have several
+            # values. Give each value a unique name.
             while self.globals.setdefault(name, value) is not value:
                 name += "'"
         self.depend(name, value)
 
     def widen(self, namespace: Mapping[str, Any], installed: Callable[[], str]) -> None:
-        """If the walk is opaque or found reflection, adds everything that the values might depend on."""
+        """If the walk is opaque or found reflection, adds everything that the values might depend
+        on.
+        """
         size = -1
         while (self.is_opaque or self.reflects) and size < len(self.parts):
             size, words = len(self.parts), set(source_files.WORD.findall(" ".join(self.strings)))
             self.reflects |= len(self.strings) >= MAX_STRINGS
             for name, value in namespace.items():
-                if not name.startswith("__") and (self.reflects or name in words or not (is_function(value) or name == "steps")):
+                if not name.startswith("__") and (
+                    self.reflects or name in words or not (is_function(value) or name == "steps")
+                ):
                     self.add_global({name: value}, name)
             if self.reflects and self.main.path:
-                self.depend(f"the file {os.path.basename(self.main.path)}", source_files.source_of(self.main.path).digest)
+                self.depend(
+                    f"the file {os.path.basename(self.main.path)}",
+                    source_files.source_of(self.main.path).digest,
+                )
             for name, value in source_files.variables(words).items():
                 self.depend(f"the variable {name}", value)
             self.depend("the parameters", dict(params))
             self.depend("the installed packages", installed())
             files = list(islice(source_files.importable(words), source_files.MAX_FILES + 1))
             if len(files) > source_files.MAX_FILES:
-                self.depend(f"more than {source_files.MAX_FILES} source files, which are not examined", os.urandom(16))
+                self.depend(
+                    f"more than {source_files.MAX_FILES} source files, which are not examined",
+                    os.urandom(16),
+                )
                 files = []
             for name, path in files:
-                if not (self.main.path and os.path.realpath(path) == os.path.realpath(self.main.path)):
+                if not (
+                    self.main.path and os.path.realpath(path) == os.path.realpath(self.main.path)
+                ):
                     self.depend(f"the file {name}", source_files.source_of(path).digest)
-                    # A module that is named in a string may be imported dynamically, and may read data files on import.
-                    if self.reflects and (top := name.partition(os.sep)[0].rpartition(".py")[0] or name.partition(os.sep)[0]) in words:
+                    # A module that is named in a string may be imported dynamically, and may read
+                    # data files on import.
+                    if (
+                        self.reflects
+                        and (
+                            top := name.partition(os.sep)[0].rpartition(".py")[0]
+                            or name.partition(os.sep)[0]
+                        )
+                        in words
+                    ):
                         self.add_module(top)
             self.run()
 
@@ -186,7 +232,9 @@ class Walk:
             else:
                 self.seen[id(value)] = len(self.seen)
                 if self.order is not None:
-                    self.order.append(self.objects.setdefault(id(value), (len(self.objects), value))[0])
+                    self.order.append(
+                        self.objects.setdefault(id(value), (len(self.objects), value))[0]
+                    )
                 self.add_object(value)
 
     def apart(self, item: Any) -> bytes:
@@ -205,7 +253,9 @@ class Walk:
             self.add("list", tuple(value))
         elif type(value) in (dict, types.MappingProxyType):
             self.add("dict", tuple(value.items()))
-        elif isinstance(value, (type, types.FunctionType)) and str(value.__module__).startswith("gristmill._"):
+        elif isinstance(value, (type, types.FunctionType)) and str(value.__module__).startswith(
+            "gristmill._"
+        ):
             # Hash our own code by name only, so that saved calls survive an upgrade.
             self.add("gristmill", value.__qualname__)
         elif isinstance(value, types.FunctionType):
@@ -226,33 +276,56 @@ class Walk:
         elif isinstance(value, DESCRIPTORS):
             self.add(value.__qualname__)
         elif value is os.environ or generators.name_of(value):
-            # The job's interpreters have their own environment and global random generators, so the state here is irrelevant. Hash only the
-            # type.
+            # The job's interpreters have their own environment and global random generators, so the
+            # state here is irrelevant. Hash only the type.
             self.add(type(value))
         else:
             self.add_instance(value)
 
     def add_code(self, code: types.CodeType) -> None:
         names = code.co_names, code.co_varnames, code.co_freevars, code.co_cellvars
-        self.text(repr((names, code.co_argcount, code.co_posonlyargcount, code.co_kwonlyargcount, code.co_flags)))
+        self.text(
+            repr(
+                (
+                    names,
+                    code.co_argcount,
+                    code.co_posonlyargcount,
+                    code.co_kwonlyargcount,
+                    code.co_flags,
+                )
+            )
+        )
         if "__firstlineno__" not in code.co_names:
             return self.add(code.co_code, code.co_consts, getattr(code, "co_exceptiontable", b""))
         # Since Python 3.13, a class body stores its line number. Leave it out of the hash.
         ops = [op for op in dis.get_instructions(code) if op.opname != "EXTENDED_ARG"]
-        self.add(*((op.opname, op.argval) for op, next_ in zip(ops, ops[1:] + ops[-1:]) if next_.argval != "__firstlineno__"))
+        self.add(
+            *(
+                (op.opname, op.argval)
+                for op, next_ in zip(ops, ops[1:] + ops[-1:])
+                if next_.argval != "__firstlineno__"
+            )
+        )
 
     def add_class(self, cls: type) -> None:
         self.add(cls.__qualname__, str(cls.__module__))
-        is_listed = not cls.__flags__ & HEAP_TYPE or getattr(sys.modules.get(cls.__module__), cls.__name__, None) is cls
+        is_listed = (
+            not cls.__flags__ & HEAP_TYPE
+            or getattr(sys.modules.get(cls.__module__), cls.__name__, None) is cls
+        )
         if is_listed and is_installed(cls.__module__):
             return self.add_module(cls.__module__)
         self.has_definitions = True
         attributes = [item for item in vars(cls).items() if item[0] not in IGNORED]
         if is_imported(getattr(sys.modules.get(cls.__module__), "__dict__", {})):
             self.add_module(cls.__module__)
-            # Skip dunder attributes other than functions. Libraries generate them, and they may contain memory addresses, which differ
-            # between runs.
-            attributes = [(name, value) for name, value in attributes if not name.startswith("__") or is_function(value)]
+            # Skip dunder attributes other than functions. Libraries generate them, and they may
+            # contain memory addresses, which differ between runs.
+            attributes = [
+                (name, value)
+                for name, value in attributes
+                if not name.startswith("__") or is_function(value)
+            ]
         self.add(type(cls), cls.__bases__, tuple(attributes))
 
     def add_instance(self, value: Any) -> None:
@@ -275,10 +348,24 @@ class Walk:
 
     def add_function(self, function: types.FunctionType) -> None:
         namespace, code = function.__globals__, function.__code__
-        # Since Python 3.14, annotations are evaluated lazily and may raise, so hash the function that computes them.
-        annotations = getattr(function, "__annotate__", None) if sys.version_info >= (3, 14) else function.__annotations__
-        cells = tuple(cell.cell_contents for name, cell in cells_of(function) if name != "__classdict__")
-        self.add(function.__name__, code, cells, function.__defaults__, function.__kwdefaults__, vars(function))
+        # Since Python 3.14, annotations are evaluated lazily and may raise, so hash the function
+        # that computes them.
+        annotations = (
+            getattr(function, "__annotate__", None)
+            if sys.version_info >= (3, 14)
+            else function.__annotations__
+        )
+        cells = tuple(
+            cell.cell_contents for name, cell in cells_of(function) if name != "__classdict__"
+        )
+        self.add(
+            function.__name__,
+            code,
+            cells,
+            function.__defaults__,
+            function.__kwdefaults__,
+            vars(function),
+        )
         if is_imported(namespace):
             self.add_module(namespace["__name__"])
             if is_installed(namespace["__name__"]):
@@ -301,10 +388,14 @@ class Walk:
             self.depend("the parameters", dict(params))
 
     def add_module(self, name: str) -> None:
-        """Adds a module as a dependency. For a user module, this adds all files of its package, and everything that they import."""
+        """Adds a module as a dependency.
+
+        For a user module, this adds all files of its package, and everything that they import.
+        """
         top = name.partition(".")[0]
         if top in self.modules or (
-            (name in TRANSPARENT or top.lstrip("_") in TRANSPARENT) and (top not in sys.modules or is_installed(top))
+            (name in TRANSPARENT or top.lstrip("_") in TRANSPARENT)
+            and (top not in sys.modules or is_installed(top))
         ):
             return
         self.modules.add(top)
@@ -312,15 +403,22 @@ class Walk:
             spec = None if top == "__main__" else importlib.util.find_spec(top)
         except (ImportError, ValueError):
             spec = None
-        paths = list(spec.submodule_search_locations or [spec.origin or "built-in"]) if spec else ["missing"]
-        # The walk becomes opaque for a library, a module in an archive, or a missing module, which might be installed later.
+        paths = (
+            list(spec.submodule_search_locations or [spec.origin or "built-in"])
+            if spec
+            else ["missing"]
+        )
+        # The walk becomes opaque for a library, a module in an archive, or a missing module, which
+        # might be installed later.
         self.is_opaque |= not all(is_own(path + os.sep) and os.path.exists(path) for path in paths)
         self.reflects |= not spec and top in sys.modules
         for path in [path for path in paths if is_own(path + os.sep)]:
             self.own.add(top)
             files = source_files.files_below(path, source_files.is_generated)
             for file in [file for file in files if file.endswith((".py", ".pyc", ".so"))]:
-                self.add_source(os.path.relpath(file, os.path.dirname(path)), file, is_loaded=top in sys.modules)
+                self.add_source(
+                    os.path.relpath(file, os.path.dirname(path)), file, is_loaded=top in sys.modules
+                )
 
     def add_source(self, name: str, path: str, is_loaded: bool) -> None:
         source = source_files.source_of(path)
@@ -331,9 +429,12 @@ class Walk:
         if not is_loaded:
             self.has_definitions = True
             self.reflects |= not REFLECTION.isdisjoint(source.names)
-            # The module is not loaded, so its variables cannot be inspected. Instead, depend on any files that it may read on import.
+            # The module is not loaded, so its variables cannot be inspected. Instead, depend on any
+            # files that it may read on import.
             for text in sorted(source.paths):
-                for file in filter(os.path.isfile, (text, os.path.join(os.path.dirname(path), text))):
+                for file in filter(
+                    os.path.isfile, (text, os.path.join(os.path.dirname(path), text))
+                ):
                     self.depend(f"the file {text}", source_files.source_of(file).digest)
         for imported in sorted(source.imports):
             self.add_module(imported)
@@ -352,17 +453,30 @@ class Function(NamedTuple):
 
 
 def of_values(*values: object, pickled: Callable[[Any], bytes] = lambda _: b"") -> str:
-    """Hashes values and everything that they reference, ignoring what library code might read. For `pickled`, see `Main.pickled`."""
+    """Hashes values and everything that they reference, ignoring what library code might read.
+
+    For `pickled`, see `Main.pickled`.
+    """
     walk = Walk(Main(None, {}, pickled=pickled))
     walk.depend("", values)
     walk.run()
     return source_files.digest(ascii(sorted(walk.parts.items())).encode())
 
 
-def of_functions(functions: Mapping[str, Function], common: Mapping[str, Any], main: Main) -> dict[str, dict[str, str]]:
-    """Computes the fields `fingerprints` and `dependencies` of `Defined` in reports.rs. All functions depend on the `common` values."""
+def of_functions(
+    functions: Mapping[str, Function], common: Mapping[str, Any], main: Main
+) -> dict[str, dict[str, str]]:
+    """Computes the fields `fingerprints` and `dependencies` of `Defined` in reports.rs.
+
+    All functions depend on the `common` values.
+    """
     zone = [os.environ.get(name) for name in ("TZ", "LANG", "LC_ALL", "LC_CTYPE")]
-    common = {"the version of Python": sys.version, "the time zone and language": zone, **settings.changed(), **common}
+    common = {
+        "the version of Python": sys.version,
+        "the time zone and language": zone,
+        **settings.changed(),
+        **common,
+    }
     walks = {key: Walk(main) for key in (*functions, "")}
     for key, walk in walks.items():
         walk.is_opaque = bool(key) and functions[key].is_opaque
@@ -372,16 +486,31 @@ def of_functions(functions: Mapping[str, Function], common: Mapping[str, Any], m
     named = {name: value for walk in walks.values() for name, value in walk.globals.items()}
     installed = functools.lru_cache(maxsize=1)(lambda: source_files.installed(main.shipped))
     digests: dict[str, str] = {}
-    # For each function, digests of the code that its output records may carry to later functions, such as the methods of their classes.
+    # For each function, digests of the code that its output records may carry to later functions,
+    # such as the methods of their classes.
     brought: dict[str, set[str]] = {}
     for key, walk in walks.items():
         walk.widen(named if main.namespace is None else main.namespace, installed)
-        earlier = set().union(*(brought[source] for source in functions[key].sources)) if key else set()
-        digests[key] = source_files.digest(ascii((sorted(walk.parts.items()), walk.order, sorted(earlier))).encode())
-        brought[key] = {digests[key]} if walk.has_definitions or walk.is_opaque or walk.reflects else earlier
-    # These digests are stored on disk and may be hashes of secrets. Truncate them, so that they reveal little about a secret.
-    dependencies = {name: digest[:4] for walk in walks.values() for name, digest in walk.parts.items()}
+        earlier = (
+            set().union(*(brought[source] for source in functions[key].sources)) if key else set()
+        )
+        digests[key] = source_files.digest(
+            ascii((sorted(walk.parts.items()), walk.order, sorted(earlier))).encode()
+        )
+        brought[key] = (
+            {digests[key]} if walk.has_definitions or walk.is_opaque or walk.reflects else earlier
+        )
+    # These digests are stored on disk and may be hashes of secrets. Truncate them, so that they
+    # reveal little about a secret.
+    dependencies = {
+        name: digest[:4] for walk in walks.values() for name, digest in walk.parts.items()
+    }
     return {
-        "fingerprints": {key: source_files.digest((digests[""] + digests[key]).encode()) for key in functions},
-        "dependencies": {name.encode("utf-8", "backslashreplace").decode(): digest for name, digest in dependencies.items()},
+        "fingerprints": {
+            key: source_files.digest((digests[""] + digests[key]).encode()) for key in functions
+        },
+        "dependencies": {
+            name.encode("utf-8", "backslashreplace").decode(): digest
+            for name, digest in dependencies.items()
+        },
     }

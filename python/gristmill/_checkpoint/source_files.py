@@ -1,4 +1,6 @@
-"""Dependencies of code beyond the objects that it references: source files, installed packages and the environment."""
+"""Dependencies of code beyond the objects that it references: source files, installed packages and
+the environment.
+"""
 
 from __future__ import annotations
 
@@ -15,9 +17,9 @@ from gristmill._program.modules import STANDARD, is_own
 
 # Maximum source files examined in the folders of `sys.path`.
 MAX_FILES = 10_000
-# Environment variables of terminals, logins, schedulers, pods and CI. They differ between runs, so they are dependencies only if the code
-# mentions them. Variables that assign a job its share of the work, such as SLURM_ARRAY_TASK_ID, do not match, and so are always
-# dependencies.
+# Environment variables of terminals, logins, schedulers, pods and CI. They differ between runs, so
+# they are dependencies only if the code mentions them. Variables that assign a job its share of the
+# work, such as SLURM_ARRAY_TASK_ID, do not match, and so are always dependencies.
 SESSION = re.compile(
     r"_|(OLD)?PWD|SHLVL|COLUMNS|LINES|DISPLAY|STY|WINDOW(ID)?|INVOCATION_ID|JOURNAL_STREAM|GPG_TTY|SYSTEMD_EXEC_PID"
     r"|(SSH|TMUX|TERM_SESSION|XDG_SESSION|DBUS|VSCODE|JPY|ITERM|KITTY|GNOME_TERMINAL|WT)(_.*)?"
@@ -37,7 +39,8 @@ class Source(NamedTuple):
     """A summary of a Python file that ignores comments and formatting."""
 
     digest: str
-    # The names of its variables and attributes, the words in its strings, and the modules that it imports.
+    # The names of its variables and attributes, the words in its strings, and the modules that it
+    # imports.
     names: frozenset[str] = frozenset()
     words: frozenset[str] = frozenset()
     imports: frozenset[str] = frozenset()
@@ -69,24 +72,47 @@ def parsed(text: bytes) -> Source:
         return Source(digest(text), frozenset({"exec"}))
     nodes = list(ast.walk(tree))
     imports = {alias.name for node in nodes if isinstance(node, ast.Import) for alias in node.names}
-    imports.update(node.module for node in nodes if isinstance(node, ast.ImportFrom) and node.module and not node.level)
-    top = [node for statement in tree.body if not isinstance(statement, ast.FunctionDef) for node in ast.walk(statement)]
+    imports.update(
+        node.module
+        for node in nodes
+        if isinstance(node, ast.ImportFrom) and node.module and not node.level
+    )
+    top = [
+        node
+        for statement in tree.body
+        if not isinstance(statement, ast.FunctionDef)
+        for node in ast.walk(statement)
+    ]
     paths = frozenset(strings_in(top) if any(isinstance(node, ast.Call) for node in top) else ())
-    names = frozenset(filter(None, (getattr(node, "id", None) or getattr(node, "attr", None) for node in nodes)))
+    names = frozenset(
+        filter(None, (getattr(node, "id", None) or getattr(node, "attr", None) for node in nodes))
+    )
     words = frozenset(WORD.findall(" ".join(strings_in(nodes))))
-    return Source(digest(dumped.encode("utf-8", "backslashreplace")), names, words, frozenset(imports), paths)
+    return Source(
+        digest(dumped.encode("utf-8", "backslashreplace")), names, words, frozenset(imports), paths
+    )
 
 
 def strings_in(nodes: Iterable[ast.AST]) -> Iterator[str]:
-    return (node.value for node in nodes if isinstance(node, ast.Constant) and isinstance(node.value, str))
+    return (
+        node.value
+        for node in nodes
+        if isinstance(node, ast.Constant) and isinstance(node.value, str)
+    )
 
 
 def is_generated(folder: str) -> bool:
-    """Whether a folder is generated, such as a virtual environment or a build cache, and so holds no user sources."""
-    return folder.endswith("__pycache__") or any(os.path.exists(os.path.join(folder, mark)) for mark in ("pyvenv.cfg", "CACHEDIR.TAG"))
+    """Whether a folder is generated, such as a virtual environment or a build cache, and so holds
+    no user sources.
+    """
+    return folder.endswith("__pycache__") or any(
+        os.path.exists(os.path.join(folder, mark)) for mark in ("pyvenv.cfg", "CACHEDIR.TAG")
+    )
 
 
-def files_below(path: str, is_left_out: Callable[[str], bool] = lambda folder: folder.endswith("__pycache__")) -> list[str]:
+def files_below(
+    path: str, is_left_out: Callable[[str], bool] = lambda folder: folder.endswith("__pycache__")
+) -> list[str]:
     found = [] if os.path.isdir(path) else [path]
     for folder, inner, names in os.walk(path, followlinks=True):
         inner[:] = [name for name in inner if not is_left_out(os.path.join(folder, name))]
@@ -104,11 +130,20 @@ def entries_of(folder: str) -> list[os.DirEntry[str]]:
 def importable(words: Container[str]) -> Iterator[tuple[str, str]]:
     """Yields the name and path of each user file that a dynamic import could load.
 
-    A folder without `__init__.py` may be a namespace package or hold data. It is searched if it was imported or is named in `words`.
+    A folder without `__init__.py` may be a namespace package or hold data. It is searched if it was
+    imported or is named in `words`.
     """
-    # Packages installed with `pip install -e` are found by import hooks, and may not be on `sys.path`. Get their folders from the hooks.
-    editable = [getattr(module, "MAPPING", {}) for name, module in list(sys.modules.items()) if name.startswith("__editable__")]
-    for root in [*map(os.path.abspath, sys.path), *(path for paths in editable for path in paths.values())]:
+    # Packages installed with `pip install -e` are found by import hooks, and may not be on
+    # `sys.path`. Get their folders from the hooks.
+    editable = [
+        getattr(module, "MAPPING", {})
+        for name, module in list(sys.modules.items())
+        if name.startswith("__editable__")
+    ]
+    for root in [
+        *map(os.path.abspath, sys.path),
+        *(path for paths in editable for path in paths.values()),
+    ]:
         if os.path.isfile(root) and is_own(root):
             yield os.path.basename(root), root
         folders = [root] if is_own(root + os.sep) else []
@@ -117,20 +152,45 @@ def importable(words: Container[str]) -> Iterator[tuple[str, str]]:
             for entry in entries_of(folder):
                 if entry.name.endswith((".py", ".pyc", ".so")):
                     yield os.path.relpath(entry.path, root), entry.path
-                elif entry.name.isidentifier() and not is_generated(entry.path) and is_own(entry.path + os.sep):
+                elif (
+                    entry.name.isidentifier()
+                    and not is_generated(entry.path)
+                    and is_own(entry.path + os.sep)
+                ):
                     is_named = folder != root or entry.name in words or entry.name in sys.modules
-                    folders += [entry.path] if is_named or os.path.exists(os.path.join(entry.path, "__init__.py")) else []
+                    folders += (
+                        [entry.path]
+                        if is_named or os.path.exists(os.path.join(entry.path, "__init__.py"))
+                        else []
+                    )
 
 
 def installed(shipped: str | None) -> str:
-    """Hashes the sizes and modification times of all installed modules, except ours and those below the `shipped` folder."""
-    roots = [root for root in map(os.path.abspath, sys.path) if not is_own(root + os.sep) and "/.harness" not in root]
-    roots = [root for root in roots if root.endswith("-packages") or not (root + os.sep).startswith(STANDARD)]
-    found, folders = [], [root for root in dict.fromkeys(roots) if not (shipped and root.startswith(shipped))]
+    """Hashes the sizes and modification times of all installed modules, except ours and those below
+    the `shipped` folder.
+    """
+    roots = [
+        root
+        for root in map(os.path.abspath, sys.path)
+        if not is_own(root + os.sep) and "/.harness" not in root
+    ]
+    roots = [
+        root
+        for root in roots
+        if root.endswith("-packages") or not (root + os.sep).startswith(STANDARD)
+    ]
+    found, folders = (
+        [],
+        [root for root in dict.fromkeys(roots) if not (shipped and root.startswith(shipped))],
+    )
     while folders:
         for entry in entries_of(folders.pop()):
             if entry.is_dir(follow_symlinks=False):
-                folders += [] if entry.name in ("__pycache__", "tests") or OURS.fullmatch(entry.name) else [entry.path]
+                folders += (
+                    []
+                    if entry.name in ("__pycache__", "tests") or OURS.fullmatch(entry.name)
+                    else [entry.path]
+                )
             elif entry.name.endswith((".py", ".so", ".pth", ".egg", "RECORD")):
                 status = entry.stat(follow_symlinks=False)
                 found.append((entry.path, status.st_size, status.st_mtime_ns))
@@ -138,4 +198,8 @@ def installed(shipped: str | None) -> str:
 
 
 def variables(words: Container[str]) -> dict[str, str]:
-    return {name: value for name, value in os.environ.items() if name in words or not SESSION.fullmatch(name)}
+    return {
+        name: value
+        for name, value in os.environ.items()
+        if name in words or not SESSION.fullmatch(name)
+    }

@@ -1,6 +1,8 @@
-"""Identifies a function that has the option `version`: by its name and the values that it captures, but not by its code.
+"""Identifies a function that has the option `version`: by its name and the values that it captures,
+but not by its code.
 
-Saved calls are found by a digest of this identity. So a part of it that is empty is left out, and the others keep their form across releases.
+Saved calls are found by a digest of this identity. So a part of it that is empty is left out, and
+the others keep their form across releases.
 """
 
 from __future__ import annotations
@@ -17,7 +19,8 @@ from gristmill._program.bytecode import cells_of, operands
 from gristmill._program.modules import is_installed
 
 METHODS = (types.MethodType, types.BuiltinMethodType, types.MethodWrapperType)
-# The customary variables of modules. Like a module's own name, they need not be spelt out in an identity.
+# The customary variables of modules. Like a module's own name, they need not be spelt out in an
+# identity.
 ALIASES = {"gm": "gristmill", "np": "numpy", "pa": "pyarrow", "pd": "pandas", "pl": "polars"}
 
 
@@ -32,7 +35,8 @@ def identity_of(function: object) -> object:
     if not looped:
         return identity
 
-    # A loop at the top of a script makes a different function in each round, as an enclosing function does in each call.
+    # A loop at the top of a script makes a different function in each round, as an enclosing
+    # function does in each call.
     walk = fingerprints.Walk(fingerprints.Main(None, {}))
     walk.depend("", function)
     walk.run()
@@ -53,7 +57,9 @@ def loop_variables() -> set[str]:
         stores = [store for store in instructions if store.opname in ("STORE_NAME", "STORE_GLOBAL")]
         for loop in instructions:
             if loop.opname == "FOR_ITER" and loop.offset <= frame.f_lasti < loop.argval:
-                names.update(store.argval for store in stores if loop.offset < store.offset < loop.argval)
+                names.update(
+                    store.argval for store in stores if loop.offset < store.offset < loop.argval
+                )
     return names
 
 
@@ -89,10 +95,17 @@ class Identities:
         if isinstance(value, types.FunctionType):
             return self.of_function(value)
 
-        # Identify an instance of a user class by its attributes, unless a library base class may hold other state.
-        if not hasattr(value, "__dict__") or any(is_installed(base.__module__) for base in type(value).__mro__[:-1]):
+        # Identify an instance of a user class by its attributes, unless a library base class may
+        # hold other state.
+        if not hasattr(value, "__dict__") or any(
+            is_installed(base.__module__) for base in type(value).__mro__[:-1]
+        ):
             return value
-        return self.of(type(value)), list(vars(value)), [self.of(part, name) for name, part in vars(value).items()]
+        return (
+            self.of(type(value)),
+            list(vars(value)),
+            [self.of(part, name) for name, part in vars(value).items()],
+        )
 
     def of_function(self, function: types.FunctionType) -> object:
         code = function.__code__
@@ -108,7 +121,10 @@ class Identities:
         return code if is_lambda else name_of(function), identities
 
     def of_class(self, cls: type) -> object:
-        """A class that its module defines once is identified by its name. Any other also by the values that went into it."""
+        """A class that its module defines once is identified by its name.
+
+        Any other also by the values that went into it.
+        """
         found: Any = sys.modules.get(cls.__module__)
         for name in cls.__qualname__.split("."):
             found = getattr(found, name, None)
@@ -130,7 +146,10 @@ def captured_by(function: types.FunctionType) -> dict[str, Any]:
 
 
 def values_in(cls: type) -> Iterator[tuple[str, Any]]:
-    """The attributes of a class. In place of each method that its body defines, the values that the method captures."""
+    """The attributes of a class.
+
+    In place of each method that its body defines, the values that the method captures.
+    """
     for name, attribute in sorted(vars(cls).items()):
         if isinstance(attribute, (staticmethod, classmethod)):
             attribute = attribute.__func__
@@ -139,10 +158,15 @@ def values_in(cls: type) -> Iterator[tuple[str, Any]]:
         elif isinstance(attribute, functools.cached_property):
             attribute = attribute.func
 
-        is_special = name in fingerprints.IGNORED or (name.startswith("__") and not callable(attribute))
+        is_special = name in fingerprints.IGNORED or (
+            name.startswith("__") and not callable(attribute)
+        )
         if is_special or name.startswith("__annotate"):
             continue
-        if not (isinstance(attribute, types.FunctionType) and attribute.__qualname__.startswith(f"{cls.__qualname__}.")):
+        if not (
+            isinstance(attribute, types.FunctionType)
+            and attribute.__qualname__.startswith(f"{cls.__qualname__}.")
+        ):
             yield name, attribute
             continue
         for variable, value in sorted(captured_by(attribute).items()):

@@ -19,16 +19,20 @@ if TYPE_CHECKING:
     import pandas as pd
     import pyarrow as pa
 
-# The header of a frame (length and kind), and the alignment of frames in bytes. See code/src/python/output/outlet.rs.
+# The header of a frame (length and kind), and the alignment of frames in bytes. See
+# code/src/python/output/outlet.rs.
 HEAD, ALIGNMENT = struct.Struct("<Qc"), 64
 OF_COLUMN = b"gristmill.column"
-UNFIT = "a column has types that do not fit together; convert its values to one type, or use collect"
+UNFIT = (
+    "a column has types that do not fit together; convert its values to one type, or use collect"
+)
 
 
 class Results:
     def __init__(self, stored: Stored, columns: Sequence[str]) -> None:
         self.stored, self.columns = stored, list(columns)
-        # Merged metadata of the batches so far. As in the writers, a key maps to None if batches disagree on its value.
+        # Merged metadata of the batches so far. As in the writers, a key maps to None if batches
+        # disagree on its value.
         self.metadata: dict[bytes, bytes | None] = {}
 
     def pieces(self) -> Iterator[pa.RecordBatch | list[Any]]:
@@ -40,9 +44,15 @@ class Results:
                 part, at = file.read_buffer(), 0
             while at < part.size:
                 length, kind = HEAD.unpack_from(part, at)
-                content, at = part.slice(at + ALIGNMENT, length), at + ALIGNMENT + length + -length % ALIGNMENT
+                content, at = (
+                    part.slice(at + ALIGNMENT, length),
+                    at + ALIGNMENT + length + -length % ALIGNMENT,
+                )
                 if kind == b"W":
-                    yield [as_row(self.columns, value) for value in unpickled(tags.loads(content.to_pybytes(), 2)[1::2])]
+                    yield [
+                        as_row(self.columns, value)
+                        for value in unpickled(tags.loads(content.to_pybytes(), 2)[1::2])
+                    ]
                     continue
                 batch = arrow.parsed(content)
                 for key, value in (batch.schema.metadata or {}).items():
@@ -51,23 +61,35 @@ class Results:
                     yield batch.select(self.columns) if self.columns else batch
 
     def with_metadata(self, table: pa.Table) -> pa.Table:
-        """Attaches the merged metadata, like `restored` in engine/src/row/parquet/metadata.rs. Call it after reading all pieces."""
+        """Attaches the merged metadata, like `restored` in engine/src/row/parquet/metadata.rs.
+
+        Call it after reading all pieces.
+        """
         import pyarrow
 
         def whole(field: pa.Field) -> pa.Field:
             own = self.metadata.get((field.metadata or {}).get(OF_COLUMN, OF_COLUMN))
             return field.with_metadata(json.loads(own)) if own else field
 
-        kept = {key: value for key, value in self.metadata.items() if value is not None and not key.startswith(OF_COLUMN)}
+        kept = {
+            key: value
+            for key, value in self.metadata.items()
+            if value is not None and not key.startswith(OF_COLUMN)
+        }
         schema = pyarrow.schema(map(whole, table.schema), kept or None)
         return pyarrow.Table.from_arrays(table.columns, schema=schema) if self.metadata else table
 
     def whole(self) -> pa.Table | list[Any]:
-        """The whole result: a table if it has batches and their schemas can be unified, otherwise a list of rows."""
+        """The whole result: a table if it has batches and their schemas can be unified, otherwise a
+        list of rows.
+        """
         pieces = list(self.pieces())
         pieces = list(filter(len, pieces)) or pieces[:1]
         if not all(type(piece) is list for piece in pieces):
-            runs = ([as_arrow(list(chain(*run)))] if kind is list else list(run) for kind, run in groupby(pieces, type))
+            runs = (
+                [as_arrow(list(chain(*run)))] if kind is list else list(run)
+                for kind, run in groupby(pieces, type)
+            )
             if (table := arrow.concatenated(chain.from_iterable(runs))) is not None:
                 return self.with_metadata(table)
         return [row for piece in pieces for row in formatted(piece, "list")]
@@ -78,26 +100,52 @@ class Results:
         whole = self.whole()
         if type(whole) is not list:
             return whole
-        return pyarrow.Table.from_batches([as_arrow(whole)]) if whole else pyarrow.table({name: [] for name in self.columns})
+        return (
+            pyarrow.Table.from_batches([as_arrow(whole)])
+            if whole
+            else pyarrow.table({name: [] for name in self.columns})
+        )
 
     def frame(self) -> pd.DataFrame:
-        """The result as a pandas frame. If unifying the Arrow types would change values, it is built from rows instead."""
+        """The result as a pandas frame.
+
+        If unifying the Arrow types would change values, it is built from rows instead.
+        """
         pieces = list(filter(len, self.pieces()))
         if not are_alike(pieces):
-            return as_frame([row for piece in pieces for row in formatted(piece, "list")], self.columns or None)
+            return as_frame(
+                [row for piece in pieces for row in formatted(piece, "list")], self.columns or None
+            )
         whole = self.whole()
-        return as_frame(whole, self.columns or None) if type(whole) is list else libraries.as_pandas(whole)
+        return (
+            as_frame(whole, self.columns or None)
+            if type(whole) is list
+            else libraries.as_pandas(whole)
+        )
 
     def all_batches(self, stacks: bool) -> Iterator[pa.RecordBatch]:
-        return (as_arrow(piece, stacks) if type(piece) is list else piece for piece in self.pieces())
+        return (
+            as_arrow(piece, stacks) if type(piece) is list else piece for piece in self.pieces()
+        )
 
     def schema(self, stacks: bool = False) -> pa.Schema:
-        """The unified schema of all non-empty batches, or of all batches if all are empty. Decodes only pieces stored as rows."""
+        """The unified schema of all non-empty batches, or of all batches if all are empty.
+
+        Decodes only pieces stored as rows.
+        """
         import pyarrow
 
-        found = {(len(batch) > 0, batch.schema.serialize().to_pybytes()): batch.schema for batch in self.all_batches(stacks)}
-        schemas = [schema for (has_rows, _), schema in found.items() if has_rows] or [*found.values()]
-        common = arrow.concatenated([*map(arrow.empty_batch, schemas)] or [pyarrow.record_batch({name: [] for name in self.columns})])
+        found = {
+            (len(batch) > 0, batch.schema.serialize().to_pybytes()): batch.schema
+            for batch in self.all_batches(stacks)
+        }
+        schemas = [schema for (has_rows, _), schema in found.items() if has_rows] or [
+            *found.values()
+        ]
+        common = arrow.concatenated(
+            [*map(arrow.empty_batch, schemas)]
+            or [pyarrow.record_batch({name: [] for name in self.columns})]
+        )
         if common is None:
             raise TypeError(UNFIT)
         return self.with_metadata(common).schema
@@ -107,15 +155,28 @@ class Results:
         import pyarrow
 
         schema = self.schema(stacks)
-        batches = (own for batch in self.all_batches(stacks) if len(batch) for own in widened(batch, schema))
+        batches = (
+            own
+            for batch in self.all_batches(stacks)
+            if len(batch)
+            for own in widened(batch, schema)
+        )
         return pyarrow.RecordBatchReader.from_batches(schema, batches)
 
     def arriving(self, size: int, stacks: bool) -> Iterator[pa.RecordBatch]:
-        """Yields batches in a single pass. Each has all columns seen so far, with types widened to hold all values so far."""
+        """Yields batches in a single pass.
+
+        Each has all columns seen so far, with types widened to hold all values so far.
+        """
         schema = None
         for kind, run in groupby(filter(len, self.pieces()), type):
-            # The sizes of the lists depend on timing. Regroup the rows into lists of `size`, so that the inferred types are deterministic.
-            batches: Any = (as_arrow(rows, stacks) for rows in lists_of(chain.from_iterable(run), size)) if kind is list else run
+            # The sizes of the lists depend on timing. Regroup the rows into lists of `size`, so
+            # that the inferred types are deterministic.
+            batches: Any = (
+                (as_arrow(rows, stacks) for rows in lists_of(chain.from_iterable(run), size))
+                if kind is list
+                else run
+            )
             for batch in batches:
                 for own in [batch] if schema is None else widened(batch, schema):
                     schema = own.schema
@@ -123,7 +184,11 @@ class Results:
 
     def batches(self, size: int, format_: str, drops_last: bool, is_stream: bool) -> Iterator[Any]:
         sized = Rebatcher(size)
-        for batch in self.arriving(size, format_ == "numpy") if is_stream else self.reader(format_ == "numpy"):
+        for batch in (
+            self.arriving(size, format_ == "numpy")
+            if is_stream
+            else self.reader(format_ == "numpy")
+        ):
             yield from (formatted(own, format_) for own in sized.add(batch, is_stream))
         yield from (formatted(own, format_) for own in sized.take() if not drops_last)
 
@@ -138,12 +203,29 @@ def widened(batch: pa.RecordBatch, schema: pa.Schema) -> Iterable[pa.RecordBatch
 
 
 def are_alike(pieces: list[Any]) -> bool:
-    """Whether unifying the types of these pieces preserves their values. Unifying can add fields to structs, and digits to decimals."""
+    """Whether unifying the types of these pieces preserves their values.
+
+    Unifying can add fields to structs, and digits to decimals.
+    """
     types: dict[str, set[str]] = {}
     batches = [piece for piece in pieces if type(piece) is not list]
-    for field in (field for batch in batches for field in batch.schema if arrow.name_of(field.type) != "null"):
+    for field in (
+        field for batch in batches for field in batch.schema if arrow.name_of(field.type) != "null"
+    ):
         types.setdefault(field.name, set()).add(str(field.type))
-    cells = (cell for piece in pieces if batches and type(piece) is list for row in piece for cell in row.values())
-    if any(type(cell) in (dict, list, Decimal) or (type(cell) is int and cell not in INT64) for cell in cells):
+    cells = (
+        cell
+        for piece in pieces
+        if batches and type(piece) is list
+        for row in piece
+        for cell in row.values()
+    )
+    if any(
+        type(cell) in (dict, list, Decimal) or (type(cell) is int and cell not in INT64)
+        for cell in cells
+    ):
         return False
-    return not any(len(own) > 1 and any("<" in one or "decimal" in one for one in own) for own in types.values())
+    return not any(
+        len(own) > 1 and any("<" in one or "decimal" in one for one in own)
+        for own in types.values()
+    )

@@ -1,4 +1,7 @@
-"""Runs the tasks of a job in this interpreter. The program still reads, sorts and writes, so results are the same."""
+"""Runs the tasks of a job in this interpreter.
+
+The program still reads, sorts and writes, so results are the same.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +30,10 @@ NUMBERS = itertools.count(1)
 def attached(connection: socket.socket) -> Iterator[tuple[Server, str]]:
     """Yields the server for a job that has connected, and the job's folder of shipped files."""
     folder = os.fsdecode(b"".join(iter(lambda: connection.recv(1) or b"\0", b"\0")))
-    process.temporary, server = os.path.join(folder, ".tmp"), Server(Streams(connection.fileno(), connection.fileno()), True)
+    process.temporary, server = (
+        os.path.join(folder, ".tmp"),
+        Server(Streams(connection.fileno(), connection.fileno()), True),
+    )
     context.EARLY.take()
     user_warnings.notes.clear()
     try:
@@ -38,19 +44,30 @@ def attached(connection: socket.socket) -> Iterator[tuple[Server, str]]:
         # Report the failure. The program then reconnects, and restarts the task.
         server.streams.write(Up.FAILED, as_json(server.describe(restart, "")))
     except Forwarded as error:
-        forwarded = failure({"error": error.failure["what"], "kind": "task", "code": 3, "exception": error.failure["exception"]})
+        forwarded = failure(
+            {
+                "error": error.failure["what"],
+                "kind": "task",
+                "code": 3,
+                "exception": error.failure["exception"],
+            }
+        )
         raise forwarded from forwarded.__cause__
     except Wrong as error:
         failed = TaskError(str(error), 3)
         failed._caused_by = error.caused_by
         raise failed from error.__cause__
     except BaseException as error:
-        # Ignore a ConnectionError if our socket is closed: the job has just ended. If it is still open, the error came from a connection of
-        # the user's function.
+        # Ignore a ConnectionError if our socket is closed: the job has just ended. If it is still
+        # open, the error came from a connection of the user's function.
         if isinstance(error, ConnectionError) and not is_open(connection):
             return
         input_ = server.input
-        raise_as_elsewhere(error, input_ and input_.position.at, input_.task.scope.file if input_ and input_.told.reads_file else None)
+        raise_as_elsewhere(
+            error,
+            input_ and input_.position.at,
+            input_.task.scope.file if input_ and input_.told.reads_file else None,
+        )
         raise
 
 
@@ -76,10 +93,15 @@ def of_plan(plan: Plan) -> Serve:
     return run
 
 
-def of_file(path: str, params: Mapping[str, str], variables: Mapping[str, str], has_checkpoint: bool) -> Serve:
+def of_file(
+    path: str, params: Mapping[str, str], variables: Mapping[str, str], has_checkpoint: bool
+) -> Serve:
     def run(connection: socket.socket) -> None:
-        with attached(connection) as (server, folder), surroundings(folder, os.path.dirname(path), params, variables):
-            # The module stays loaded, because the job's output may contain instances of its classes.
+        with attached(connection) as (server, folder), surroundings(
+            folder, os.path.dirname(path), params, variables
+        ):
+            # The module stays loaded, because the job's output may contain instances of its
+            # classes.
             job = Job(path, path, f"_gristmill_job_{next(NUMBERS)}")
             defined = job.describe()
             if has_checkpoint:
@@ -91,12 +113,20 @@ def of_file(path: str, params: Mapping[str, str], variables: Mapping[str, str], 
 
 
 @contextlib.contextmanager
-def surroundings(folder: str, beside: str, params: Mapping[str, str], variables: Mapping[str, str]) -> Iterator[None]:
-    """Temporarily sets the working directory, `sys.path`, parameters and environment for a job file.
+def surroundings(
+    folder: str, beside: str, params: Mapping[str, str], variables: Mapping[str, str]
+) -> Iterator[None]:
+    """Temporarily sets the working directory, `sys.path`, parameters and environment for a job
+    file.
 
     Modules in `beside`, the job file's own folder, take precedence over their shipped copies.
     """
-    before: Any = os.getcwd(), sys.path[:], dict(context.params), {name: os.environ.get(name) for name in variables}
+    before: Any = (
+        os.getcwd(),
+        sys.path[:],
+        dict(context.params),
+        {name: os.environ.get(name) for name in variables},
+    )
     change(folder, [beside, folder, *sys.path], params, variables)
     try:
         yield
@@ -104,7 +134,9 @@ def surroundings(folder: str, beside: str, params: Mapping[str, str], variables:
         change(*before)
 
 
-def change(folder: str, path: list[str], params: Mapping[str, str], variables: Mapping[str, str | None]) -> None:
+def change(
+    folder: str, path: list[str], params: Mapping[str, str], variables: Mapping[str, str | None]
+) -> None:
     os.chdir(folder)
     sys.path[:] = path
     context.params.clear()

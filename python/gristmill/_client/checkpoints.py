@@ -1,7 +1,9 @@
-"""The folder layout of a checkpoint. An action's folder is chosen by what the action computes, not by which actions ran before it.
+"""The folder layout of a checkpoint. An action's folder is chosen by what the action computes, not
+by which actions ran before it.
 
-`_tasks/N` holds the finished tasks of one job. `_calls/NAME` holds the saved calls of all jobs whose main function has that name. A folder
-only narrows the search: the fingerprints of tasks and calls decide what is reused.
+`_tasks/N` holds the finished tasks of one job. `_calls/NAME` holds the saved calls of all jobs
+whose main function has that name. A folder only narrows the search: the fingerprints of tasks and
+calls decide what is reused.
 """
 
 from __future__ import annotations
@@ -18,14 +20,16 @@ from gristmill._client.errors import JobError
 
 # The file in a task folder that stores its job's `Identity`.
 JOB = "job"
-# Task folders of the jobs that this process has completed. They are never handed to a different job.
+# Task folders of the jobs that this process has completed. They are never handed to a different
+# job.
 completed: set[str] = set()
 # How many times this process has completed each Dataset's job.
 completed_jobs: Counter[str] = Counter()
 
 
 class Identity(NamedTuple):
-    # `outline` is a digest that survives edits to functions and inputs. `whole` is a digest of everything that the job computes.
+    # `outline` is a digest that survives edits to functions and inputs. `whole` is a digest of
+    # everything that the job computes.
     outline: str
     whole: str
 
@@ -41,7 +45,9 @@ class Checkpoint:
         self.jobs: dict[int, Identity] = {}
 
     def next_numbered(self) -> str | None:
-        """The next job's folder in the old numbered layout (plan version 5), or None if it does not exist. The job then resumes there."""
+        """The next job's folder in the old numbered layout (plan version 5), or None if it does not
+        exist. The job then resumes there.
+        """
         folder = os.path.join(self.folder, str(next(self.numbers)))
         if not self.cluster:
             return folder if os.path.isdir(folder) else None
@@ -55,15 +61,21 @@ class Checkpoint:
     def tasks(self, job: Identity) -> str:
         """Picks the task folder for a job.
 
-        Prefers the folder of an identical job. Next is the first folder with the same outline, which probably belongs to an earlier edit of
-        this job. Otherwise a new folder is created.
+        Prefers the folder of an identical job. Next is the first folder with the same outline,
+        which probably belongs to an earlier edit of this job. Otherwise a new folder is created.
         """
         while os.path.isdir(path := self.path(number := len(self.jobs) + 1)):
             self.jobs[number] = Identity("", "")
-            with contextlib.suppress(OSError, TypeError, ValueError), open(os.path.join(path, JOB)) as file:
+            with contextlib.suppress(OSError, TypeError, ValueError), open(
+                os.path.join(path, JOB)
+            ) as file:
                 self.jobs[number] = Identity(*file.read().split())
         same = (n for n, other in self.jobs.items() if other == job)
-        similar = (n for n, other in self.jobs.items() if other.outline in (job.outline, "") and self.path(n) not in completed)
+        similar = (
+            n
+            for n, other in self.jobs.items()
+            if other.outline in (job.outline, "") and self.path(n) not in completed
+        )
         path = self.path(number := next(itertools.chain(same, similar), number))
         self.jobs[number] = job
         # Ignore a write error here. The job will report it.

@@ -1,4 +1,6 @@
-"""Talks to a cluster through a `gristmill` subprocess that holds one connection (`src/cli/commands/cluster/session`)."""
+"""Talks to a cluster through a `gristmill` subprocess that holds one connection
+(`src/cli/commands/cluster/session`).
+"""
 
 from __future__ import annotations
 
@@ -11,7 +13,8 @@ from gristmill._client.errors import ClusterError, JobError, failure
 from gristmill._client.progress import Progress
 from gristmill._client.session import LOCK, Report, Session, current_folder
 
-# How many parts a stream may compute ahead of its reader: `AHEAD` per worker slot, but at least `MIN_AHEAD`.
+# How many parts a stream may compute ahead of its reader: `AHEAD` per worker slot, but at least
+# `MIN_AHEAD`.
 AHEAD, MIN_AHEAD = 2, 16
 # The cluster feature level that supports streams. Matches cluster/src/control/limits.rs.
 STREAMS_LEVEL = 7
@@ -19,14 +22,19 @@ STREAMS_LEVEL = 7
 
 def choosing(variables: Mapping[str, str]) -> dict[str, str]:
     """The environment variables that can affect which cluster and user a connection gets."""
-    return {name: value for name, value in variables.items() if name.startswith("GRISTMILL_") or name in ("HOME", "XDG_CONFIG_HOME")}
+    return {
+        name: value
+        for name, value in variables.items()
+        if name.startswith("GRISTMILL_") or name in ("HOME", "XDG_CONFIG_HOME")
+    }
 
 
 class Cluster:
     def __init__(self, flags: tuple[str, ...]) -> None:
         """`flags` are the command-line flags that select the cluster."""
         self.flags, self.variables = flags, dict(os.environ)
-        # Notes about shipped files that were already printed. Every job would otherwise repeat them.
+        # Notes about shipped files that were already printed. Every job would otherwise repeat
+        # them.
         self.told: set[str] = set()
         # References that keep the inputs of detached jobs from being deleted.
         self.kept: list[object] = []
@@ -57,10 +65,15 @@ class Cluster:
             self.identity = identity
         if identity != self.identity:
             address, user = self.identity
-            raise ClusterError(f"the login or the context has changed since you connected to {address} as {user}; call connect again")
+            raise ClusterError(
+                f"the login or the context has changed since you connected to {address} as {user}; call connect again"
+            )
 
     def can_stream(self) -> bool:
-        """Whether a stream can get a session. After another login, only the main session still acts as this connection's user."""
+        """Whether a stream can get a session.
+
+        After another login, only the main session still acts as this connection's user.
+        """
         if self.has_level(STREAMS_LEVEL) is False:
             return False
         try:
@@ -70,7 +83,9 @@ class Cluster:
         return True
 
     def spare(self) -> Session:
-        """Returns an idle extra session for a stream, so that the main session stays free for actions inside the loop over the stream."""
+        """Returns an idle extra session for a stream, so that the main session stays free for
+        actions inside the loop over the stream.
+        """
         self.spares = [session for session in self.spares if session.is_alive()]
         if all(session.is_lent for session in self.spares):
             self.spares.append(self.connected()[0])
@@ -82,11 +97,19 @@ class Cluster:
         self.garbage: list[str] = []
 
     def is_current(self) -> bool:
-        """Whether a new connection with the same flags would reach this cluster, as the same user. If so, adopts the new login."""
-        if choosing(os.environ) != choosing(self.variables) or not self.session.is_alive() or not self.ask("reconnect"):
+        """Whether a new connection with the same flags would reach this cluster, as the same user.
+
+        If so, adopts the new login.
+        """
+        if (
+            choosing(os.environ) != choosing(self.variables)
+            or not self.session.is_alive()
+            or not self.ask("reconnect")
+        ):
             return False
 
-        # The extra sessions have the earlier login. An open stream keeps its session, but no later stream gets it.
+        # The extra sessions have the earlier login. An open stream keeps its session, but no later
+        # stream gets it.
         for session in self.spares:
             if not session.is_lent:
                 session.close()
@@ -99,7 +122,9 @@ class Cluster:
             return self.session.ask({"cluster": request}, progress or Progress(False))
 
     def revive(self) -> None:
-        """Opens a new session if the old one is unusable: this is a forked child, or the subprocess was killed."""
+        """Opens a new session if the old one is unusable: this is a forked child, or the subprocess
+        was killed.
+        """
         if not self.session.is_alive():
             self.begin()
 
@@ -120,7 +145,18 @@ class Cluster:
 
     def put(self, local: str) -> str:
         folder = self.path("list")
-        self.ask({"put": [folder, [os.path.join(local, name) for name in os.listdir(local) if name.startswith("part-")]]})
+        self.ask(
+            {
+                "put": [
+                    folder,
+                    [
+                        os.path.join(local, name)
+                        for name in os.listdir(local)
+                        if name.startswith("part-")
+                    ],
+                ]
+            }
+        )
         return folder
 
     def sizes(self, folder: str) -> dict[str, int]:
@@ -135,7 +171,10 @@ class Cluster:
         return sum(worker["slots"] for worker in self.ask("workers")["workers"])
 
     def has_level(self, least: int) -> bool | None:
-        """Whether the cluster has at least this feature level. None if the user lacks the permission to query it."""
+        """Whether the cluster has at least this feature level.
+
+        None if the user lacks the permission to query it.
+        """
         if self.level is None or self.level < least:
             self.level = self.ask("level")
         return None if self.level is None else self.level >= least
@@ -143,23 +182,50 @@ class Cluster:
     def check_python(self, wanted: str, requires: Sequence[str]) -> None:
         """Raises if no eligible worker has the `wanted` Python version.
 
-        Only workers in pods report their versions. Other workers are assumed to have the right version.
+        Only workers in pods report their versions. Other workers are assumed to have the right
+        version.
         """
         told, needed = self.ask("workers"), set(requires)
-        able = [one["capabilities"] for one in told["workers"] if "python" in one["apps"] and needed <= set(one["capabilities"])]
-        versions = [{word for word in words if re.fullmatch(r"python3\.\d+", word)} for words in able]
-        may_grow = any(not pool["ready"] and needed <= set(pool["capabilities"]) for pool in told["pools"])
+        able = [
+            one["capabilities"]
+            for one in told["workers"]
+            if "python" in one["apps"] and needed <= set(one["capabilities"])
+        ]
+        versions = [
+            {word for word in words if re.fullmatch(r"python3\.\d+", word)} for words in able
+        ]
+        may_grow = any(
+            not pool["ready"] and needed <= set(pool["capabilities"]) for pool in told["pools"]
+        )
         if versions and all(own and wanted not in own for own in versions) and not may_grow:
             theirs = ", ".join(sorted(set().union(*versions)))
-            raise ClusterError(f"this program runs in {wanted}, but the workers have {theirs}; use that version, or give them this one")
+            raise ClusterError(
+                f"this program runs in {wanted}, but the workers have {theirs}; use that version, or give them this one"
+            )
 
     def run(self, arguments: list[str], progress: Progress) -> Report:
-        """Runs a job from the arguments of `submit python`, and returns its report. A detached job's report has only the job id."""
-        return self.checked(self.ask({"submit": [current_folder(), ["python", *arguments]]}, progress), progress)
+        """Runs a job from the arguments of `submit python`, and returns its report.
+
+        A detached job's report has only the job id.
+        """
+        return self.checked(
+            self.ask({"submit": [current_folder(), ["python", *arguments]]}, progress), progress
+        )
 
     def request_to_stream(self, arguments: list[str], chunks: str) -> object:
-        """Builds the session request that submits a job and delivers its records to the folder `chunks`."""
-        return {"cluster": {"stream": [current_folder(), ["python", *arguments], max(AHEAD * self.slots(), MIN_AHEAD), chunks]}}
+        """Builds the session request that submits a job and delivers its records to the folder
+        `chunks`.
+        """
+        return {
+            "cluster": {
+                "stream": [
+                    current_folder(),
+                    ["python", *arguments],
+                    max(AHEAD * self.slots(), MIN_AHEAD),
+                    chunks,
+                ]
+            }
+        }
 
     def checked(self, report: Report, progress: Progress) -> Report:
         """Prints the notes of a job that this process submitted, and raises its error if it failed."""
@@ -178,5 +244,15 @@ def completed(report: Report, progress: Progress) -> Report:
         progress.note(note)
     if not (error := report.get("error")):
         return dict(report)
-    message = "; ".join(filter(None, (f"job {report['job']} has not completed: {error['message']}", error["next_step"])))
-    raise failure({**error, "error": message, "exception": error["kind"] == "task_failed" and error["exception"]})
+    message = "; ".join(
+        filter(
+            None, (f"job {report['job']} has not completed: {error['message']}", error["next_step"])
+        )
+    )
+    raise failure(
+        {
+            **error,
+            "error": message,
+            "exception": error["kind"] == "task_failed" and error["exception"],
+        }
+    )

@@ -26,7 +26,8 @@ SILENT = (StopIteration, StopAsyncIteration, GeneratorExit, SystemExit)
 
 
 class JobError(Exception):
-    """A job failed for a reason other than an ordinary exception in its functions. An action re-raises those exceptions unchanged.
+    """A job failed for a reason other than an ordinary exception in its functions. An action
+    re-raises those exceptions unchanged.
 
     Args:
         message: What has failed, and what to do.
@@ -44,7 +45,8 @@ class JobError(Exception):
         super().__init__(message)
         self.code = code
         """The exit code that the command line has for this failure."""
-        # The `Action` attribute that caused the failure, and that a retry should turn off, or "". See `Wrong.caused_by`.
+        # The `Action` attribute that caused the failure, and that a retry should turn off, or "".
+        # See `Wrong.caused_by`.
         self._caused_by = ""
 
 
@@ -81,7 +83,8 @@ class DataError(JobError):
 class TaskError(JobError, RuntimeError):
     """A function crashed its interpreter, exceeded its memory limit or returned an invalid value.
 
-    It is also raised for `StopIteration` and `sys.exit` in a function, which would otherwise end your loop or script silently.
+    It is also raised for `StopIteration` and `sys.exit` in a function, which would otherwise end
+    your loop or script silently.
 
     Examples:
         >>> import sys
@@ -105,7 +108,8 @@ class AccessError(JobError, PermissionError):
 
 
 class OutputExistsError(JobError, FileExistsError):
-    """The output already exists. See `WriteOptions` to replace the output of an earlier job, or to append to it.
+    """The output already exists. See `WriteOptions` to replace the output of an earlier job, or to
+    append to it.
 
     Examples:
         >>> gm.from_list([1]).write_text("examples")
@@ -126,7 +130,8 @@ class ClusterError(JobError):
 
 
 class CheckError(JobError):
-    """`Dataset.check` has found a mistake. The message names the function, and a few records that prove it.
+    """`Dataset.check` has found a mistake. The message names the function, and a few records that
+    prove it.
 
     Examples:
         >>> import random
@@ -136,30 +141,50 @@ class CheckError(JobError):
     """
 
 
-# Maps failure kinds to exceptions: first the kinds of `Failure::as_json` in src/cli/output/failure.rs, then those of a cluster's
-# `JobError`.
+# Maps failure kinds to exceptions: first the kinds of `Failure::as_json` in
+# src/cli/output/failure.rs, then those of a cluster's `JobError`.
 KINDS: dict[str, type[JobError]] = {
-    **dict(usage=UsageError, no_input=InputNotFoundError, data=DataError, task=TaskError, denied=AccessError),
+    **dict(
+        usage=UsageError,
+        no_input=InputNotFoundError,
+        data=DataError,
+        task=TaskError,
+        denied=AccessError,
+    ),
     **dict(output_exists=OutputExistsError, cluster=ClusterError),
     **dict(
-        task_failed=TaskError, bad_record=DataError, input=DataError, arguments=UsageError, no_worker=ClusterError, cancelled=ClusterError
+        task_failed=TaskError,
+        bad_record=DataError,
+        input=DataError,
+        arguments=UsageError,
+        no_worker=ClusterError,
+        cancelled=ClusterError,
     ),
 }
 
 
 class TaskTraceback(Exception):
-    """Carries the traceback from another interpreter. It is attached as the `__cause__` of the re-raised exception."""
+    """Carries the traceback from another interpreter.
+
+    It is attached as the `__cause__` of the re-raised exception.
+    """
 
 
 def with_record(error: BaseException, record: Any) -> BaseException:
     """Attaches the record to an exception, as the attribute `record` and as a note."""
     if record is not None and not hasattr(error, "record"):
-        vars(error).update(record=record, __notes__=[*getattr(error, "__notes__", ()), f"at the record {shown(record)}"])
+        vars(error).update(
+            record=record,
+            __notes__=[*getattr(error, "__notes__", ()), f"at the record {shown(record)}"],
+        )
     return error
 
 
 def with_source(frame: re.Match[str]) -> str:
-    """Appends the source line to a traceback frame. Workers cannot do this for notebook cells, whose source only this process has."""
+    """Appends the source line to a traceback frame.
+
+    Workers cannot do this for notebook cells, whose source only this process has.
+    """
     return f"{frame[0]}\n    {linecache.getline(frame[1], int(frame[2])).strip()}".rstrip()
 
 
@@ -169,18 +194,24 @@ def failure(told: Mapping[str, Any]) -> BaseException:
     `told` has the message, the exit code, the kind, and possibly the exception of a user function.
     """
     message, exception = told["error"], json.loads(told.get("exception") or "{}")
-    own = KINDS.get(told["kind"], JobError)(FLAGS.sub(as_argument, CSV_OPTION.sub(AS_OPTION, message)), told["code"])
+    own = KINDS.get(told["kind"], JobError)(
+        FLAGS.sub(as_argument, CSV_OPTION.sub(AS_OPTION, message)), told["code"]
+    )
     own._caused_by = exception.get("caused_by", "")
     if "traceback" not in exception:
         return own
     error = raised.unpacked(exception["error"])
     error = error if isinstance(error, Exception) and not isinstance(error, SILENT) else own
-    error.__cause__ = TaskTraceback(f"\n{FRAME.sub(with_source, exception['traceback'])}\n\n{told.get('where', message)}")
+    error.__cause__ = TaskTraceback(
+        f"\n{FRAME.sub(with_source, exception['traceback'])}\n\n{told.get('where', message)}"
+    )
     return with_record(error, raised.unpacked(exception["record"]))
 
 
 def as_argument(flag: re.Match[str]) -> str:
-    return flag[1].replace("-", "_") + ("=True" if flag[1] in ("overwrite", "append", "replace-partitions", "network") else "=...")
+    return flag[1].replace("-", "_") + (
+        "=True" if flag[1] in ("overwrite", "append", "replace-partitions", "network") else "=..."
+    )
 
 
 def raise_as_elsewhere(error: BaseException, at: object = None, file: str | None = None) -> None:
@@ -192,7 +223,9 @@ def raise_as_elsewhere(error: BaseException, at: object = None, file: str | None
     if type(error) is RuntimeError and isinstance(error.__cause__, StopIteration):
         error = error.__cause__
     if isinstance(error, SILENT) or type(error).__name__ == "CancelledError":
-        raise with_record(TaskError(f"a function has raised {error!r}", 3), raised.record_of(error, at)) from error
+        raise with_record(
+            TaskError(f"a function has raised {error!r}", 3), raised.record_of(error, at)
+        ) from error
     if isinstance(error, Exception):
         with_record(error, raised.record_of(error, at))
         if file:
@@ -200,7 +233,9 @@ def raise_as_elsewhere(error: BaseException, at: object = None, file: str | None
 
 
 class Calling:
-    """Context manager that applies `raise_as_elsewhere` to calls of user functions in this interpreter."""
+    """Context manager that applies `raise_as_elsewhere` to calls of user functions in this
+    interpreter.
+    """
 
     def __enter__(self) -> None:
         pass
@@ -211,7 +246,10 @@ class Calling:
 
 
 def without_our_frames(function: F) -> F:
-    """Decorator that strips this package's frames from the traceback of a job failure. Bugs in this package keep their full traceback."""
+    """Decorator that strips this package's frames from the traceback of a job failure.
+
+    Bugs in this package keep their full traceback.
+    """
 
     @functools.wraps(function)
     def run(*arguments: Any, **named: Any) -> Any:
@@ -220,7 +258,11 @@ def without_our_frames(function: F) -> F:
         try:
             return function(*arguments, **named)
         except Exception as error:
-            if isinstance(error, JobError) or isinstance(error.__cause__, TaskTraceback) or hasattr(error, "record"):
+            if (
+                isinstance(error, JobError)
+                or isinstance(error.__cause__, TaskTraceback)
+                or hasattr(error, "record")
+            ):
                 raise error.with_traceback(users_part(error.__traceback__))  # noqa: B904
             raise
 
@@ -233,5 +275,9 @@ def users_part(traceback: TracebackType | None) -> TracebackType | None:
         entries.append(traceback)
         traceback = traceback.tb_next
     for entry in reversed(entries):
-        own = own if is_ours(entry.tb_frame.f_code.co_filename) else TracebackType(own, entry.tb_frame, entry.tb_lasti, entry.tb_lineno)
+        own = (
+            own
+            if is_ours(entry.tb_frame.f_code.co_filename)
+            else TracebackType(own, entry.tb_frame, entry.tb_lasti, entry.tb_lineno)
+        )
     return own

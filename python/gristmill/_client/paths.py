@@ -1,4 +1,6 @@
-"""Resolves paths like a shell: `~` is the home folder, and a relative path uses the working directory at the time it was given."""
+"""Resolves paths like a shell: `~` is the home folder, and a relative path uses the working
+directory at the time it was given.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +15,10 @@ Paths = Union[Path, Sequence[Path]]
 
 
 def listed(paths: Paths) -> list[str]:
-    names = [os.fsdecode(path) for path in ([paths] if isinstance(paths, (str, bytes, os.PathLike)) else paths)]
+    names = [
+        os.fsdecode(path)
+        for path in ([paths] if isinstance(paths, (str, bytes, os.PathLike)) else paths)
+    ]
     if not names:
         raise ValueError("the list of paths is empty")
     # The program would take "-" for standard input or output.
@@ -34,4 +39,7 @@ def check_text(arguments: Sequence[str]) -> None:
     """Rejects command-line arguments that are not valid UTF-8."""
     for argument in arguments:
         if not argument.isascii() and re.search("[\ud800-\udfff]", argument):
-            raise UsageError(f"{argument.rpartition('=')[2]!a} is not UTF-8; name its folder, or a glob with * for those bytes", 2)
+            raise UsageError(
+                f"{argument.rpartition('=')[2]!a} is not UTF-8; name its folder, or a glob with * for those bytes",
+                2,
+            )

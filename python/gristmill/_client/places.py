@@ -22,17 +22,28 @@ NESTED = "a function of a job cannot start another job; collect that Dataset fir
 
 
 def flags(**values: object) -> list[str]:
-    """Converts keyword arguments to command-line flags. None and False are omitted, and a list repeats the flag for each item."""
-    lists = {name.replace("_", "-"): value if isinstance(value, (list, tuple)) else [value] for name, value in values.items()}
-    given = ((name, value) for name, items in lists.items() for value in items if value is not None and value is not False)
+    """Converts keyword arguments to command-line flags.
+
+    None and False are omitted, and a list repeats the flag for each item.
+    """
+    lists = {
+        name.replace("_", "-"): value if isinstance(value, (list, tuple)) else [value]
+        for name, value in values.items()
+    }
+    given = (
+        (name, value)
+        for name, items in lists.items()
+        for value in items
+        if value is not None and value is not False
+    )
     return [f"--{name}" if value is True else f"--{name}={value}" for name, value in given]
 
 
 class Place:
     """Where jobs run. `local`, `in_process` and `connect` return one.
 
-    A place applies to all later jobs. In a `with` statement, it applies only within the block: to that thread or asyncio task, and to the
-    Datasets created there, whichever thread runs them.
+    A place applies to all later jobs. In a `with` statement, it applies only within the block: to
+    that thread or asyncio task, and to the Datasets created there, whichever thread runs them.
 
     Examples:
         >>> with gm.local(threads=1):
@@ -41,35 +52,69 @@ class Place:
     """
 
     def __init__(
-        self, cluster: Cluster | None, flags_: list[str], progress: bool, is_attached: bool = False, checkpoint: Path | None = None
+        self,
+        cluster: Cluster | None,
+        flags_: list[str],
+        progress: bool,
+        is_attached: bool = False,
+        checkpoint: Path | None = None,
     ) -> None:
-        self._cluster, self._flags, self._shows_progress, self._is_attached = cluster, flags_, progress, is_attached
-        self._checkpoint = Checkpoint(os.fsdecode(checkpoint) if cluster else absolute(checkpoint), cluster) if checkpoint else None
+        self._cluster, self._flags, self._shows_progress, self._is_attached = (
+            cluster,
+            flags_,
+            progress,
+            is_attached,
+        )
+        self._checkpoint = (
+            Checkpoint(os.fsdecode(checkpoint) if cluster else absolute(checkpoint), cluster)
+            if checkpoint
+            else None
+        )
         self._was_entered = False
-        # For a cluster. `_detaches`: whether writes return as soon as they are submitted. `_unchecked`: the required worker capabilities,
-        # or None once `_checked` has verified the Python version of those workers.
+        # For a cluster. `_detaches`: whether writes return as soon as they are submitted.
+        # `_unchecked`: the required worker capabilities, or None once `_checked` has verified the
+        # Python version of those workers.
         self._detaches = False
         self._unchecked: list[str] | None = None
 
     def __enter__(self) -> Place:
-        # Creating the place selected it globally, since it could not know that a `with` statement would follow. Undo that.
+        # Creating the place selected it globally, since it could not know that a `with` statement
+        # would follow. Undo that.
         if not self._was_entered and self in PLACES:
             PLACES.remove(self)
         within = WITHIN.get()
-        WITHIN.set((*(within if self._was_entered else (place for place in within if place is not self)), self))
+        WITHIN.set(
+            (
+                *(
+                    within
+                    if self._was_entered
+                    else (place for place in within if place is not self)
+                ),
+                self,
+            )
+        )
         self._was_entered = True
         OPEN.append(Block(self, threading.current_thread(), set(threading.enumerate())))
         return self
 
     def __exit__(self, *_: object) -> None:
         own = [block for block in OPEN if block.place is self]
-        for block in ([block for block in own if block.thread is threading.current_thread()] or own)[-1:]:
+        for block in (
+            [block for block in own if block.thread is threading.current_thread()] or own
+        )[-1:]:
             OPEN.remove(block)
         within = WITHIN.get()
-        WITHIN.set(within[: max((n for n, place in enumerate(within) if place is self), default=len(within))])
+        WITHIN.set(
+            within[
+                : max((n for n, place in enumerate(within) if place is self), default=len(within))
+            ]
+        )
 
     def _checked(self) -> Cluster | None:
-        """Returns the cluster after checking its workers' Python version. Pickled functions run only in the version that pickled them."""
+        """Returns the cluster after checking its workers' Python version.
+
+        Pickled functions run only in the version that pickled them.
+        """
         if self._cluster and self._unchecked is not None:
             self._cluster.check_python(VERSION, self._unchecked)
             self._unchecked = None
@@ -83,11 +128,16 @@ class Place:
         is_serial: bool = False,
         stream: Stream | None = None,
     ) -> Report:
-        """Runs a job from the arguments of `run python` or `submit python`. Resident interpreters are reused while `state` is unchanged.
+        """Runs a job from the arguments of `run python` or `submit python`. Resident interpreters
+        are reused while `state` is unchanged.
 
         With a `stream`, it only starts the job, and the report is empty.
         """
-        own = [*(flag for flag in self._flags if not flag.startswith("--threads=")), "--threads=1"] if is_serial else self._flags
+        own = (
+            [*(flag for flag in self._flags if not flag.startswith("--threads=")), "--threads=1"]
+            if is_serial
+            else self._flags
+        )
         arguments = [*own, "--raises", *arguments]
         check_text(arguments)
         with LOCK, Progress(self._shows_progress and not serve) as progress:
@@ -102,7 +152,12 @@ class Place:
                 if state:
                     session.prepare((state, self._flags))
                 if stream:
-                    stream.start(session, request_to_run([f"--deliver={stream.chunks}", *arguments]), progress, noted)
+                    stream.start(
+                        session,
+                        request_to_run([f"--deliver={stream.chunks}", *arguments]),
+                        progress,
+                        noted,
+                    )
                 else:
                     report = session.run(arguments, progress, serve)
         return {**report, "times": progress.times}
@@ -112,8 +167,11 @@ def refuse_nesting() -> None:
     if context.CALL.get():
         raise RuntimeError(NESTED)
     if process.is_supervised and not context.running:
-        raise RuntimeError("a job file cannot start jobs; start a script that uses Datasets with python")
-    # Wait for the lock, which any other thread's job holds while it runs. After that, `running` can only refer to this thread's own job.
+        raise RuntimeError(
+            "a job file cannot start jobs; start a script that uses Datasets with python"
+        )
+    # Wait for the lock, which any other thread's job holds while it runs. After that, `running` can
+    # only refer to this thread's own job.
     with LOCK:
         if context.running:
             raise RuntimeError(NESTED)
@@ -129,30 +187,47 @@ class Block(NamedTuple):
 
 
 OPEN: list[Block] = []
-# Places selected globally, and places selected within the `with` statements of this thread or asyncio task. The last one wins.
+# Places selected globally, and places selected within the `with` statements of this thread or
+# asyncio task. The last one wins.
 PLACES: list[Place] = []
 WITHIN: contextvars.ContextVar[tuple[Place, ...]] = contextvars.ContextVar("places", default=())
-# The latest connection for each address. Later places reuse it, with its caches and warm interpreters.
+# The latest connection for each address. Later places reuse it, with its caches and warm
+# interpreters.
 CLUSTERS: dict[tuple[str, ...], Cluster] = {}
 
 
 def current(made_within: Iterable[Sequence[Place]] = ()) -> Place:
     """Returns the place for an action in this thread.
 
-    `made_within` has, for each flow of the Dataset, the places that were active when it was created (see `within`), newest first.
+    `made_within` has, for each flow of the Dataset, the places that were active when it was created
+    (see `within`), newest first.
     """
     thread, blocks = threading.current_thread(), list(OPEN)
     places: Sequence[Place] = WITHIN.get()
     if blocks and not places:
-        places = next((own for own in made_within if any(block.place in own for block in blocks)), ())
-    if not places and isinstance(thread, threading._DummyThread) and len({block.thread for block in blocks}) == 1:
-        # This is a native thread of a library such as DuckDB. Assume that it works on behalf of the thread that entered the `with`
-        # statement.
+        places = next(
+            (own for own in made_within if any(block.place in own for block in blocks)), ()
+        )
+    if (
+        not places
+        and isinstance(thread, threading._DummyThread)
+        and len({block.thread for block in blocks}) == 1
+    ):
+        # This is a native thread of a library such as DuckDB. Assume that it works on behalf of the
+        # thread that entered the `with` statement.
         places = [blocks[-1].place]
     if not places and any(thread not in block.earlier for block in blocks):
-        warn("this thread does not get the place of the `with` statement that it was started in; write `with place:` in the thread too")
+        warn(
+            "this thread does not get the place of the `with` statement that it was started in; write `with place:` in the thread too"
+        )
     places = places or PLACES[-1:]
-    return places[-1] if places else Place(None, flags(python=sys.executable), True, os.environ.get("GRISTMILL_IN_PROCESS") == "1")
+    return (
+        places[-1]
+        if places
+        else Place(
+            None, flags(python=sys.executable), True, os.environ.get("GRISTMILL_IN_PROCESS") == "1"
+        )
+    )
 
 
 def within() -> tuple[Place, ...]:
@@ -184,10 +259,13 @@ def local(
 
     Args:
         threads: The number of tasks and interpreters at a time. By default one for each CPU.
-        memory: The limit for the data that the engine holds, such as "2GiB". More is spilled to disk. By default half of all memory.
+        memory: The limit for the data that the engine holds, such as "2GiB". More is spilled to
+            disk. By default half of all memory.
         temp_dir: The folder for spilled data. By default `TMPDIR`.
-        checkpoint: A folder that keeps finished work, so that the next run repeats only what is missing or has changed.
-        skip_bad_records: How many records a job may skip: those that cannot be read, and those of `on_error="skip"`.
+        checkpoint: A folder that keeps finished work, so that the next run repeats only what is
+            missing or has changed.
+        skip_bad_records: How many records a job may skip: those that cannot be read, and those of
+            `on_error="skip"`.
         progress: Whether a terminal or Jupyter shows the progress.
 
     Examples:
@@ -196,13 +274,20 @@ def local(
         12
     """
     own = flags(
-        python=sys.executable, threads=threads, memory=memory, temp_dir=temp_dir and absolute(temp_dir), skip_bad_records=skip_bad_records
+        python=sys.executable,
+        threads=threads,
+        memory=memory,
+        temp_dir=temp_dir and absolute(temp_dir),
+        skip_bad_records=skip_bad_records,
     )
-    return chosen(Place(None, own, progress, os.environ.get("GRISTMILL_IN_PROCESS") == "1", checkpoint))
+    return chosen(
+        Place(None, own, progress, os.environ.get("GRISTMILL_IN_PROCESS") == "1", checkpoint)
+    )
 
 
 def in_process(*, memory: int | str | None = None, skip_bad_records: int | None = None) -> Place:
-    """Calls the functions of jobs in this interpreter, for tests, coverage and debuggers. Results are the same.
+    """Calls the functions of jobs in this interpreter, for tests, coverage and debuggers. Results
+    are the same.
 
     Args:
         memory: As for `local`.
@@ -216,11 +301,21 @@ def in_process(*, memory: int | str | None = None, skip_bad_records: int | None 
         >>> seen
         [1, 2]
     """
-    return chosen(Place(None, flags(python=sys.executable, memory=memory, skip_bad_records=skip_bad_records), False, True))
+    return chosen(
+        Place(
+            None,
+            flags(python=sys.executable, memory=memory, skip_bad_records=skip_bad_records),
+            False,
+            True,
+        )
+    )
 
 
 def capabilities(require: str | Sequence[str], pool: str | None) -> list[str]:
-    return [*([require] if isinstance(require, str) else require), *([f"pool:{pool}"] if pool else [])]
+    return [
+        *([require] if isinstance(require, str) else require),
+        *([f"pool:{pool}"] if pool else []),
+    ]
 
 
 def connect(
@@ -243,22 +338,29 @@ def connect(
 ) -> Place:
     """Runs jobs on a cluster. Paths then name files in its store, or in its attached buckets.
 
-    Each call reads the contexts, logins and tokens anew. The place that it returns keeps that cluster and user.
+    Each call reads the contexts, logins and tokens anew. The place that it returns keeps that
+    cluster and user.
 
     Args:
-        context: The name that `gristmill context add` has given to the cluster. By default the current one. Jobs use your login there.
-        at: The address of a master, instead of a context. Jobs use your login there, or a token in `GRISTMILL_TOKEN`.
+        context: The name that `gristmill context add` has given to the cluster. By default the
+            current one. Jobs use your login there.
+        at: The address of a master, instead of a context. Jobs use your login there, or a token in
+            `GRISTMILL_TOKEN`.
         tls_ca: The certificate of the authority that has signed that master's.
-        python: An interpreter of the workers, such as "python3.12". By default they get the packages of your virtual environment.
+        python: An interpreter of the workers, such as "python3.12". By default they get the
+            packages of your virtual environment.
         priority: From -100 to 100. Among your own jobs, the highest runs first.
         require: Capabilities that the workers must have, such as "gpu".
         pool: The pool of workers that runs the jobs.
         memory: The memory of each task's functions, up to what the workers allow.
-        env: Environment variables. They are stored with the job, where users who may read it see them. Of your own, only `TZ` is sent.
-        secrets: Names of secrets that an administrator has provided. Functions find each in `os.environ`, and logs show `***`.
+        env: Environment variables. They are stored with the job, where users who may read it see
+            them. Of your own, only `TZ` is sent.
+        secrets: Names of secrets that an administrator has provided. Functions find each in
+            `os.environ`, and logs show `***`.
         detach: Whether a write returns once it is submitted. `result_of` finds it again.
         network: Whether functions may use the network, on workers that allow it.
-        checkpoint: A folder of the store that keeps the results of calls, for classes and functions with options.
+        checkpoint: A folder of the store that keeps the results of calls, for classes and functions
+            with options.
         skip_bad_records: As for `local`.
         progress: As for `local`.
 
@@ -276,7 +378,13 @@ def connect(
         python=python or (sys.executable if sys.prefix != sys.base_prefix else VERSION),
         env=[f"{name}={value}" for name, value in (env or {}).items()],
         secret=[secrets] if isinstance(secrets, str) else list(secrets),
-        **dict(priority=priority, require=words, task_memory=memory, network=network, skip_bad_records=skip_bad_records),
+        **dict(
+            priority=priority,
+            require=words,
+            task_memory=memory,
+            network=network,
+            skip_bad_records=skip_bad_records,
+        ),
     )
     place = Place(CLUSTERS[address], own, progress, checkpoint=checkpoint)
     place._detaches, place._unchecked = detach, None if python and "/" in python else words

@@ -17,7 +17,8 @@ def by_size(seconds: Mapping[str, float]) -> dict[str, float]:
 
 
 class Profile:
-    """Where an action spent its time, from sampling each interpreter 50 times a second. Print it, or let Jupyter show it.
+    """Where an action spent its time, from sampling each interpreter 50 times a second. Print it,
+    or let Jupyter show it.
 
     Examples:
         >>> counts = gm.from_list(["a", "b", "a"]).count_by_value()
@@ -30,19 +31,26 @@ class Profile:
         self.records: list[tuple[str, int]] = []
         """The name of each step, and the number of records that it has written."""
         self.hottest_keys: list[tuple[str, int]] = []
-        """The keys with the most values in the last step, after combining, as pairs of the key's text and its number of values."""
+        """The keys with the most values in the last step, after combining, as pairs of the key's
+        text and its number of values.
+        """
 
     def _add(self, report: Report) -> None:
         for function, line, seconds in report["times"]:
             self._times[function][line] += seconds
         self.records += [(step["name"], step["records"]) for step in report["steps"]]
         # Leave out the key None, which records without a key have.
-        hot = [(one["key"], one["values"]) for one in report["heaviest"] if one["values"] > 1 and one["key"] != "None"]
+        hot = [
+            (one["key"], one["values"])
+            for one in report["heaviest"]
+            if one["values"] > 1 and one["key"] != "None"
+        ]
         self.hottest_keys = hot or self.hottest_keys
 
     @property
     def seconds(self) -> dict[str, float]:
-        """The seconds spent in each of your functions, and in phases such as "reading", "shuffle" and "writing", longest first.
+        """The seconds spent in each of your functions, and in phases such as "reading", "shuffle"
+        and "writing", longest first.
 
         Examples:
             >>> import time
@@ -68,17 +76,26 @@ class Profile:
             >>> [line.split(", ")[-1] for name in profile.seconds if name.startswith("nap") for line in profile.lines(name)]
             ['line 2']
         """
-        return by_size({line: seconds for line, seconds in self._times.get(function, {}).items() if line})
+        return by_size(
+            {line: seconds for line, seconds in self._times.get(function, {}).items() if line}
+        )
 
     def _tables(self) -> list[list[list[str]]]:
         seconds = self.seconds
-        times = [[name, f"{s:.2f}", f"{s / sum(seconds.values()):.0%}", next(iter(self.lines(name)), "")] for name, s in seconds.items()]
+        times = [
+            [name, f"{s:.2f}", f"{s / sum(seconds.values()):.0%}", next(iter(self.lines(name)), "")]
+            for name, s in seconds.items()
+        ]
         tables = [
             [["time in", "seconds", "share", "mostly at"], *times[:ROWS]],
             [["step", "records"], *([name, f"{n:,}"] for name, n in self.records[-ROWS:])],
             [["hottest key", "values"], *([key, f"{n:,}"] for key, n in self.hottest_keys[:ROWS])],
         ]
-        return [[[display.cell(text, 100) for text in row] for row in table] for table in tables if table[1:]]
+        return [
+            [[display.cell(text, 100) for text in row] for row in table]
+            for table in tables
+            if table[1:]
+        ]
 
     def __repr__(self) -> str:
         return "\n\n".join(map(display.as_text, self._tables()))

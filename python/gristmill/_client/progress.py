@@ -1,4 +1,6 @@
-"""Shows a job's progress on one line of a terminal or notebook, and handles the warnings, logs and timings from its interpreters."""
+"""Shows a job's progress on one line of a terminal or notebook, and handles the warnings, logs and
+timings from its interpreters.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +48,9 @@ class Progress:
         print(f"gristmill: {text}", file=sys.stderr)
 
     def issue(self, data: str) -> None:
-        """Handles one JSON message: a warning, a `logging` record, a task's timings, or the link to a job's page."""
+        """Handles one JSON message: a warning, a `logging` record, a task's timings, or the link to
+        a job's page.
+        """
         told = json.loads(data)
         if "times" in told and type(told) is dict:
             self.times += told["times"]
@@ -62,8 +66,15 @@ class Progress:
         self.line = line
         if not is_notebook():
             # Truncate to the terminal's width, because a wrapped line could not be erased.
-            print(f"\r\x1b[K{line[: shutil.get_terminal_size().columns - 1]}", end="", file=sys.stderr, flush=True)
+            print(
+                f"\r\x1b[K{line[: shutil.get_terminal_size().columns - 1]}",
+                end="",
+                file=sys.stderr,
+                flush=True,
+            )
         elif self.display:
             self.display.update({"text/plain": line}, raw=True)
         else:
-            self.display = sys.modules["IPython.display"].display({"text/plain": line}, raw=True, display_id=True)
+            self.display = sys.modules["IPython.display"].display(
+                {"text/plain": line}, raw=True, display_id=True
+            )

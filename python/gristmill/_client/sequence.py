@@ -16,7 +16,8 @@ from gristmill._codec.batches import lists_of
 from gristmill._codec.values import unpickled
 
 T = TypeVar("T")
-# The pickled state: the paths of the parts, the index of each part's first record, and each class's (name, pickle) by token.
+# The pickled state: the paths of the parts, the index of each part's first record, and each class's
+# (name, pickle) by token.
 State = Tuple[List[str], List[int], Dict[str, Tuple[str, bytes]]]
 # The number of offsets written to the index at a time, and the bytes per offset.
 OFFSETS, WIDTH = 1 << 16, 8
@@ -25,11 +26,13 @@ OFFSETS, WIDTH = 1 << 16, 8
 class StoredSequence(Sequence[T]):
     """Random access to stored records.
 
-    It holds no open files and no per-record objects, so forked processes share no file position and trigger no copy-on-write.
+    It holds no open files and no per-record objects, so forked processes share no file position and
+    trigger no copy-on-write.
     """
 
     def __init__(self, stored: Stored) -> None:
-        # Only the original sequence has `_stored`; unpickled copies do not. The files are deleted when `_stored` is freed.
+        # Only the original sequence has `_stored`; unpickled copies do not. The files are deleted
+        # when `_stored` is freed.
         self._stored, self._classes, self._parts = stored, stored.classes, list(stored.files())
         # The index of each part's first record, followed by the total number of records.
         self._starts = [0, *accumulate(map(write_index, self._parts))]
@@ -52,29 +55,44 @@ class StoredSequence(Sequence[T]):
         if isinstance(n, range):
             return [self[own] for own in n]
         part = bisect.bisect(self._starts, n) - 1
-        start, end = array("Q", read(self._parts[part] + ".index", WIDTH * (n - self._starts[part]), 2 * WIDTH))
+        start, end = array(
+            "Q", read(self._parts[part] + ".index", WIDTH * (n - self._starts[part]), 2 * WIDTH)
+        )
         return unpickled(decoded(read(self._parts[part], start, end - start))[1:])[0]
 
     def __iter__(self) -> Iterator[T]:
         for path in self._parts:
             with open(path, "rb") as file:
-                yield from chain.from_iterable(unpickled(decoded(block)[1::2]) for block in blocks_in(file))
+                yield from chain.from_iterable(
+                    unpickled(decoded(block)[1::2]) for block in blocks_in(file)
+                )
 
     def __getstate__(self) -> State:
         import cloudpickle
 
-        return self._parts, self._starts, {token: (cls.__qualname__, cloudpickle.dumps(cls)) for token, cls in self._classes.items()}
+        return (
+            self._parts,
+            self._starts,
+            {
+                token: (cls.__qualname__, cloudpickle.dumps(cls))
+                for token, cls in self._classes.items()
+            },
+        )
 
     def __setstate__(self, state: State) -> None:
         self._parts, self._starts, packed = state
-        self._classes = {token: classes.by_token.get(token) or class_of(*forms) for token, forms in packed.items()}
+        self._classes = {
+            token: classes.by_token.get(token) or class_of(*forms)
+            for token, forms in packed.items()
+        }
         classes.register(self._classes)
 
 
 def class_of(name: str, data: bytes) -> type:
     """Returns the class `name` of `__main__` if there is one, and otherwise unpickles `data`.
 
-    A spawned process re-imports the script. It can pickle an instance for its parent only if the class is that script's own.
+    A spawned process re-imports the script. It can pickle an instance for its parent only if the
+    class is that script's own.
     """
     own = getattr(sys.modules["__main__"], name, None)
     found: type = own if isinstance(own, type) else pickle.loads(data)
@@ -82,7 +100,10 @@ def class_of(name: str, data: bytes) -> type:
 
 
 def write_index(part: str) -> int:
-    """Writes `PART.index`: the offset of each record, and then the part's size. Returns the number of records."""
+    """Writes `PART.index`: the offset of each record, and then the part's size.
+
+    Returns the number of records.
+    """
     with open(part, "rb") as file, open(part + ".index", "wb") as index:
         for offsets in lists_of(accumulate(map(len, records_in(file)), initial=0), OFFSETS):
             index.write(array("Q", offsets))
@@ -93,7 +114,9 @@ def read(path: str, offset: int, length: int) -> bytes:
     try:
         descriptor = os.open(path, os.O_RDONLY)
     except FileNotFoundError:
-        raise FileNotFoundError("a copy of a sequence works only on the machine of its original, while that exists") from None
+        raise FileNotFoundError(
+            "a copy of a sequence works only on the machine of its original, while that exists"
+        ) from None
     try:
         return os.pread(descriptor, length, offset)
     finally:

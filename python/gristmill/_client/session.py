@@ -1,4 +1,7 @@
-"""The `gristmill` subprocess that runs this interpreter's jobs. Its other side is `src/cli/commands/session.rs`."""
+"""The `gristmill` subprocess that runs this interpreter's jobs.
+
+Its other side is `src/cli/commands/session.rs`.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,10 @@ Serve = Callable[[socket.socket], None]
 
 
 class Lock:
-    """A reentrant lock that survives a fork. If another thread held it at the time of the fork, the child gets a fresh lock."""
+    """A reentrant lock that survives a fork.
+
+    If another thread held it at the time of the fork, the child gets a fresh lock.
+    """
 
     def __init__(self) -> None:
         self.lock = threading.RLock()
@@ -53,12 +59,23 @@ LOCK = Lock()
 
 
 def program() -> str:
-    """The path of the program: GRISTMILL_PROGRAM, the one from this package's wheel, or the one in PATH."""
+    """The path of the program: GRISTMILL_PROGRAM, the one from this package's wheel, or the one in
+    PATH.
+    """
     beside = os.path.join(os.path.dirname(os.path.dirname(os.path.dirname(__file__))), "bin")
-    folders = [sysconfig.get_path("scripts"), beside, sysconfig.get_path("scripts", "posix_user"), os.environ.get("PATH", "")]
-    found = os.environ.get("GRISTMILL_PROGRAM") or shutil.which("gristmill", path=os.pathsep.join(filter(None, folders)))
+    folders = [
+        sysconfig.get_path("scripts"),
+        beside,
+        sysconfig.get_path("scripts", "posix_user"),
+        os.environ.get("PATH", ""),
+    ]
+    found = os.environ.get("GRISTMILL_PROGRAM") or shutil.which(
+        "gristmill", path=os.pathsep.join(filter(None, folders))
+    )
     if not found:
-        raise JobError("the program gristmill is missing; install the wheel, or set GRISTMILL_PROGRAM to its path")
+        raise JobError(
+            "the program gristmill is missing; install the wheel, or set GRISTMILL_PROGRAM to its path"
+        )
     return found
 
 
@@ -92,18 +109,28 @@ def noted(report: Report, progress: Progress) -> Report:
 
 class Session:
     def __init__(self, variables: Mapping[str, str] | None = None) -> None:
-        # `start_new_session` shields the subprocess from the terminal's Ctrl-C, which should cancel only the job.
+        # `start_new_session` shields the subprocess from the terminal's Ctrl-C, which should cancel
+        # only the job.
         command = [program(), "__session", tempfile.gettempdir()]
-        self.process = subprocess.Popen(command, 0, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=variables, start_new_session=True)
+        self.process = subprocess.Popen(
+            command,
+            0,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            env=variables,
+            start_new_session=True,
+        )
         assert self.process.stdin and self.process.stdout
         self.requests, self.answers = self.process.stdin, self.process.stdout
         self.owner, self.unread, self.numbers = os.getpid(), b"", itertools.count(1)
-        # Whether a job may still be running. It is set before the request is sent, because Ctrl-C can interrupt at any point.
+        # Whether a job may still be running. It is set before the request is sent, because Ctrl-C
+        # can interrupt at any point.
         self.may_run = False
         self.variables = dict(os.environ if variables is None else variables)
         # Whether an open stream occupies this session, so that it cannot run another job.
         self.is_lent = False
-        # The argument of the last `prepare`, the size of `sys.modules` at that time, and the spec of each user module.
+        # The argument of the last `prepare`, the size of `sys.modules` at that time, and the spec
+        # of each user module.
         self.prepared: object = None
         self.imported = 0
         self.specs: dict[str, object] = {}
@@ -111,13 +138,19 @@ class Session:
         atexit.register(self.close)
 
     def is_alive(self) -> bool:
-        """Whether the session can run jobs. False in a forked child, which must start its own session."""
-        return self.owner == os.getpid() and self.process.poll() is None and os.path.isdir(self.folder)
+        """Whether the session can run jobs.
+
+        False in a forked child, which must start its own session.
+        """
+        return (
+            self.owner == os.getpid() and self.process.poll() is None and os.path.isdir(self.folder)
+        )
 
     def close(self) -> None:
         atexit.unregister(self.close)
         if self.owner == os.getpid():
-            # Closing the pipe is not enough to end the subprocess, because a forked child may still hold it open.
+            # Closing the pipe is not enough to end the subprocess, because a forked child may still
+            # hold it open.
             self.process.terminate()
             self.requests.close()
             self.process.wait()
@@ -128,12 +161,20 @@ class Session:
         return os.path.join(self.folder, f"{purpose}-{next(self.numbers)}")
 
     def prepare(self, given: object) -> None:
-        """Restarts the interpreters if `given` differs from the state that they started with, or if a user module was reloaded."""
-        is_reloaded = any(getattr(sys.modules.get(name), "__spec__", None) is not spec for name, spec in self.specs.items())
+        """Restarts the interpreters if `given` differs from the state that they started with, or if
+        a user module was reloaded.
+        """
+        is_reloaded = any(
+            getattr(sys.modules.get(name), "__spec__", None) is not spec
+            for name, spec in self.specs.items()
+        )
         if is_reloaded or given != self.prepared:
             self.send("restart")
         if is_reloaded or len(sys.modules) != self.imported:
-            self.imported, self.specs = len(sys.modules), {name: sys.modules[name].__spec__ for name, _ in own_modules()}
+            self.imported, self.specs = (
+                len(sys.modules),
+                {name: sys.modules[name].__spec__ for name, _ in own_modules()},
+            )
         self.prepared = given
 
     def send(self, request: object) -> None:
@@ -145,8 +186,13 @@ class Session:
             # The subprocess has exited. `receive` will report that.
             pass
 
-    def receive(self, listener: socket.socket | None = None, milliseconds: int | None = None) -> bytes:
-        """Reads the next line. Returns b"" if the listener gets a connection first, or after a timeout of `milliseconds`."""
+    def receive(
+        self, listener: socket.socket | None = None, milliseconds: int | None = None
+    ) -> bytes:
+        """Reads the next line.
+
+        Returns b"" if the listener gets a connection first, or after a timeout of `milliseconds`.
+        """
         while b"\n" not in self.unread:
             poll = select.poll()
             for source in [self.answers.fileno(), *([listener.fileno()] if listener else [])]:
@@ -156,16 +202,23 @@ class Session:
             more = self.answers.read(1 << 16)
             if not more:
                 self.may_run = False
-                raise JobError(f"{program()} has ended with status {self.process.wait()}; it must be of this package's release")
+                raise JobError(
+                    f"{program()} has ended with status {self.process.wait()}; it must be of this package's release"
+                )
             self.unread += more
         line, self.unread = self.unread.split(b"\n", 1)
         return line
 
     def run(self, arguments: list[str], progress: Progress, serve: Serve | None = None) -> Report:
-        """Runs a Python job from the arguments of `run python`, and returns its report. With `serve`, its tasks run here."""
+        """Runs a Python job from the arguments of `run python`, and returns its report.
+
+        With `serve`, its tasks run here.
+        """
 
         def run(*first: str, listener: socket.socket | None = None) -> Report:
-            return noted(self.ask(request_to_run([*first, *arguments]), progress, listener, serve), progress)
+            return noted(
+                self.ask(request_to_run([*first, *arguments]), progress, listener, serve), progress
+            )
 
         if not serve:
             return run()
@@ -181,8 +234,17 @@ class Session:
             os.close(folder)
             discard(os.path.join(self.folder, name))
 
-    def ask(self, request: object, progress: Progress, listener: socket.socket | None = None, serve: Serve | None = None) -> Any:
-        """Sends a request and returns its report. An exception while waiting cancels the request."""
+    def ask(
+        self,
+        request: object,
+        progress: Progress,
+        listener: socket.socket | None = None,
+        serve: Serve | None = None,
+    ) -> Any:
+        """Sends a request and returns its report.
+
+        An exception while waiting cancels the request.
+        """
         try:
             self.begin(request)
             while self.may_run:
@@ -202,7 +264,9 @@ class Session:
         self.send(request)
 
     def handle(self, line: bytes, progress: Progress) -> Mapping[str, Any]:
-        """Parses a message about the running request, shows its notes, warnings and progress, and returns it."""
+        """Parses a message about the running request, shows its notes, warnings and progress, and
+        returns it.
+        """
         message: Mapping[str, Any] = json.loads(line)
         self.may_run = "progress" in message
         for note in message["notes"]:
@@ -223,12 +287,16 @@ class Session:
 
 
 _shared: Session | None = None
-# Extra sessions: for jobs that start while a stream runs, and for jobs on buckets after the environment has changed.
+# Extra sessions: for jobs that start while a stream runs, and for jobs on buckets after the
+# environment has changed.
 SPARES: list[Session] = []
 
 
 def shared() -> Session:
-    """The main session. It keeps interpreters and stored datasets for as long as this process lives."""
+    """The main session.
+
+    It keeps interpreters and stored datasets for as long as this process lives.
+    """
     global _shared
     with LOCK:
         if not (_shared and _shared.is_alive()):
@@ -238,7 +306,8 @@ def shared() -> Session:
 
 def session_for(arguments: Sequence[str]) -> Session:
     """Picks the session for a job with these arguments. The caller must hold `LOCK`."""
-    # Bucket credentials come from environment variables, which may have changed since a session started.
+    # Bucket credentials come from environment variables, which may have changed since a session
+    # started.
     variables = dict(os.environ) if any("://" in argument for argument in arguments) else None
     for session in (shared(), *SPARES):
         if not session.is_lent and session.is_alive() and variables in (None, session.variables):

@@ -1,4 +1,6 @@
-"""Reads and writes records in the file format of datasets (`engine/src/format/records.rs`), for lists, cached Datasets and results."""
+"""Reads and writes records in the file format of datasets (`engine/src/format/records.rs`), for
+lists, cached Datasets and results.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +37,9 @@ os.register_at_fork(before=lambda: FORKS.append(None))
 
 @contextlib.contextmanager
 def meeting_classes() -> Iterator[dict[str, type]]:
-    """Records the classes that are pickled inside the block and that other interpreters cannot import."""
+    """Records the classes that are pickled inside the block and that other interpreters cannot
+    import.
+    """
     before = classes.met
     met = classes.met = {}
     try:
@@ -45,7 +49,10 @@ def meeting_classes() -> Iterator[dict[str, type]]:
 
 
 class Stored:
-    """Pairs stored in a local folder, on clusters, or both. The folders are deleted when this object is freed."""
+    """Pairs stored in a local folder, on clusters, or both.
+
+    The folders are deleted when this object is freed.
+    """
 
     def __init__(self, needed: dict[str, type], reports: dict[int, Report] | None = None) -> None:
         self.classes = needed
@@ -68,12 +75,17 @@ class Stored:
         self.folders[store], self.sizes = folder, sizes_in(store, folder)
 
     def on(self, store: Cluster | None) -> str:
-        """Returns the folder in a cluster's store, or the local folder for None. Copies the pairs there first if necessary."""
+        """Returns the folder in a cluster's store, or the local folder for None.
+
+        Copies the pairs there first if necessary.
+        """
         if store not in self.folders:
             if store:
                 self.folders[store] = store.put(self.on(None))
                 return self.folders[store]
-            source, folder = next((source, folder) for source, folder in self.folders.items() if source)
+            source, folder = next(
+                (source, folder) for source, folder in self.folders.items() if source
+            )
             self.folders[None] = source.get(folder, list(self.sizes), shared().path("result"))
         if sizes_in(store, self.folders[store]) != self.sizes:
             raise InputNotFoundError(
@@ -119,12 +131,17 @@ def sizes_in(store: Cluster | None, folder: str) -> dict[str, int]:
     if store:
         sizes = store.sizes(folder)
     else:
-        sizes = {entry.name: entry.stat().st_size for entry in os.scandir(folder)} if os.path.isdir(folder) else {}
+        sizes = (
+            {entry.name: entry.stat().st_size for entry in os.scandir(folder)}
+            if os.path.isdir(folder)
+            else {}
+        )
     return {name: size for name, size in sizes.items() if name.startswith("part-")}
 
 
 def remove(folders: dict[Cluster | None, str], forks: int) -> None:
-    """Deletes the folders, unless the process has forked since they were created, because the other process may need them.
+    """Deletes the folders, unless the process has forked since they were created, because the other
+    process may need them.
 
     In that case, the session deletes them when it ends.
     """
@@ -161,7 +178,10 @@ def of_values(values: Sequence[Any], parts: int) -> Stored:
     """Stores values in `parts` parts, or one part per value if there are fewer values."""
 
     def records(start: int, end: int) -> Iterator[bytes]:
-        return (encoded(list(values[at : min(at + BATCH, end)]), stored) for at in range(start, end, BATCH))
+        return (
+            encoded(list(values[at : min(at + BATCH, end)]), stored)
+            for at in range(start, end, BATCH)
+        )
 
     with meeting_classes() as met:
         stored = Stored(met)
@@ -169,7 +189,10 @@ def of_values(values: Sequence[Any], parts: int) -> Stored:
 
 
 def of_iterator(values: Iterator[Any], parts: int) -> Stored:
-    """Like `of_values`, with one value in memory at a time. Values are spooled to a file, because the split depends on their count."""
+    """Like `of_values`, with one value in memory at a time.
+
+    Values are spooled to a file, because the split depends on their count.
+    """
     stored, n = Stored({}), 0
     stored.is_plain = True
     with tempfile.TemporaryFile(dir=shared().folder) as file:
@@ -179,12 +202,22 @@ def of_iterator(values: Iterator[Any], parts: int) -> Stored:
             n += 1
         file.seek(0)
         records = records_in(file)
-        return filled(stored, [islice(records, end - start) for start, end in divided(n, parts)], stored.is_plain)
+        return filled(
+            stored,
+            [islice(records, end - start) for start, end in divided(n, parts)],
+            stored.is_plain,
+        )
 
 
 def alone(value: Any, stored: Stored) -> bytes:
     """Like `encoded` for one value, with a fast path for flat values of plain types."""
-    cells = (*value, *value.values()) if type(value) is dict else value if type(value) in (tuple, list) else (value,)
+    cells = (
+        (*value, *value.values())
+        if type(value) is dict
+        else value
+        if type(value) in (tuple, list)
+        else (value,)
+    )
     if UNCHANGED.issuperset(map(type, cells)):
         return b"N" + escaped(marshal.dumps(value, 2)) + END
     with LOCK, meeting_classes() as met:
@@ -198,7 +231,11 @@ def of_batches(batches: Iterator[pa.RecordBatch], parts: int) -> Stored:
     import pyarrow
 
     def records(batches: Iterable[pa.RecordBatch]) -> Iterator[bytes]:
-        return (b"A" + escaped(stream.to_pybytes()) + END for batch in batches for stream in arrow.streams_of(batch))
+        return (
+            b"A" + escaped(stream.to_pybytes()) + END
+            for batch in batches
+            for stream in arrow.streams_of(batch)
+        )
 
     first, size = [], 0
     for batch in batches:
@@ -206,7 +243,10 @@ def of_batches(batches: Iterator[pa.RecordBatch], parts: int) -> Stored:
         if (size := size + batch.nbytes) > LARGE:
             return filled(Stored({}), [records(chain(first, batches))])
     table = pyarrow.Table.from_batches(first)
-    slices = (table.slice(start, end - start).to_batches() or first for start, end in divided(len(table), parts))
+    slices = (
+        table.slice(start, end - start).to_batches() or first
+        for start, end in divided(len(table), parts)
+    )
     return filled(Stored({}), list(map(records, slices)))
 
 

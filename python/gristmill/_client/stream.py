@@ -1,6 +1,8 @@
-"""Reads the result of a job while the job is still running. The records arrive as chunk files in a local folder.
+"""Reads the result of a job while the job is still running. The records arrive as chunk files in a
+local folder.
 
-The other side is code/src/python/task/delivery.rs, or for a cluster src/cli/commands/cluster/session/reader.rs.
+The other side is code/src/python/task/delivery.rs, or for a cluster
+src/cli/commands/cluster/session/reader.rs.
 """
 
 from __future__ import annotations
@@ -28,13 +30,25 @@ class Stream(Stored):
     def __init__(self, inputs: object) -> None:
         """Holds the job's `inputs`, because freeing a stored input deletes its files."""
         super().__init__({})
-        self.inputs, self.chunks, self.cleanups, self.owner = inputs, shared().path("chunks"), contextlib.ExitStack(), os.getpid()
+        self.inputs, self.chunks, self.cleanups, self.owner = (
+            inputs,
+            shared().path("chunks"),
+            contextlib.ExitStack(),
+            os.getpid(),
+        )
         # The last message of the job, and its report once it has completed.
         self.message: Mapping[str, Any] = {}
         self.report: Report = {}
 
-    def start(self, session: Session, request: object, progress: Progress, checked: Callable[[Report, Progress], Report]) -> None:
-        """Starts the job and waits for its first chunk, so that the action can still retry after an early failure.
+    def start(
+        self,
+        session: Session,
+        request: object,
+        progress: Progress,
+        checked: Callable[[Report, Progress], Report],
+    ) -> None:
+        """Starts the job and waits for its first chunk, so that the action can still retry after an
+        early failure.
 
         `checked` prints the notes in the job's report, and raises its error.
         """
@@ -55,7 +69,10 @@ class Stream(Stored):
 
     @without_our_frames
     def wait_for(self, task: int, number: int) -> str | None:
-        """Waits for a chunk, and returns its path. Returns None if the job has completed without writing it."""
+        """Waits for a chunk, and returns its path.
+
+        Returns None if the job has completed without writing it.
+        """
         if self.owner != os.getpid():
             raise RuntimeError("a stream can be read only by the process that has started it")
         path, session = os.path.join(self.chunks, f"{task}-{number}"), self.session
@@ -81,8 +98,9 @@ class Stream(Stored):
         if number or os.listdir(self.chunks):
             raise FileNotFoundError(f"records of a stream are gone from {self.chunks}")
         self.complete(self, {**self.report, "times": self.progress.times})
-        # Read any records that were stored instead of streamed. On this machine, that happens if the last step has no functions, as with a
-        # union. It also happens on a cluster whose release lacks streams, and so ignores `read_ahead`.
+        # Read any records that were stored instead of streamed. On this machine, that happens if
+        # the last step has no functions, as with a union. It also happens on a cluster whose
+        # release lacks streams, and so ignores `read_ahead`.
         if None in self.folders or (self.folders and not delivered):
             yield from super().files()
 

@@ -1,4 +1,7 @@
-"""Batches of records. They travel as lists or Arrow batches, and are converted to one of the `FORMATS` for a function."""
+"""Batches of records.
+
+They travel as lists or Arrow batches, and are converted to one of the `FORMATS` for a function.
+"""
 
 from __future__ import annotations
 
@@ -24,11 +27,17 @@ class Rebatcher:
         self.pieces: list[pa.RecordBatch] = []
 
     def add(self, batch: pa.RecordBatch, may_widen: bool) -> Iterator[pa.RecordBatch]:
-        """Adds a batch, and yields the batches that are now full. Unless `may_widen` is set, a schema change also ends a batch."""
+        """Adds a batch, and yields the batches that are now full.
+
+        Unless `may_widen` is set, a schema change also ends a batch.
+        """
         if self.pieces and not may_widen and not batch.schema.equals(self.pieces[0].schema):
             yield from self.take()
         while len(batch):
-            piece, batch = batch.slice(0, self.size - self.rows), batch.slice(min(len(batch), self.size - self.rows))
+            piece, batch = (
+                batch.slice(0, self.size - self.rows),
+                batch.slice(min(len(batch), self.size - self.rows)),
+            )
             self.pieces.append(piece)
             self.rows += len(piece)
             self.bytes += piece.get_total_buffer_size() if self.rows < self.size else 0
@@ -59,6 +68,9 @@ def formatted(batch: Any, format_: str) -> Any:
 
 
 class Empty(NamedTuple):
-    """A batch without rows. A function is called on it only to discover the columns of its result."""
+    """A batch without rows.
+
+    A function is called on it only to discover the columns of its result.
+    """
 
     batch: pa.RecordBatch

@@ -1,4 +1,6 @@
-"""Converts Python values to cells of columns that the program builds. docs/reference/formats.md has the table of types."""
+"""Converts Python values to cells of columns that the program builds. docs/reference/formats.md has
+the table of types.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +24,8 @@ if TYPE_CHECKING:
 
 JSON = json.JSONEncoder(ensure_ascii=False, default=as_json).encode
 INT64 = range(-(2**63), 2**63)
-# Types whose equal values are identical in every respect. Floats (0.0 == -0.0), Decimals and times are not.
+# Types whose equal values are identical in every respect. Floats (0.0 == -0.0), Decimals and times
+# are not.
 EXACT = {int, str, bool, bytes, date, type(None)}
 # The estimated bytes of a small value.
 SMALL = 32
@@ -35,7 +38,10 @@ def name_of(key: Any) -> str:
 
 
 def packable(value: Any) -> Any:
-    """Converts a value to types that marshal preserves. Dates, times, Decimals and UUIDs become tagged tuples."""
+    """Converts a value to types that marshal preserves.
+
+    Dates, times, Decimals and UUIDs become tagged tuples.
+    """
     kind = type(value)
     if kind in PLAIN:
         return value
@@ -43,9 +49,14 @@ def packable(value: Any) -> Any:
         if set(map(type, value)) <= {str}:
             if set(map(type, value.values())) <= PLAIN:
                 return value
-            return {name: item if type(item) in PLAIN else packable(item) for name, item in value.items()}
+            return {
+                name: item if type(item) in PLAIN else packable(item)
+                for name, item in value.items()
+            }
         if None in value:
-            raise Unknown("a field with the name None, as a row of CSV has for cells beyond its header")
+            raise Unknown(
+                "a field with the name None, as a row of CSV has for cells beyond its header"
+            )
         named = {name_of(name): packable(item) for name, item in value.items()}
         if len(named) < len(value):
             raise Unknown("two keys of a dictionary that have the same text")
@@ -71,12 +82,18 @@ def are_read_back(cells: Sequence[Any], depth: int = 0) -> bool:
     if kind is dict:
         names = list(present[0])
         is_struct = set(map(type, names)) == {str} and all(list(cell) == names for cell in present)
-        return is_struct and all(are_read_back(column, depth + 1) for column in zip(*map(dict.values, present)))
+        return is_struct and all(
+            are_read_back(column, depth + 1) for column in zip(*map(dict.values, present))
+        )
     if kind is Decimal and len({cell.as_tuple().exponent for cell in present}) > 1:
         return False
     if kind in (Decimal, datetime, time, timedelta):
         return with_tags(present) is not None
-    return min(present) in INT64 and max(present) in INT64 if kind is int else kind in (str, float, bool, bytes, date)
+    return (
+        min(present) in INT64 and max(present) in INT64
+        if kind is int
+        else kind in (str, float, bool, bytes, date)
+    )
 
 
 def are_same(cells: Sequence[Any], others: Sequence[Any]) -> bool:
@@ -101,12 +118,17 @@ def without_references(cells: Sequence[Any]) -> bytes:
 
 
 def weight(value: Any, depth: int = 0) -> int:
-    """Estimates the size of a value in bytes. For a list, it assumes that all items are as large as the first."""
+    """Estimates the size of a value in bytes.
+
+    For a list, it assumes that all items are as large as the first.
+    """
     if isinstance(value, (str, bytes)):
         return SMALL + len(value)
     if isinstance(value, (list, tuple, dict)) and value and depth < MAX_DEPTH:
         return (
-            sum(weight(item, depth + 1) for item in value.values()) if isinstance(value, dict) else len(value) * weight(value[0], depth + 1)
+            sum(weight(item, depth + 1) for item in value.values())
+            if isinstance(value, dict)
+            else len(value) * weight(value[0], depth + 1)
         )
     return SMALL + (getattr(value, "nbytes", 0) if is_array(value) else 0)
 
@@ -117,7 +139,11 @@ def is_array(value: object) -> bool:
     Masked arrays, tables and Series are excluded, because they may have missing values.
     """
     cls = type(value)
-    return hasattr(cls, "__array__") and hasattr(cls, "shape") and not any(hasattr(cls, name) for name in ("mask", "columns", "to_list"))
+    return (
+        hasattr(cls, "__array__")
+        and hasattr(cls, "shape")
+        and not any(hasattr(cls, name) for name in ("mask", "columns", "to_list"))
+    )
 
 
 def as_array(value: Any) -> np.ndarray:
@@ -127,12 +153,17 @@ def as_array(value: Any) -> np.ndarray:
     if hasattr(value, "detach"):
         value = value.detach().cpu()
         # NumPy lacks PyTorch's bfloat16 and float8.
-        value = value.float() if "bfloat" in str(value.dtype) or "float8" in str(value.dtype) else value
+        value = (
+            value.float() if "bfloat" in str(value.dtype) or "float8" in str(value.dtype) else value
+        )
     return numpy.asarray(value)
 
 
 class Numbers(NamedTuple):
-    """A column of arrays or scalars that keep their dtype. Matches `Batch::of_numbers` in engine/src/row/parquet/edit.rs."""
+    """A column of arrays or scalars that keep their dtype.
+
+    Matches `Batch::of_numbers` in engine/src/row/parquet/edit.rs.
+    """
 
     kind: str
     data: bytes
@@ -157,9 +188,11 @@ class Numbers(NamedTuple):
 
 
 def as_numbers(cells: Sequence[Any], stacks: bool) -> Numbers | None:
-    """Packs cells as `Numbers`. Returns None unless they are numeric arrays with the same dtype and number of dimensions.
+    """Packs cells as `Numbers`. Returns None unless they are numeric arrays with the same dtype and
+    number of dimensions.
 
-    With `stacks`, arrays of equal shape become fixed-size lists, which the format "numpy" presents as one array.
+    With `stacks`, arrays of equal shape become fixed-size lists, which the format "numpy" presents
+    as one array.
     """
     if not all(cell is None or is_array(cell) for cell in cells):
         return None
@@ -170,10 +203,18 @@ def as_numbers(cells: Sequence[Any], stacks: bool) -> Numbers | None:
     ((dtype, dimensions),) = forms
     if dtype.kind not in "iuf" or dtype.itemsize > 8 or not dtype.isnative:
         return None
-    missing, nothing = array("I", [n for n, one in enumerate(arrays) if one is None]), bytes(0 if dimensions else dtype.itemsize)
+    missing, nothing = (
+        array("I", [n for n, one in enumerate(arrays) if one is None]),
+        bytes(0 if dimensions else dtype.itemsize),
+    )
     shapes = [(0,) * dimensions if one is None else one.shape for one in arrays]
     levels: list[int | bytes] = list(shapes[0])
     if not (stacks and len(set(shapes)) == 1 and all(shapes[0])):
-        levels = [array("I", chain(*(repeat(shape[n], math.prod(shape[:n])) for shape in shapes))).tobytes() for n in range(dimensions)]
+        levels = [
+            array(
+                "I", chain(*(repeat(shape[n], math.prod(shape[:n])) for shape in shapes))
+            ).tobytes()
+            for n in range(dimensions)
+        ]
     data = b"".join(nothing if one is None else one.tobytes() for one in arrays)
     return Numbers(f"{dtype.kind}{dtype.itemsize}", data, levels, missing.tobytes())

@@ -1,4 +1,5 @@
-"""Pickles values whose classes no other interpreter can import: those of a script, a notebook or a function.
+"""Pickles values whose classes no other interpreter can import: those of a script, a notebook or a
+function.
 
 A plan ships such classes, each with a token. Pickled values refer to their class by that token.
 """
@@ -12,7 +13,8 @@ from typing import Any
 
 by_token: dict[str, type] = {}
 tokens: dict[type, str] = {}
-# In the process that starts jobs: collects the classes that are pickled, by token. None in all other interpreters.
+# In the process that starts jobs: collects the classes that are pickled, by token. None in all
+# other interpreters.
 met: dict[str, type] | None = None
 
 
@@ -20,7 +22,8 @@ def is_importable(cls: type) -> bool:
     found: Any = sys.modules.get(cls.__module__)
     for name in cls.__qualname__.split("."):
         found = getattr(found, name, None)
-    # Some built-in types, such as `type(None)`, are not attributes of `builtins`, but can still be pickled.
+    # Some built-in types, such as `type(None)`, are not attributes of `builtins`, but can still be
+    # pickled.
     return cls.__module__ == "builtins" or (found is cls and cls.__module__ != "__main__")
 
 
@@ -30,7 +33,10 @@ def register(classes: dict[str, type]) -> None:
 
 
 def token_of(cls: type) -> str | None:
-    """The token of a class, or None if it needs none. Tokens are stable across runs of the same script, as checkpoints require."""
+    """The token of a class, or None if it needs none.
+
+    Tokens are stable across runs of the same script, as checkpoints require.
+    """
     if met is not None:
         if cls not in tokens and not is_importable(cls):
             name = f"{cls.__module__}.{cls.__qualname__}#"

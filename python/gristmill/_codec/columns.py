@@ -19,12 +19,16 @@ from gristmill._codec.types import EPOCH, UTC_EPOCH
 CELLS = 1024
 # Maximum columns for which `maker` compiles a function.
 MAX_COMPILED = 64
-# A decimal context with enough precision for any 64-bit integer. The user's script may have changed the default context.
+# A decimal context with enough precision for any 64-bit integer. The user's script may have changed
+# the default context.
 EXACT = Context(prec=19, Emin=MIN_EMIN, Emax=MAX_EMAX, clamp=0)
 
 
 def decimals(numbers: Any, places: int) -> Iterable[Decimal]:
-    """Converts scaled integers to Decimals. If the first 256 values have many duplicates, each distinct Decimal is built only once."""
+    """Converts scaled integers to Decimals.
+
+    If the first 256 values have many duplicates, each distinct Decimal is built only once.
+    """
     unit, distinct = Decimal((0, (1,), -places)), len(set(numbers[:256])) > 128
     own = numbers if distinct else list(set(numbers))
     made = map(EXACT.multiply, own, repeat(unit))
@@ -34,20 +38,30 @@ def decimals(numbers: Any, places: int) -> Iterable[Decimal]:
 def cells_of(form: str, data: Any) -> Any:
     """Decodes a column.
 
-    `form` is "" for a list, "s" for strings, "f" for floats, "d" for date ordinals, and "l" or "z" for microseconds without a zone or in
-    UTC. For Decimals it is the number of places. Any other form means integers.
+    `form` is "" for a list, "s" for strings, "f" for floats, "d" for date ordinals, and "l" or "z"
+    for microseconds without a zone or in UTC. For Decimals it is the number of places. Any other
+    form means integers.
     """
     if form in ("", "s"):
         return data.decode("utf-8", "surrogateescape").split("\0")[:-1] if form else data
     numbers: Any = array("d" if form == "f" else "q", data)
     if form in ("l", "z"):
         return map(add, repeat(UTC_EPOCH if form == "z" else EPOCH), spans_of(numbers))
-    return map(date.fromordinal, numbers) if form == "d" else decimals(numbers, int(form)) if form.isdigit() else numbers
+    return (
+        map(date.fromordinal, numbers)
+        if form == "d"
+        else decimals(numbers, int(form))
+        if form.isdigit()
+        else numbers
+    )
 
 
 @functools.lru_cache(maxsize=MAX_COMPILED)
 def maker(width: int) -> Callable[..., list[dict[str, Any]]]:
-    """Returns a function that builds rows from tuples of cells and the names. A dict literal is three times as fast as `dict(zip(...))`."""
+    """Returns a function that builds rows from tuples of cells and the names.
+
+    A dict literal is three times as fast as `dict(zip(...))`.
+    """
     if not 0 < width <= MAX_COMPILED:
         return lambda rows, *names: [dict(zip(names, row)) for row in rows]
     names, cells = ([f"{letter}{n}" for n in range(width)] for letter in "nc")
@@ -69,7 +83,11 @@ def columns_in(content: memoryview) -> tuple[list[str], list[Iterable[Any]]]:
 
 def lists_of_rows(content: memoryview) -> Iterator[list[dict[str, Any]]]:
     (n,), (names, columns) = struct.unpack_from("<I", content), columns_in(content)
-    rows, make, most = zip(*columns) if columns else repeat((), n), maker(len(names)), CELLS // (len(names) + 1) + 1
+    rows, make, most = (
+        zip(*columns) if columns else repeat((), n),
+        maker(len(names)),
+        CELLS // (len(names) + 1) + 1,
+    )
     while made := make(islice(rows, most), *names):
         yield made
 

@@ -1,7 +1,9 @@
-"""Maps keys of types other than str, bytes, numbers, None and tuples to plain keys with the same order, and back.
+"""Maps keys of types other than str, bytes, numbers, None and tuples to plain keys with the same
+order, and back.
 
-Such a key is sent as (StopIteration, the plain key, the pickled original). Within a plain key, (..., type, content) represents a value of
-another type, and (StopIteration, number, digits) represents a Decimal just above that number. key/mod.rs reads these forms.
+Such a key is sent as (StopIteration, the plain key, the pickled original). Within a plain key,
+(..., type, content) represents a value of another type, and (StopIteration, number, digits)
+represents a Decimal just above that number. key/mod.rs reads these forms.
 """
 
 from __future__ import annotations
@@ -30,7 +32,10 @@ MAX_DIGITS = 4000
 
 
 def sent(key: Any, sorts: bool = False) -> Any:
-    """Encodes a key so that it can be sorted and sent. Rejects classes with a custom `__eq__`, unless the key is used only for sorting."""
+    """Encodes a key so that it can be sorted and sent.
+
+    Rejects classes with a custom `__eq__`, unless the key is used only for sorting.
+    """
     if type(key) in PLAIN:
         return key
     changed: list[object] = []
@@ -50,13 +55,16 @@ def sent(key: Any, sorts: bool = False) -> Any:
 
 
 def restored(key: Any) -> Any:
-    return pickle.loads(key[2]) if key.__class__ is tuple and key and key[0] is StopIteration else key
+    return (
+        pickle.loads(key[2]) if key.__class__ is tuple and key and key[0] is StopIteration else key
+    )
 
 
 def sortable(key: Any, changed: list[object], classes: set[type]) -> Any:
     """Returns a plain key with the same order and equality as `key`.
 
-    Adds values whose types are lost to `changed`, and classes that may have custom comparisons to `classes`.
+    Adds values whose types are lost to `changed`, and classes that may have custom comparisons to
+    `classes`.
     """
     if type(key) in PLAIN:
         return key
@@ -85,19 +93,29 @@ def sortable(key: Any, changed: list[object], classes: set[type]) -> Any:
 def keeps_class(cls: Any) -> bool:
     """Whether a key that subclasses a plain type is pickled, so that it is restored with its class.
 
-    Library classes are not, because the string subclasses of some parsers reference their whole document.
+    Library classes are not, because the string subclasses of some parsers reference their whole
+    document.
     """
     return issubclass(cls, enum.Enum) or not is_installed(cls.__module__)
 
 
 @functools.lru_cache(maxsize=1024)
 def has_own(cls: Any, method: str) -> bool:
-    """Whether a class has a hand-written comparison method, which may disagree with comparing its fields."""
+    """Whether a class has a hand-written comparison method, which may disagree with comparing its
+    fields.
+    """
     function = getattr(cls, method)
-    if not isinstance(function, types.FunctionType) or function.__module__ in ("uuid", "datetime", "decimal"):
+    if not isinstance(function, types.FunctionType) or function.__module__ in (
+        "uuid",
+        "datetime",
+        "decimal",
+    ):
         return False
     # Ignore methods that `dataclasses` generated.
-    return not (function.__code__.co_filename == "<string>" and {"__class__", "NotImplemented"} <= set(function.__code__.co_names))
+    return not (
+        function.__code__.co_filename == "<string>"
+        and {"__class__", "NotImplemented"} <= set(function.__code__.co_names)
+    )
 
 
 def refuse_own_equality(cls: type) -> None:
@@ -113,14 +131,27 @@ def with_own_order(key: Any) -> type | None:
     cls: type = type(key)
     if has_own(cls, "__lt__"):
         return cls
-    parts = key if isinstance(key, tuple) else compared_fields(key) if dataclasses.is_dataclass(key) else ()
+    parts = (
+        key
+        if isinstance(key, tuple)
+        else compared_fields(key)
+        if dataclasses.is_dataclass(key)
+        else ()
+    )
     return next(filter(None, map(with_own_order, parts)), None)
 
 
 def check_order(last: Any, key: Any, descends: bool | list[bool]) -> None:
-    """Raises if two adjacent sorted keys are out of order by their custom `__lt__`. `descends` may give a direction for each item."""
+    """Raises if two adjacent sorted keys are out of order by their custom `__lt__`.
+
+    `descends` may give a direction for each item.
+    """
     if isinstance(descends, list):
-        differing = (items for items in zip(last, key, descends) if fields_of(items[0]) != fields_of(items[1]))
+        differing = (
+            items
+            for items in zip(last, key, descends)
+            if fields_of(items[0]) != fields_of(items[1])
+        )
         return check_order(*next(differing, (0, 0, False)))
     cls = with_own_order(key)
     if cls and not (key < last if descends else last < key) and fields_of(last) != fields_of(key):
@@ -133,8 +164,12 @@ def check_order(last: Any, key: Any, descends: bool | list[bool]) -> None:
 def fields_of(key: Any) -> Any:
     """The values that a key is sorted by, stripped of their classes' custom comparisons."""
     if isinstance(key, tuple) or dataclasses.is_dataclass(key):
-        return [fields_of(part) for part in (key if isinstance(key, tuple) else compared_fields(key))]
-    return next((base.__repr__(key) for base in (str, bytes, int, float) if isinstance(key, base)), key)
+        return [
+            fields_of(part) for part in (key if isinstance(key, tuple) else compared_fields(key))
+        ]
+    return next(
+        (base.__repr__(key) for base in (str, bytes, int, float) if isinstance(key, base)), key
+    )
 
 
 def compared_fields(record: Any) -> list[Any]:
@@ -145,20 +180,34 @@ def typed(key: Any, changed: list[object], classes: set[type]) -> tuple[Any, ...
     """The name of a key's type, and the value that orders keys of that type."""
     if isinstance(key, enum.Enum):
         members = list(type(key))
-        return type(key).__qualname__, members.index(key) if key in members else (sortable(key.value, changed, classes),)
+        return type(key).__qualname__, members.index(key) if key in members else (
+            sortable(key.value, changed, classes),
+        )
     if isinstance(key, frozenset):
-        return "frozenset", tuple(sorted((sortable(item, changed, classes) for item in key), key=rank))
+        return "frozenset", tuple(
+            sorted((sortable(item, changed, classes) for item in key), key=rank)
+        )
     if hasattr(type(key), "__dataclass_fields__"):
-        return type(key).__qualname__, tuple(sortable(value, changed, classes) for value in compared_fields(key))
+        return type(key).__qualname__, tuple(
+            sortable(value, changed, classes) for value in compared_fields(key)
+        )
     if isinstance(key, date) and not isinstance(key, datetime):
         return "date", key.isoformat()
     try:
-        found = tagged(key) if isinstance(key, (datetime, time, timedelta)) or is_uuid(key) else None
+        found = (
+            tagged(key) if isinstance(key, (datetime, time, timedelta)) or is_uuid(key) else None
+        )
     except Unknown:
         found = None
     if not found:
         raise Wrong(f"keys must be {TYPES}, not {type(key).__name__}: {shown(key)}")
-    return {b"l": "datetime", b"z": "datetime with a zone", b"t": "time", b"p": "timedelta", b"u": "UUID"}[found[0]], found[1]
+    return {
+        b"l": "datetime",
+        b"z": "datetime with a zone",
+        b"t": "time",
+        b"p": "timedelta",
+        b"u": "UUID",
+    }[found[0]], found[1]
 
 
 def rank(plain: Any) -> tuple[Any, ...]:
@@ -167,19 +216,28 @@ def rank(plain: Any) -> tuple[Any, ...]:
         return 4, [rank(item) for item in plain]
     if isinstance(plain, (int, float)):
         return (1, plain) if plain == plain else (1.5,)
-    return (2, plain) if isinstance(plain, bytes) else (3, plain) if isinstance(plain, str) else (0, repr(plain))
+    return (
+        (2, plain)
+        if isinstance(plain, bytes)
+        else (3, plain)
+        if isinstance(plain, str)
+        else (0, repr(plain))
+    )
 
 
 def of_decimal(key: Decimal) -> Any:
     """Encodes a Decimal as an equal integer or float, if there is one.
 
-    Otherwise it is encoded as the greatest integer or float below it, together with its fractional digits.
+    Otherwise it is encoded as the greatest integer or float below it, together with its fractional
+    digits.
     """
     if not key.is_finite():
         return math.nan if key.is_nan() else float(key)
     places = -int(key.as_tuple().exponent)
     if max(places, key.adjusted()) > MAX_DIGITS:
-        raise Wrong(f"a Decimal in a key may have {MAX_DIGITS} digits on each side of its point, unlike {shown(key)}")
+        raise Wrong(
+            f"a Decimal in a key may have {MAX_DIGITS} digits on each side of its point, unlike {shown(key)}"
+        )
     numerator, denominator = key.as_integer_ratio()
     whole, rest = divmod(numerator, denominator)
     if not rest:
@@ -187,7 +245,8 @@ def of_decimal(key: Decimal) -> Any:
     below: float = whole
     if abs(whole) < 2**53:
         below = float(key)
-        # Comparing a Decimal with a float raises if the context traps `FloatOperation`, so convert explicitly.
+        # Comparing a Decimal with a float raises if the context traps `FloatOperation`, so convert
+        # explicitly.
         if Decimal.from_float(below) == key:
             return below
         if Decimal.from_float(below) > key:
@@ -203,10 +262,14 @@ def next_below(x: float) -> float:
 
 
 def frozen(record: Any) -> Any:
-    """Converts a record to a hashable key that is equal for equal records, even if they contain dictionaries, lists or sets."""
+    """Converts a record to a hashable key that is equal for equal records, even if they contain
+    dictionaries, lists or sets.
+    """
     if type(record) in PLAIN:
         return record
-    is_taken_apart = isinstance(record, (dict, list, tuple, set)) or hasattr(type(record), "__dataclass_fields__")
+    is_taken_apart = isinstance(record, (dict, list, tuple, set)) or hasattr(
+        type(record), "__dataclass_fields__"
+    )
     if is_taken_apart and type(record).__module__ not in ("builtins", "collections"):
         refuse_own_equality(type(record))
     if isinstance(record, dict):
@@ -215,8 +278,16 @@ def frozen(record: Any) -> Any:
         items = tuple(map(frozen, record))
         return (b"\0list", items) if isinstance(record, list) else items
     if hasattr(type(record), "__dataclass_fields__"):
-        return b"\0" + type(record).__qualname__.encode(), tuple(map(frozen, compared_fields(record)))
-    return frozenset(record) if isinstance(record, set) else bytes(record) if isinstance(record, bytearray) else record
+        return b"\0" + type(record).__qualname__.encode(), tuple(
+            map(frozen, compared_fields(record))
+        )
+    return (
+        frozenset(record)
+        if isinstance(record, set)
+        else bytes(record)
+        if isinstance(record, bytearray)
+        else record
+    )
 
 
 def is_hashable(value: Any) -> bool:

@@ -19,7 +19,9 @@ from gristmill._program.user_warnings import warn
 from gristmill._program.values import IMMUTABLE
 
 # Maximum size in bytes of a spill file: 1 GiB, or the process's file size limit if that is lower.
-MAX_FILE = min(limit for limit in (1 << 30, resource.getrlimit(resource.RLIMIT_FSIZE)[0]) if limit > 0)
+MAX_FILE = min(
+    limit for limit in (1 << 30, resource.getrlimit(resource.RLIMIT_FSIZE)[0]) if limit > 0
+)
 # A join side above this many bytes stays a `LargeGroup`. A smaller one becomes a list.
 LARGE = 1 << 20
 LOST = (
@@ -37,14 +39,17 @@ def pickle_of(values: list[Any]) -> bytes | None:
 
 def are_immutable(values: list[Any]) -> bool:
     kinds = set(map(type, values))
-    return IMMUTABLE.issuperset(map(type, chain.from_iterable(values)) if kinds == {tuple} else kinds)
+    return IMMUTABLE.issuperset(
+        map(type, chain.from_iterable(values)) if kinds == {tuple} else kinds
+    )
 
 
 class LargeGroup(Sequence[Any]):
     """The values of a group that may be too large for memory.
 
-    Input frames are appended to files, and one frame at a time is loaded. Only the methods and operators borrowed from `list`, such as
-    `sort` and `+`, load all values. If a function mutates a frame's values, the frame is written back on eviction.
+    Input frames are appended to files, and one frame at a time is loaded. Only the methods and
+    operators borrowed from `list`, such as `sort` and `+`, load all values. If a function mutates a
+    frame's values, the frame is written back on eviction.
     """
 
     # The number of frames loaded so far, by all groups. It shows that a task is making progress.
@@ -54,10 +59,12 @@ class LargeGroup(Sequence[Any]):
         self.may_change = may_change
         # Hash of the loaded frame's pickle, to detect mutation. None if its values cannot change.
         self.hash: int | None = None
-        # The first value of each evicted frame, and its hash. It detects a function that mutates a value after its frame was evicted.
+        # The first value of each evicted frame, and its hash. It detects a function that mutates a
+        # value after its frame was evicted.
         self.samples: dict[int, tuple[list[Any], int]] = {}
         self.files: list[IO[bytes]] = []
-        # The file, offset and length of each frame. `counts` has each frame's number of values, or None until it has been loaded.
+        # The file, offset and length of each frame. `counts` has each frame's number of values, or
+        # None until it has been loaded.
         self.frames: list[tuple[IO[bytes], int, int]] = []
         self.counts: list[int | None] = []
         self.room = 0
@@ -72,7 +79,8 @@ class LargeGroup(Sequence[Any]):
 
     def stored(self, frame: bytes) -> tuple[IO[bytes], int, int]:
         if len(frame) > self.room:
-            # Unlink the file right away, so that it is deleted when it is closed, even if this process is killed.
+            # Unlink the file right away, so that it is deleted when it is closed, even if this
+            # process is killed.
             path = os.path.join(process.temporary, ".gristmill-group")
             self.files.append(open(path, "x+b", buffering=0))
             os.unlink(path)
@@ -85,7 +93,10 @@ class LargeGroup(Sequence[Any]):
         return place
 
     def keep_changes(self) -> None:
-        """Writes the loaded frame back if its values were mutated. Called before the frame is evicted."""
+        """Writes the loaded frame back if its values were mutated.
+
+        Called before the frame is evicted.
+        """
         if self.last is None or self.hash is None:
             return
         data = pickle_of(self.values)
@@ -134,7 +145,9 @@ class LargeGroup(Sequence[Any]):
     def __len__(self) -> int:
         if self.whole is not None:
             return len(self.whole)
-        return sum(len(self.load(n)) if count is None else count for n, count in enumerate(self.counts))
+        return sum(
+            len(self.load(n)) if count is None else count for n, count in enumerate(self.counts)
+        )
 
     def __getitem__(self, index: Any) -> Any:
         if self.whole is not None:
@@ -151,7 +164,11 @@ class LargeGroup(Sequence[Any]):
         raise IndexError("list index out of range")
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return list, ([value for n in range(len(self.frames)) for value in self.load(n)] if self.whole is None else self.whole,)
+        return list, (
+            [value for n in range(len(self.frames)) for value in self.load(n)]
+            if self.whole is None
+            else self.whole,
+        )
 
     def __radd__(self, other: Any) -> Any:
         return other + list(self)
@@ -166,9 +183,26 @@ class LargeGroup(Sequence[Any]):
 
 
 def of_list(name: str) -> Callable[..., Any]:
-    """Delegates an operator to `list`. Python looks operators up on the class, and bypasses `__getattr__`."""
+    """Delegates an operator to `list`.
+
+    Python looks operators up on the class, and bypasses `__getattr__`.
+    """
     return lambda self, *others: self.__getattr__(name)(*others)
 
 
-for operation in ("repr", "eq", "lt", "le", "gt", "ge", "add", "iadd", "mul", "rmul", "imul", "setitem", "delitem"):
+for operation in (
+    "repr",
+    "eq",
+    "lt",
+    "le",
+    "gt",
+    "ge",
+    "add",
+    "iadd",
+    "mul",
+    "rmul",
+    "imul",
+    "setitem",
+    "delitem",
+):
     setattr(LargeGroup, f"__{operation}__", of_list(f"__{operation}__"))

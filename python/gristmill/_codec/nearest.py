@@ -1,4 +1,6 @@
-"""Workarounds for values that Python or a library cannot represent: nanosecond times and 256-bit decimals, even if nested."""
+"""Workarounds for values that Python or a library cannot represent: nanosecond times and 256-bit
+decimals, even if nested.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +25,9 @@ class Time(time):
 
 def time_of(nanoseconds: int) -> time:
     seconds, fraction = divmod(nanoseconds, 10**9)
-    own = (Time if fraction % 1000 else time)(seconds // 3600, seconds // 60 % 60, seconds % 60, fraction // 1000)
+    own = (Time if fraction % 1000 else time)(
+        seconds // 3600, seconds // 60 % 60, seconds % 60, fraction // 1000
+    )
     if isinstance(own, Time):
         own.nanosecond = fraction % 1000
     return own
@@ -57,7 +61,9 @@ def as_list(column: pa.Array | pa.ChunkedArray) -> list[Any]:
     if not has_nanoseconds(column.type):
         return list(column.to_pylist())
     column = column.combine_chunks() if isinstance(column, pyarrow.ChunkedArray) else column
-    integers = column.view(with_leaves(column.type, lambda of: pyarrow.int64() if str(of) == "time64[ns]" else of))
+    integers = column.view(
+        with_leaves(column.type, lambda of: pyarrow.int64() if str(of) == "time64[ns]" else of)
+    )
     return list(map(functools.partial(with_times, column.type), integers.to_pylist()))
 
 
@@ -76,14 +82,20 @@ def with_times(of: pa.DataType, value: Any) -> Any:
     if isinstance(value, dict):
         return {field.name: with_times(field.type, value[field.name]) for field in of}
     if name_of(of) == "map":
-        return [(with_times(of.key_type, key), with_times(of.item_type, item)) for key, item in value]
+        return [
+            (with_times(of.key_type, key), with_times(of.item_type, item)) for key, item in value
+        ]
     return [with_times(of.value_type, item) for item in value]
 
 
 def with_integers(value: Any) -> Any:
-    """Replaces each `Time` with its nanoseconds since midnight, which pyarrow accepts for a `time64[ns]` column."""
+    """Replaces each `Time` with its nanoseconds since midnight, which pyarrow accepts for a
+    `time64[ns]` column.
+    """
     if isinstance(value, Time):
-        return (((value.hour * 60 + value.minute) * 60 + value.second) * 10**6 + value.microsecond) * 1000 + value.nanosecond
+        return (
+            ((value.hour * 60 + value.minute) * 60 + value.second) * 10**6 + value.microsecond
+        ) * 1000 + value.nanosecond
     if type(value) is dict:
         return {key: with_integers(item) for key, item in value.items()}
     return type(value)(map(with_integers, value)) if type(value) in (list, tuple) else value
@@ -94,6 +106,15 @@ def with_short_decimals(name: str, column: pa.Array) -> pa.Array:
     import pyarrow
 
     try:
-        return column.cast(with_leaves(column.type, lambda of: pyarrow.decimal128(38, of.scale) if pyarrow.types.is_decimal256(of) else of))
+        return column.cast(
+            with_leaves(
+                column.type,
+                lambda of: (
+                    pyarrow.decimal128(38, of.scale) if pyarrow.types.is_decimal256(of) else of
+                ),
+            )
+        )
     except (pyarrow.ArrowException, ValueError):
-        raise TypeError(f"Polars cannot hold the decimals of the column {name!r}; drop it, or use another format") from None
+        raise TypeError(
+            f"Polars cannot hold the decimals of the column {name!r}; drop it, or use another format"
+        ) from None

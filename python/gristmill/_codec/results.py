@@ -1,4 +1,7 @@
-"""Converts the return value of a batch function to records. A table or a list is wrapped in `Whole` instead of being split."""
+"""Converts the return value of a batch function to records.
+
+A table or a list is wrapped in `Whole` instead of being split.
+"""
 
 from __future__ import annotations
 
@@ -23,15 +26,22 @@ def of_group(format_: str, given: Any, made: Any) -> Iterable[Any]:
     """Like `of_batch`, but a Series with named cells is one row, as in `groupby.apply` of pandas."""
     if series.has_named_cells(made):
         made = [series.as_row(made)]
-    elif type(made) is tuple and format_ != "list" and not all(isinstance(item, (dict, tuple)) for item in made):
-        warn("each item of a tuple that map_groups returns is a record; for one record, return [record]")
+    elif (
+        type(made) is tuple
+        and format_ != "list"
+        and not all(isinstance(item, (dict, tuple)) for item in made)
+    ):
+        warn(
+            "each item of a tuple that map_groups returns is a record; for one record, return [record]"
+        )
     return of_batch(format_, None, given, made)
 
 
 def of_batch(format_: str, column: str | None, given: Any, made: Any) -> Iterable[Any]:
     """Converts `made`, the function's return value, to records.
 
-    `given` is the list or Arrow batch that the function received in `format_`. If `column` is set, `made` holds only that column.
+    `given` is the list or Arrow batch that the function received in `format_`. If `column` is set,
+    `made` holds only that column.
     """
     like = None if type(given) is list or format_ in ("list", "pyarrow") else given
     if column is not None:
@@ -59,8 +69,15 @@ def yielded(results: Iterator[Any], format_: str, schema: pa.Schema | None) -> I
     for one in results:
         if type(one) not in RECORDS and is_table(one):
             one = Whole(settled(one), schema)
-        elif format_ == "numpy" and type(one) is dict and one and all(getattr(value, "ndim", 0) for value in one.values()):
-            warn("a dictionary of arrays that map_batches yields is one record; for a batch, return it, or yield pyarrow.table(...)")
+        elif (
+            format_ == "numpy"
+            and type(one) is dict
+            and one
+            and all(getattr(value, "ndim", 0) for value in one.values())
+        ):
+            warn(
+                "a dictionary of arrays that map_batches yields is one record; for a batch, return it, or yield pyarrow.table(...)"
+            )
         yield one
 
 
@@ -69,7 +86,8 @@ def unwrapped(name: object, column: Any) -> Any:
     if not is_table(column):
         return column
 
-    # A data frame of pandas keeps its index here, because that says which row each value belongs to.
+    # A data frame of pandas keeps its index here, because that says which row each value belongs
+    # to.
     if hasattr(type(column), "iloc"):
         check_one_column(name, list(column.columns))
         return column.iloc[:, 0]
@@ -95,7 +113,11 @@ def check_one_column(name: object, columns: list[Any]) -> None:
 
 
 def length_of(name: object, column: Any) -> int:
-    if isinstance(column, (str, bytes, Mapping, set, frozenset)) or not hasattr(column, "__len__") or getattr(column, "ndim", 1) == 0:
+    if (
+        isinstance(column, (str, bytes, Mapping, set, frozenset))
+        or not hasattr(column, "__len__")
+        or getattr(column, "ndim", 1) == 0
+    ):
         raise TypeError(
             f"the function must return a list of records or a table, but its column {name!r} is {shown(column)}; "
             "a column is a list, an array or a Series with a value for each row. For one row, return [row]"
@@ -104,11 +126,16 @@ def length_of(name: object, column: Any) -> int:
 
 
 def of_columns(columns: Mapping[Any, Any], like: pa.RecordBatch | None) -> Any:
-    """Builds a table, or rows if Arrow cannot hold the columns. `like` is the batch that the function received as arrays."""
+    """Builds a table, or rows if Arrow cannot hold the columns.
+
+    `like` is the batch that the function received as arrays.
+    """
     columns = {name: unwrapped(name, column) for name, column in columns.items()}
     lengths = {name: length_of(name, column) for name, column in columns.items()}
     if len(set(lengths.values())) > 1:
-        raise ValueError(f"the columns that the function has returned differ in their lengths: {shown(lengths)}")
+        raise ValueError(
+            f"the columns that the function has returned differ in their lengths: {shown(lengths)}"
+        )
 
     columns = series.aligned_with_each_other(columns)
     if arrow.is_installed() and all(type(name) is str for name in columns):
@@ -123,21 +150,27 @@ def values_of(column: Any) -> list[Any]:
         return series.cells_of(column)
     if is_array(column):
         return list(array) if (array := as_array(column)).ndim > 1 else list(array.tolist())
-    method = next((name for name in ("to_pylist", "to_list", "tolist") if hasattr(column, name)), None)
+    method = next(
+        (name for name in ("to_pylist", "to_list", "tolist") if hasattr(column, name)), None
+    )
     return list(getattr(column, method)() if method else column)
 
 
 def with_column(given: Any, name: str, made: Any) -> Any:
     made = unwrapped(name, made)
     if length_of(name, made) != len(given):
-        raise ValueError(f"the function has returned {len(made)} values for the column {name!r} of {len(given)} rows")
+        raise ValueError(
+            f"the function has returned {len(made)} values for the column {name!r} of {len(given)} rows"
+        )
     if series.is_series(made):
         made = series.aligned_with_batch(name, made, given)
 
     if type(given) is not list:
         try:
             column, at = libraries.of_array(name, made), given.schema.get_field_index(name)
-            return given.append_column(name, column) if at < 0 else given.set_column(at, name, column)
+            return (
+                given.append_column(name, column) if at < 0 else given.set_column(at, name, column)
+            )
         except (TypeError, ValueError):
             given = given.to_pylist()
     return [{**fields_of(row), name: value} for row, value in zip(given, values_of(made))]

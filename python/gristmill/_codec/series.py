@@ -1,4 +1,7 @@
-"""Interprets the index of a pandas Series that a function returns. Its labels say which row or column each value belongs to."""
+"""Interprets the index of a pandas Series that a function returns.
+
+Its labels say which row or column each value belongs to.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,9 @@ def is_series(value: object) -> bool:
 
 
 def has_named_cells(value: Any) -> bool:
-    """Whether a value is a Series whose labels are names of columns, such as `frame.sum()` or `frame.iloc[0]`."""
+    """Whether a value is a Series whose labels are names of columns, such as `frame.sum()` or
+    `frame.iloc[0]`.
+    """
     if not is_series(value) or value.empty or value.index.name is not None:
         return False
     return all(isinstance(label, str) for label in value.index)
@@ -24,7 +29,9 @@ def has_named_cells(value: Any) -> bool:
 
 def cells_of(series: pd.Series) -> list[Any]:
     """Converts a Series to a list. Every value that pandas considers missing becomes None."""
-    return [None if is_missing else cell for cell, is_missing in zip(series.tolist(), series.isna())]
+    return [
+        None if is_missing else cell for cell, is_missing in zip(series.tolist(), series.isna())
+    ]
 
 
 def as_row(series: pd.Series) -> dict[str, Any]:
@@ -37,7 +44,10 @@ def as_row(series: pd.Series) -> dict[str, Any]:
 
 
 def aligned_with_batch(name: str, series: pd.Series, batch: Any) -> pd.Series:
-    """Orders a new column like the rows of its batch, as `frame[name] = series` does. A batch's labels are its row numbers."""
+    """Orders a new column like the rows of its batch, as `frame[name] = series` does.
+
+    A batch's labels are its row numbers.
+    """
     import pandas
 
     index = series.index
@@ -60,23 +70,33 @@ def aligned_with_batch(name: str, series: pd.Series, batch: Any) -> pd.Series:
 
 
 def is_column_of(batch: Any, index: pd.Index) -> bool:
-    """Whether an index repeats a column of the batch in its order, as that of `prices.loc[frame["item"]]` does."""
+    """Whether an index repeats a column of the batch in its order, as that of
+    `prices.loc[frame["item"]]` does.
+    """
     if index.nlevels > 1:
-        return all(is_column_of(batch, index.get_level_values(level)) for level in range(index.nlevels))
+        return all(
+            is_column_of(batch, index.get_level_values(level)) for level in range(index.nlevels)
+        )
 
     labels = cells_of(index)
     if type(batch) is not list:
-        return any(column.to_pylist() == labels for column in batch.columns if not column.type.num_fields)
+        return any(
+            column.to_pylist() == labels for column in batch.columns if not column.type.num_fields
+        )
 
     for cells in columns_of([fields_of(row) for row in batch]).values():
         # Comparing an array with a label would give an array.
-        if all(getattr(cell, "ndim", 0) == 0 and cell == label for cell, label in zip(cells, labels)):
+        if all(
+            getattr(cell, "ndim", 0) == 0 and cell == label for cell, label in zip(cells, labels)
+        ):
             return True
     return False
 
 
 def aligned_with_each_other(columns: Mapping[Any, Any]) -> Mapping[Any, Any]:
-    """Gives all Series among these equally long columns the same order, as `pandas.DataFrame(columns)` does."""
+    """Gives all Series among these equally long columns the same order, as
+    `pandas.DataFrame(columns)` does.
+    """
     indexes = {name: column.index for name, column in columns.items() if is_series(column)}
     if not indexes:
         return columns
@@ -91,4 +111,7 @@ def aligned_with_each_other(columns: Mapping[Any, Any]) -> Mapping[Any, Any]:
             "return a data frame, or use series.to_numpy() if the values are in the same order"
         )
     labels = first.sort_values()
-    return {name: column.reindex(labels) if name in indexes else column for name, column in columns.items()}
+    return {
+        name: column.reindex(labels) if name in indexes else column
+        for name, column in columns.items()
+    }

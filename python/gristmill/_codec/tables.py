@@ -20,16 +20,20 @@ if TYPE_CHECKING:
 UINT64, EXACT_FLOATS = range(2**64), range(-(2**53), 2**53 + 1)
 # Common return types of `flat_map` functions that are known not to be tables.
 ITERABLES = {list, tuple, set, str, range, map, zip, GeneratorType}
-# An object is a table if it has `columns` and one of these attributes. They identify pyarrow, pandas, Polars, DuckDB and any library that
-# exports to Arrow.
+# An object is a table if it has `columns` and one of these attributes. They identify pyarrow,
+# pandas, Polars, DuckDB and any library that exports to Arrow.
 METHODS = ("to_pylist", "iloc", "to_dicts", "sink_parquet", "__arrow_c_stream__", "fetchall")
 
 
 class Whole(NamedTuple):
-    """Wraps a table or list so that it travels through a chain as one item. It is later expanded into its rows or items."""
+    """Wraps a table or list so that it travels through a chain as one item.
+
+    It is later expanded into its rows or items.
+    """
 
     table: Any
-    # The schema of the function's input batch. It is used to restore any types that the table's library cannot represent.
+    # The schema of the function's input batch. It is used to restore any types that the table's
+    # library cannot represent.
     like: pa.Schema | None = None
 
 
@@ -51,7 +55,9 @@ def distinct_names(names: Iterable[Any]) -> list[Any]:
     counts = Counter(names)
     for name, count in counts.items():
         if count > 1:
-            raise ValueError(f"the column {name!r} is repeated, but a row can have each name only once; rename one of them")
+            raise ValueError(
+                f"the column {name!r} is repeated, but a row can have each name only once; rename one of them"
+            )
     return list(counts)
 
 
@@ -59,7 +65,11 @@ def settled(table: Any) -> Any:
     """Evaluates a lazy table, or removes the index of a data frame. The rows stay the same."""
     if hasattr(type(table), "iloc"):
         return without_index(table)
-    return table.collect() if hasattr(type(table), "sink_parquet") and not hasattr(type(table), "to_dicts") else table
+    return (
+        table.collect()
+        if hasattr(type(table), "sink_parquet") and not hasattr(type(table), "to_dicts")
+        else table
+    )
 
 
 def rows_of(table: Any) -> list[dict[Any, Any]]:
@@ -81,13 +91,25 @@ def rows_of(table: Any) -> list[dict[Any, Any]]:
 
 
 def without_index(frame: pd.DataFrame) -> pd.DataFrame:
-    """Removes a frame's index. As with pyarrow's `Table.from_pandas`, a named index becomes a column."""
+    """Removes a frame's index.
+
+    As with pyarrow's `Table.from_pandas`, a named index becomes a column.
+    """
     index, names = frame.index, distinct_names(frame.columns)
-    is_copy = {name: index.get_level_values(name).tolist() == frame[name].tolist() for name in index.names if name in names}
+    is_copy = {
+        name: index.get_level_values(name).tolist() == frame[name].tolist()
+        for name in index.names
+        if name in names
+    }
     levels = [name for name in index.names if name is not None and not is_copy.get(name)]
     distinct_names([*levels, *names])
-    if any(name is None and index.get_level_values(n).dtype.kind not in "iu" for n, name in enumerate(index.names)) and len(frame):
-        warn("the index of a data frame has no name, so it was left out; to keep it, write frame.rename_axis('name')")
+    if any(
+        name is None and index.get_level_values(n).dtype.kind not in "iu"
+        for n, name in enumerate(index.names)
+    ) and len(frame):
+        warn(
+            "the index of a data frame has no name, so it was left out; to keep it, write frame.rename_axis('name')"
+        )
     return (frame.reset_index(levels) if levels else frame).reset_index(drop=True)
 
 
@@ -116,7 +138,10 @@ def has_labels(index: pd.Index) -> bool:
 
 
 def items_of(made: Any) -> Any:
-    """The items that `flat_map` emits for a return value. A table yields its rows; iterating it would yield columns or their names."""
+    """The items that `flat_map` emits for a return value.
+
+    A table yields its rows; iterating it would yield columns or their names.
+    """
     return made if type(made) in ITERABLES or not is_table(made) else rows_of(made)
 
 
@@ -131,8 +156,13 @@ def missing_column(name: object, names: Iterable[object], advice: str = "") -> K
     return KeyError(f"a record has no column {name!r}, but {', '.join(map(repr, names))}; {advice}")
 
 
-def columns_of(rows: Sequence[dict[Any, Any]], names: Sequence[Any] | None = None) -> dict[Any, list[Any]]:
-    return {name: [row.get(name) for row in rows] for name in names or dict.fromkeys(chain.from_iterable(rows))}
+def columns_of(
+    rows: Sequence[dict[Any, Any]], names: Sequence[Any] | None = None
+) -> dict[Any, list[Any]]:
+    return {
+        name: [row.get(name) for row in rows]
+        for name in names or dict.fromkeys(chain.from_iterable(rows))
+    }
 
 
 def as_dicts(records: list[Any]) -> list[dict[Any, Any]]:
@@ -145,11 +175,15 @@ def as_arrow(rows: list[Any], stacks: bool = False) -> pa.RecordBatch:
     import pyarrow
 
     columns = columns_of(as_dicts(rows))
-    return pyarrow.RecordBatch.from_pydict({name: arrow_column(name, values, stacks) for name, values in columns.items()})
+    return pyarrow.RecordBatch.from_pydict(
+        {name: arrow_column(name, values, stacks) for name, values in columns.items()}
+    )
 
 
 def arrow_column(name: str, values: list[Any], stacks: bool = False) -> pa.Array:
-    """Builds an Arrow column, avoiding pyarrow's silent conversions: it casts all times to the first one's type, and drops nanoseconds."""
+    """Builds an Arrow column, avoiding pyarrow's silent conversions: it casts all times to the
+    first one's type, and drops nanoseconds.
+    """
     import pyarrow
 
     kinds = set(map(type, values)) - {type(None)}
@@ -157,39 +191,68 @@ def arrow_column(name: str, values: list[Any], stacks: bool = False) -> pa.Array
         values = [None if is_missing(value) else value for value in values]
     is_plain = kinds <= {str} or kinds <= {float, bool}
     present = [] if is_plain else [value for value in values if value is not None]
-    if present and is_array(present[0]) and (numbers := as_numbers(values, stacks)) and numbers.levels:
+    if (
+        present
+        and is_array(present[0])
+        and (numbers := as_numbers(values, stacks))
+        and numbers.levels
+    ):
         return numbers.to_arrow()
     if kinds == {int} and not (min(present) in INT64 and max(present) in INT64):
         return pyarrow.array(values, pyarrow.decimal128(38))
-    if any(issubclass(kind, (date, bytes)) for kind in kinds) and len(found := set(map(kind_of, present))) > 1:
-        raise TypeError(f"the column {name!r} mixes {' and '.join(sorted(found))}; convert its values to one type")
+    if (
+        any(issubclass(kind, (date, bytes)) for kind in kinds)
+        and len(found := set(map(kind_of, present))) > 1
+    ):
+        raise TypeError(
+            f"the column {name!r} mixes {' and '.join(sorted(found))}; convert its values to one type"
+        )
     try:
         column = pyarrow.array(values)
     except (pyarrow.ArrowException, TypeError, OverflowError) as error:
         if kinds == {tuple} and len(set(map(len, present))) == 1:
             return struct_of_tuples(name, values)
         kind = TypeError if isinstance(error, TypeError) else ValueError
-        raise kind(f"the column {name!r} has values that no one type of Arrow holds: {error}") from None
-    if pyarrow.types.is_timestamp(column.type) and any(getattr(value, "nanosecond", 0) for value in present):
+        raise kind(
+            f"the column {name!r} has values that no one type of Arrow holds: {error}"
+        ) from None
+    if pyarrow.types.is_timestamp(column.type) and any(
+        getattr(value, "nanosecond", 0) for value in present
+    ):
         return pyarrow.array(values, pyarrow.timestamp("ns", column.type.tz))
-    if pyarrow.types.is_duration(column.type) and any(getattr(value, "nanoseconds", 0) for value in present):
+    if pyarrow.types.is_duration(column.type) and any(
+        getattr(value, "nanoseconds", 0) for value in present
+    ):
         return pyarrow.array(values, pyarrow.duration("ns"))
     return column
 
 
 def struct_of_tuples(name: str, values: list[Any]) -> pa.Array:
-    """Converts tuples whose items differ in type to a struct with the fields `_1`, `_2` and so on, as the writers do."""
+    """Converts tuples whose items differ in type to a struct with the fields `_1`, `_2` and so on,
+    as the writers do.
+    """
     import pyarrow
 
     names = [f"_{n + 1}" for n in range(max(len(value or ()) for value in values))]
-    fields = [arrow_column(f"{name}.{field}", [value and value[n] for value in values]) for n, field in enumerate(names)]
-    return pyarrow.StructArray.from_arrays(fields, names, mask=pyarrow.array([value is None for value in values]))
+    fields = [
+        arrow_column(f"{name}.{field}", [value and value[n] for value in values])
+        for n, field in enumerate(names)
+    ]
+    return pyarrow.StructArray.from_arrays(
+        fields, names, mask=pyarrow.array([value is None for value in values])
+    )
 
 
 def kind_of(value: Any) -> str:
     if isinstance(value, datetime):
         return "times without a zone" if value.utcoffset() is None else "times with a zone"
-    return "dates" if isinstance(value, date) else "bytes" if isinstance(value, (bytes, bytearray)) else type(value).__name__
+    return (
+        "dates"
+        if isinstance(value, date)
+        else "bytes"
+        if isinstance(value, (bytes, bytearray))
+        else type(value).__name__
+    )
 
 
 def as_frame(rows: list[dict[Any, Any]], names: Sequence[str] | None) -> pd.DataFrame:
@@ -200,25 +263,42 @@ def as_frame(rows: list[dict[Any, Any]], names: Sequence[str] | None) -> pd.Data
 
 
 def pandas_column(values: list[Any]) -> Any:
-    """Prevents pandas from turning integers into floats, as it does in a column that also has a missing value or a float."""
+    """Prevents pandas from turning integers into floats, as it does in a column that also has a
+    missing value or a float.
+    """
     import pandas
 
     kinds, integers = set(map(type, values)), [value for value in values if type(value) is int]
     ends = (min(integers), max(integers)) if integers else ()
     if kinds == {int, type(None)}:
-        fitting = [dtype for dtype, range_ in (("Int64", INT64), ("UInt64", UINT64)) if all(end in range_ for end in ends)]
+        fitting = [
+            dtype
+            for dtype, range_ in (("Int64", INT64), ("UInt64", UINT64))
+            if all(end in range_ for end in ends)
+        ]
         if fitting:
-            # Go through an object Series: given a plain list, older versions of pandas convert to floats first.
+            # Go through an object Series: given a plain list, older versions of pandas convert to
+            # floats first.
             return pandas.array(pandas.Series(values, dtype=object), dtype=fitting[0])
-    return values if len(kinds) == 1 or all(end in EXACT_FLOATS for end in ends) else pandas.Series(values, dtype=object)
+    return (
+        values
+        if len(kinds) == 1 or all(end in EXACT_FLOATS for end in ends)
+        else pandas.Series(values, dtype=object)
+    )
 
 
 def as_row(columns: Sequence[str] | None, record: Any) -> Any:
     if type(record) is dict or is_record(record):
         fields = record if type(record) is dict else simpler(record)
         return {name: fields[name] for name in columns} if columns else fields
-    cells = record if isinstance(record, tuple) or (isinstance(record, list) and len(columns or ()) > 1) else (record,)
+    cells = (
+        record
+        if isinstance(record, tuple) or (isinstance(record, list) and len(columns or ()) > 1)
+        else (record,)
+    )
     names = columns or (("key", "value") if len(cells) == 2 else ("value",))
     if len(cells) != len(names):
-        raise ValueError(f"a record has {len(cells)} fields for the columns {list(names)}; name each of them in columns=[...]")
+        raise ValueError(
+            f"a record has {len(cells)} fields for the columns {list(names)}; name each of them in columns=[...]"
+        )
     return dict(zip(names, cells))

@@ -1,6 +1,8 @@
-"""Encodes dates, times and Decimals for marshal, which lacks them, as (..., a letter, a number or string). tags.rs reads this form.
+"""Encodes dates, times and Decimals for marshal, which lacks them, as (..., a letter, a number or
+string). tags.rs reads this form.
 
-All functions take many values at once and process containers column by column, so that the loops run in C.
+All functions take many values at once and process containers column by column, so that the loops
+run in C.
 """
 
 from __future__ import annotations
@@ -19,10 +21,11 @@ from gristmill._program.values import PLAIN
 CONTAINERS: set[type] = {tuple, list, dict}
 # The marshalled prefix of a tagged value.
 TAGGED = b"(\x03\0\0\0.s\x01\0\0\0"
-# Limits for tagging: the nesting depth of a value, and the average number of items per value on each level. When decoding, allow 4 more
-# levels, for the containers that frames put around values.
+# Limits for tagging: the nesting depth of a value, and the average number of items per value on
+# each level. When decoding, allow 4 more levels, for the containers that frames put around values.
 MAX_DEPTH, MAX_ITEMS = 6, 64
-# Maximum total length of all strings and bytes. marshal repeats a shared string for each reference, so its output could be huge.
+# Maximum total length of all strings and bytes. marshal repeats a shared string for each reference,
+# so its output could be huge.
 MAX_TEXT = 32 << 20
 # A Decimal's text must be shorter than this, so that it has at most 38 decimal places.
 MAX_DIGITS = 39
@@ -35,11 +38,13 @@ class Untaggable(Exception):
     """Raised if a value cannot be tagged, and must be pickled instead."""
 
 
-def with_tags(values: list[Any], containers: set[type] = CONTAINERS, room: int = 0) -> list[Any] | None:
+def with_tags(
+    values: list[Any], containers: set[type] = CONTAINERS, room: int = 0
+) -> list[Any] | None:
     """Tags values so that marshal preserves them.
 
-    Returns the same list if none needs a tag, and None if they are too large or have unsupported types. `room` limits the items on each
-    level, by default to `MAX_ITEMS` per value.
+    Returns the same list if none needs a tag, and None if they are too large or have unsupported
+    types. `room` limits the items on each level, by default to `MAX_ITEMS` per value.
     """
 
     def of_type(values: Values, depth: int) -> Values:
@@ -69,7 +74,10 @@ def with_tags(values: list[Any], containers: set[type] = CONTAINERS, room: int =
 
 
 def contents_of(kind: type, values: list[Any]) -> tuple[bytes, Iterable[Any]]:
-    """The tag letter and encoded contents of values of one type. Raises `Untaggable` unless they round-trip exactly."""
+    """The tag letter and encoded contents of values of one type.
+
+    Raises `Untaggable` unless they round-trip exactly.
+    """
     if kind is Decimal:
         return b"m", digits_of(values)
     if kind is date:
@@ -89,7 +97,8 @@ def contents_of(kind: type, values: list[Any]) -> tuple[bytes, Iterable[Any]]:
 def digits_of(values: list[Decimal]) -> list[str]:
     texts = list(map(str, values))
     letters = "".join(texts).encode().translate(None, b"-.0123456789")
-    # Rewrite negative exponents, such as 1E-7, in fixed-point notation, which parses back to the same Decimal.
+    # Rewrite negative exponents, such as 1E-7, in fixed-point notation, which parses back to the
+    # same Decimal.
     if letters and not letters.strip(b"Ee") and min(map(Decimal.adjusted, values)) > -MAX_DIGITS:
         texts, letters = list(map(format, values, repeat("f"))), b""
     if letters or max(map(len, texts)) >= MAX_DIGITS:
@@ -124,7 +133,10 @@ def without_tags(values: Values, depth: int = 0) -> Values:
     if len(kinds) > 1:
         return by_label(values, list(map(type, values)), lambda own: without_tags(own, depth))
     if tuple in kinds and 3 in map(len, values):
-        tags = [value[1] if value and value[0] is ... and type(value[1]) is bytes else None for value in values]
+        tags = [
+            value[1] if value and value[0] is ... and type(value[1]) is bytes else None
+            for value in values
+        ]
         if len(set(tags)) > 1:
             return by_label(values, tags, lambda own: without_tags(own, depth))
         if tags[0]:
@@ -133,7 +145,10 @@ def without_tags(values: Values, depth: int = 0) -> Values:
 
 
 def loads(payload: bytes, width: int = 1) -> list[Any]:
-    """Decodes the list in a frame, and converts tagged values back. With `width`, the list is flattened records of that many items."""
+    """Decodes the list in a frame, and converts tagged values back.
+
+    With `width`, the list is flattened records of that many items.
+    """
     items: list[Any] = marshal.loads(payload)
     for n in range(width) if TAGGED in payload else ():
         items[n::width] = without_tags(items[n::width])
@@ -141,21 +156,30 @@ def loads(payload: bytes, width: int = 1) -> list[Any]:
 
 
 def by_label(values: Values, labels: list[Any], convert: Callable[[Values], Values]) -> Values:
-    """Groups the values by label, converts each group at once, and returns the results in the original order."""
+    """Groups the values by label, converts each group at once, and returns the results in the
+    original order.
+    """
     groups: dict[Any, list[Any]] = defaultdict(list)
     for label, value in zip(labels, values):
         groups[label].append(value)
     made = {label: convert(own) for label, own in groups.items()}
     if all(made[label] is own for label, own in groups.items()):
         return values
-    return list(map(next, map({label: iter(own) for label, own in made.items()}.__getitem__, labels)))
+    return list(
+        map(next, map({label: iter(own) for label, own in made.items()}.__getitem__, labels))
+    )
 
 
 def by_column(containers: Values, convert: Callable[[Values], Values]) -> Values:
-    """Converts the items of containers of one type. If the containers look like records, converts each position as one column."""
+    """Converts the items of containers of one type.
+
+    If the containers look like records, converts each position as one column.
+    """
     kind, lengths = type(containers[0]), set(map(len, containers))
     items = list(chain.from_iterable(map(dict.values, containers) if kind is dict else containers))
-    width = len(containers[0]) if len(lengths) == 1 and kind is not list and len(containers) > 2 else 1
+    width = (
+        len(containers[0]) if len(lengths) == 1 and kind is not list and len(containers) > 2 else 1
+    )
     has_changed = False
     for n in range(width):
         column = items[n::width] if width > 1 else items
@@ -166,4 +190,8 @@ def by_column(containers: Values, convert: Callable[[Values], Values]) -> Values
     rest = iter(items)
     if kind is dict:
         return list(map(dict, map(zip, containers, repeat(rest))))
-    return list(zip(*[rest] * width) if width > 1 else map(kind, map(islice, repeat(rest), map(len, containers))))
+    return list(
+        zip(*[rest] * width)
+        if width > 1
+        else map(kind, map(islice, repeat(rest), map(len, containers)))
+    )

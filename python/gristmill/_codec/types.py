@@ -1,4 +1,6 @@
-"""Converts values of types that JSON and Parquet lack to supported equivalents. docs/reference/formats.md has the table."""
+"""Converts values of types that JSON and Parquet lack to supported equivalents.
+docs/reference/formats.md has the table.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +23,8 @@ class Unknown(TypeError):
 
 
 def is_uuid(value: object) -> bool:
-    # Avoid importing `uuid`, which takes milliseconds. If it has not been imported, no UUID can exist.
+    # Avoid importing `uuid`, which takes milliseconds. If it has not been imported, no UUID can
+    # exist.
     return isinstance(value, getattr(sys.modules.get("uuid"), "UUID", ()))
 
 
@@ -35,11 +38,17 @@ def is_named(value: object) -> bool:
 
 
 def is_record(value: object) -> bool:
-    return isinstance(value, Mapping) or is_named(value) or hasattr(type(value), "__dataclass_fields__")
+    return (
+        isinstance(value, Mapping)
+        or is_named(value)
+        or hasattr(type(value), "__dataclass_fields__")
+    )
 
 
 def simpler(value: Any) -> Any:
-    """The built-in equivalent of a value other than a date, time, Decimal or UUID. Nested items are not converted."""
+    """The built-in equivalent of a value other than a date, time, Decimal or UUID. Nested items are
+    not converted.
+    """
     if is_missing(value):
         return None
     if isinstance(value, enum.Enum):
@@ -57,7 +66,8 @@ def simpler(value: Any) -> Any:
     for method in ("to_pylist", "as_py", "tolist"):
         if hasattr(value, method) and not isinstance(value, memoryview):
             made = getattr(value, method)()
-            # For a NumPy long double, `tolist` returns the value unchanged, so convert it to a float.
+            # For a NumPy long double, `tolist` returns the value unchanged, so convert it to a
+            # float.
             return float(made) if type(made) is type(value) and hasattr(made, "__float__") else made
     return built_in(value)
 
@@ -82,7 +92,10 @@ def built_in(value: Any) -> Any:
 
 
 def numpy_times(value: Any) -> Any:
-    """Converts NumPy times to Python times. NumPy's `tolist` returns integers for nanosecond precision."""
+    """Converts NumPy times to Python times.
+
+    NumPy's `tolist` returns integers for nanosecond precision.
+    """
     if not value.dtype.name.endswith("[ns]"):
         return value.tolist()
     micros = value.astype(value.dtype.name.replace("[ns]", "[us]"))
@@ -98,7 +111,9 @@ def nanos(span: timedelta, value: object) -> int:
 
 
 def tagged(value: Any) -> tuple[bytes, Any] | None:
-    """Returns (tag letter, content) for a date, a time, a finite Decimal or a UUID. Returns None for other values."""
+    """Returns (tag letter, content) for a date, a time, a finite Decimal or a UUID. Returns None
+    for other values.
+    """
     if isinstance(value, Decimal):
         return (b"m", format(value, "f")) if value.is_finite() else None
     if isinstance(value, datetime):

@@ -11,7 +11,8 @@ from gristmill._codec.classes import dumps
 from gristmill._program.failures import Unstorable
 from gristmill._program.values import IMMUTABLE
 
-# A value whose marshalled form would be larger than this is pickled instead, since pickle writes a shared object only once.
+# A value whose marshalled form would be larger than this is pickled instead, since pickle writes a
+# shared object only once.
 MAX_BYTES = 32 << 20
 
 
@@ -29,7 +30,8 @@ class Bounded:
 class Probe(pickle.Pickler):
     """A pickler that tests whether a value can be marshalled.
 
-    It fails on any object that pickle has no opcode for. Like marshal, it writes an object again for each reference to it.
+    It fails on any object that pickle has no opcode for. Like marshal, it writes an object again
+    for each reference to it.
     """
 
     def __init__(self, protocol: int) -> None:
@@ -41,15 +43,18 @@ class Probe(pickle.Pickler):
 
 
 def marshalled(value: Any) -> bytes | None:
-    """A value in marshal's format, if it has only plain types, tuples, lists and dictionaries, and is not too large."""
+    """A value in marshal's format, if it has only plain types, tuples, lists and dictionaries, and
+    is not too large.
+    """
     try:
-        # Probe twice. Protocol 4 writes incrementally, so the size limit stops it early. Protocol 3 rejects sets, whose order marshal would
-        # change.
+        # Probe twice. Protocol 4 writes incrementally, so the size limit stops it early. Protocol 3
+        # rejects sets, whose order marshal would change.
         Probe(4).dump(value)
         Probe(3).dump(value)
         return marshal.dumps(value, 2)
     except (ValueError, RecursionError, KeyError, pickle.PicklingError):
-        # The KeyError is a CPython bug: in fast mode, `save_frozenset` enters a nesting level and never leaves it.
+        # The KeyError is a CPython bug: in fast mode, `save_frozenset` enters a nesting level and
+        # never leaves it.
         return None
 
 
@@ -66,14 +71,20 @@ def unpacked(pieces: Iterable[Any]) -> Iterator[Any]:
 
 
 def unpickled(values: list[Any]) -> list[Any]:
-    """Decodes the values of pairs. A `bytes` value is the pickle of a one-item list that holds the real value."""
+    """Decodes the values of pairs.
+
+    A `bytes` value is the pickle of a one-item list that holds the real value.
+    """
     if bytes not in map(type, values):
         return values
     return [pickle.loads(value)[0] if type(value) is bytes else value for value in values]
 
 
 def copies(value: Any, n: int) -> Iterator[Any]:
-    """Returns n independent copies, for n calls that may mutate the value. The last one is the original."""
+    """Returns n independent copies, for n calls that may mutate the value.
+
+    The last one is the original.
+    """
     if n > 1 and type(value) not in IMMUTABLE:
         packed = dumps(value)
         return itertools.chain(map(pickle.loads, itertools.repeat(packed, n - 1)), (value,))

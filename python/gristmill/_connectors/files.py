@@ -1,4 +1,7 @@
-"""The file objects of `open_files`. The program reads their bytes on request (`engine/src/runner/open_files.rs`)."""
+"""The file objects of `open_files`.
+
+The program reads their bytes on request (`engine/src/runner/open_files.rs`).
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,8 @@ from gristmill._task.writer import Records
 CONTENT = 0
 # Buffer size in bytes. A smaller read still fetches this much.
 BUFFER = 512 << 10
-# A function that reads bytes, given an offset and a length. It may return fewer bytes than requested.
+# A function that reads bytes, given an offset and a length. It may return fewer bytes than
+# requested.
 ReadAt = Callable[[int, int], bytes]
 
 
@@ -64,16 +68,20 @@ class OpenFile(io.BufferedReader):
         return f"<open file {self._ranges.name!r}>"
 
     def __reduce_ex__(self, _: object) -> NoReturn:
-        raise BoundToTask(f"{self!r} cannot leave its task; read it first, with a plain function of map or flat_map")
+        raise BoundToTask(
+            f"{self!r} cannot leave its task; read it first, with a plain function of map or flat_map"
+        )
 
     def __deepcopy__(self, _: object) -> OpenFile:
         ranges = self._ranges
-        return OpenFile(Ranges(ranges.name, ranges.size, ranges.read_at, 0 if self.closed else self.tell()))
+        return OpenFile(
+            Ranges(ranges.name, ranges.size, ranges.read_at, 0 if self.closed else self.tell())
+        )
 
 
 class OpenFiles(Each):
-    # Set `resizes` to end the stage here. The record only identifies the file, so helpers and the journal must not treat it as the file's
-    # content.
+    # Set `resizes` to end the stage here. The record only identifies the file, so helpers and the
+    # journal must not treat it as the file's content.
     needs_file = resizes = True
     label = "open"
 
@@ -90,11 +98,18 @@ class OpenFiles(Each):
         name, streams = self.task.scope.file or "", self.task.streams
 
         def read_at(offset: int, length: int) -> bytes:
-            # Refuse reads after the task has ended, because later tasks reuse the same file numbers.
+            # Refuse reads after the task has ended, because later tasks reuse the same file
+            # numbers.
             if self.has_ended or streams.owner != os.getpid():
-                raise ValueError(f"{name} can be read only in the process of its task, while that runs")
+                raise ValueError(
+                    f"{name} can be read only in the process of its task, while that runs"
+                )
             if content[0] == CONTENT:
                 return content[1 + offset : 1 + offset + length]
             return streams.ask(Up.READ, struct.pack("<QQQ", number, offset, length))
 
-        return Ranges(name, len(content) - 1 if content[0] == CONTENT else int.from_bytes(content[1:9], "little"), read_at)
+        return Ranges(
+            name,
+            len(content) - 1 if content[0] == CONTENT else int.from_bytes(content[1:9], "little"),
+            read_at,
+        )

@@ -1,7 +1,8 @@
 """Reads a pyarrow dataset. The calling program lists its fragments, and tasks scan them.
 
-CSV is scanned by the calling program. pyarrow keeps a format's `encoding` and `invalid_row_handler` only as C++ callbacks, which a dataset
-neither pickles nor reveals (`FileFormat.wrap` in its _dataset.pyx).
+CSV is scanned by the calling program. pyarrow keeps a format's `encoding` and `invalid_row_handler`
+only as C++ callbacks, which a dataset neither pickles nor reveals (`FileFormat.wrap` in its
+_dataset.pyx).
 """
 
 from __future__ import annotations
@@ -20,9 +21,11 @@ if TYPE_CHECKING:
     import pyarrow.dataset as ds
     from pyarrow.fs import FileSystem
 
-# With fewer than `MIN_TASKS` files, Parquet is split by row group. With more than `MAX_TASKS`, several files share a task.
+# With fewer than `MIN_TASKS` files, Parquet is split by row group. With more than `MAX_TASKS`,
+# several files share a task.
 MIN_TASKS, MAX_TASKS = 32, 1024
-# Maximum number of rows decoded at a time. For Parquet, also the target size of those rows in bytes.
+# Maximum number of rows decoded at a time. For Parquet, also the target size of those rows in
+# bytes.
 ROWS, BYTES = 32_768, 2 << 20
 # Columns that pyarrow offers beside those of the schema, and whose values depend on the whole scan.
 POSITIONS = ("__fragment_index", "__batch_index", "__last_in_fragment")
@@ -30,7 +33,11 @@ POSITIONS = ("__fragment_index", "__batch_index", "__last_in_fragment")
 
 def leaves_of(dataset: ds.Dataset) -> list[ds.Dataset]:
     """Flattens a union into its underlying datasets."""
-    return [leaf for child in dataset.children for leaf in leaves_of(child)] if hasattr(dataset, "children") else [dataset]
+    return (
+        [leaf for child in dataset.children for leaf in leaves_of(child)]
+        if hasattr(dataset, "children")
+        else [dataset]
+    )
 
 
 def file_systems_of(fragments: Sequence[list[ds.FileFragment]]) -> list[FileSystem]:
@@ -38,11 +45,16 @@ def file_systems_of(fragments: Sequence[list[ds.FileFragment]]) -> list[FileSyst
 
     It is taken from a fragment, because pyarrow 27 crashes if it is read from an in-memory dataset.
     """
-    return [next(filter(None, (fragment.filesystem for fragment in own)), None) for own in fragments]
+    return [
+        next(filter(None, (fragment.filesystem for fragment in own)), None) for own in fragments
+    ]
 
 
 def pieces_of(fragments: Sequence[list[ds.FileFragment]]) -> list[tuple[int, ds.FileFragment]]:
-    """Divides the fragments of all leaves for the tasks. Each piece comes with the number of its leaf."""
+    """Divides the fragments of all leaves for the tasks.
+
+    Each piece comes with the number of its leaf.
+    """
     most = -(-MIN_TASKS // max(sum(map(len, fragments)), 1))
     pieces = []
     for number, of_leaf in enumerate(fragments):
@@ -52,7 +64,10 @@ def pieces_of(fragments: Sequence[list[ds.FileFragment]]) -> list[tuple[int, ds.
 
 
 def records_of(pieces: list[tuple[int, ds.FileFragment]], scan: Scan) -> Iterator[bytes]:
-    """The input records of `Scan`. Each is a pickled fragment, or a pickled pair of a path and a batch that was read here."""
+    """The input records of `Scan`.
+
+    Each is a pickled fragment, or a pickled pair of a path and a batch that was read here.
+    """
     from pyarrow.dataset import CsvFileFormat
 
     for number, piece in pieces:
@@ -70,11 +85,17 @@ def divided(fragment: ds.FileFragment, most: int) -> list[ds.FileFragment]:
         return [fragment]
     ids = [group.id for group in fragment.row_groups]
     n = min(most, len(ids))
-    return [fragment.subset(row_group_ids=ids[len(ids) * at // n : len(ids) * (at + 1) // n]) for at in range(n)]
+    return [
+        fragment.subset(row_group_ids=ids[len(ids) * at // n : len(ids) * (at + 1) // n])
+        for at in range(n)
+    ]
 
 
 class Pickler(pickle.Pickler):
-    """Pickles a fragment with a number in place of its file system. Delta Lake's file system would include the table's whole file list."""
+    """Pickles a fragment with a number in place of its file system.
+
+    Delta Lake's file system would include the table's whole file list.
+    """
 
     def __init__(self, file: io.BytesIO, number: int) -> None:
         import pyarrow.fs
@@ -97,11 +118,26 @@ class Unpickler(pickle.Unpickler):
 
 def rows_at_a_time(fragment: ds.FileFragment) -> int:
     groups = getattr(fragment, "row_groups", ())
-    return max(1, min([ROWS, *(group.num_rows * BYTES // (group.total_byte_size + 1) for group in groups if group.num_rows)]))
+    return max(
+        1,
+        min(
+            [
+                ROWS,
+                *(
+                    group.num_rows * BYTES // (group.total_byte_size + 1)
+                    for group in groups
+                    if group.num_rows
+                ),
+            ]
+        ),
+    )
 
 
 class Scan(Operator):
-    """The first operator of a chain. It takes pairs whose values come from `records_of`, and emits their rows."""
+    """The first operator of a chain.
+
+    It takes pairs whose values come from `records_of`, and emits their rows.
+    """
 
     label, gives_tables, is_external = "read_dataset", True, True
     plan_version = 10
@@ -114,7 +150,10 @@ class Scan(Operator):
         filter_: ds.Expression | None,
         columns: list[str] | None = None,
     ) -> None:
-        """`schema` is that of the dataset, and `chosen` that of the result. `columns` may have "user.id", which `chosen` names "id"."""
+        """`schema` is that of the dataset, and `chosen` that of the result.
+
+        `columns` may have "user.id", which `chosen` names "id".
+        """
         self.file_systems = file_systems
         self.schema = schema
         self.chosen = chosen
@@ -122,7 +161,9 @@ class Scan(Operator):
         self.filter = filter_
         self.has_rows = False
 
-    def batches_of(self, fragment: ds.FileFragment, columns: list[str] | None) -> Iterator[pa.RecordBatch]:
+    def batches_of(
+        self, fragment: ds.FileFragment, columns: list[str] | None
+    ) -> Iterator[pa.RecordBatch]:
         # Disable threads and read-ahead, so that a slow function applies backpressure to the scan.
         batches = fragment.to_batches(
             schema=self.schema,

@@ -1,6 +1,7 @@
 """A user's `Sink`, and the operator that gives it the batches of a task.
 
-The receipts are the job's output, so committing that output decides which task attempts are published.
+The receipts are the job's output, so committing that output decides which task attempts are
+published.
 """
 
 from __future__ import annotations
@@ -23,10 +24,11 @@ GRACE = 10
 
 
 class Sink(abc.ABC):
-    """A destination for `Dataset.write_to` that receives either every record exactly once or no records.
+    """A destination for `Dataset.write_to` that receives either every record exactly once or no
+    records.
 
-    A task may run several times, even concurrently. So `write` only stages its records under a new name, and `commit` publishes one
-    successful attempt of each task.
+    A task may run several times, even concurrently. So `write` only stages its records under a new
+    name, and `commit` publishes one successful attempt of each task.
 
     Examples:
         >>> class Total(gm.Sink):
@@ -40,10 +42,12 @@ class Sink(abc.ABC):
 
     @abc.abstractmethod
     def write(self, batches: Iterator[Any]) -> Any:
-        """Stages the records of one task attempt, and returns a picklable receipt. Each task has its own copy of the sink.
+        """Stages the records of one task attempt, and returns a picklable receipt. Each task has
+        its own copy of the sink.
 
         Args:
-            batches: At least one. It must take all of them. If the task fails meanwhile, the iterator raises an exception.
+            batches: At least one. It must take all of them. If the task fails meanwhile, the
+                iterator raises an exception.
 
         Examples:
             >>> def write(self, batches):
@@ -55,10 +59,12 @@ class Sink(abc.ABC):
 
     @abc.abstractmethod
     def commit(self, receipts: list[Any]) -> Any:
-        """Publishes the staged records. Your program calls it once, after all tasks have succeeded. `write_to` returns its result.
+        """Publishes the staged records. Your program calls it once, after all tasks have succeeded.
+        `write_to` returns its result.
 
         Args:
-            receipts: One for each task that had records, in the order of these. What other attempts have staged must be dropped.
+            receipts: One for each task that had records, in the order of these. What other attempts
+                have staged must be dropped.
 
         Examples:
             >>> def commit(self, receipts):
@@ -66,7 +72,8 @@ class Sink(abc.ABC):
         """
 
     def abort(self) -> None:  # noqa: B027
-        """Drops everything that was staged. Your program calls it instead of `commit` if the job fails or is interrupted.
+        """Drops everything that was staged. Your program calls it instead of `commit` if the job
+        fails or is interrupted.
 
         Examples:
             >>> def abort(self):
@@ -75,7 +82,10 @@ class Sink(abc.ABC):
 
 
 class TaskFailed(BaseException):
-    """Raised from the batch iterator inside `write` if the task fails. The sink's own `except Exception` does not catch it."""
+    """Raised from the batch iterator inside `write` if the task fails.
+
+    The sink's own `except Exception` does not catch it.
+    """
 
 
 class Returned(NamedTuple):
@@ -84,7 +94,10 @@ class Returned(NamedTuple):
 
 
 class Write(Batches):
-    """Runs `Sink.write` in its own thread, because a chain pushes records but `write` pulls them. The two threads take turns."""
+    """Runs `Sink.write` in its own thread, because a chain pushes records but `write` pulls them.
+
+    The two threads take turns.
+    """
 
     is_external = True
 
@@ -94,9 +107,11 @@ class Write(Batches):
 
     def begin(self) -> None:
         super().begin()
-        self.thread = threading.Thread(target=contextvars.copy_context().run, args=(self.run,), daemon=True)
-        # `offers` goes to the sink's thread: a batch, None at the end, or `TaskFailed`. `answers` comes back: None to request the next
-        # batch, or `Returned` when `write` ends.
+        self.thread = threading.Thread(
+            target=contextvars.copy_context().run, args=(self.run,), daemon=True
+        )
+        # `offers` goes to the sink's thread: a batch, None at the end, or `TaskFailed`. `answers`
+        # comes back: None to request the next batch, or `Returned` when `write` ends.
         self.offers: queue.SimpleQueue[Record] = queue.SimpleQueue()
         self.answers: queue.SimpleQueue[Returned | None] = queue.SimpleQueue()
 
@@ -105,7 +120,8 @@ class Write(Batches):
             if isinstance(receipt := self.sink.write(self.batches()), CoroutineType):
                 import asyncio
 
-                # Use a separate event loop. `write` blocks its loop while it waits for a batch, so it cannot share the loop of `awaited`.
+                # Use a separate event loop. `write` blocks its loop while it waits for a batch, so
+                # it cannot share the loop of `awaited`.
                 receipt = asyncio.run(receipt)
             self.answers.put(Returned(receipt))
         except BaseException as error:
@@ -138,7 +154,9 @@ class Write(Batches):
         if answer and answer.error is not None:
             raise answer.error
         if answer and not may_return:
-            raise Wrong(f"{type(self.sink).__name__}.write must loop over all of its batches, and then return one receipt")
+            raise Wrong(
+                f"{type(self.sink).__name__}.write must loop over all of its batches, and then return one receipt"
+            )
         return answer and answer.receipt
 
     def flush(self) -> None:

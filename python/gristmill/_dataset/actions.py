@@ -25,7 +25,9 @@ U = TypeVar("U")
 
 
 class Actions(Base[T]):
-    def _results(self, *sink: Operator, given: Given | None = None, take: int | None = None) -> Iterator[Any]:
+    def _results(
+        self, *sink: Operator, given: Given | None = None, take: int | None = None
+    ) -> Iterator[Any]:
         return self._run(self._action(given), *sink, UNKEYED, take=take).values()
 
     @without_our_frames
@@ -35,7 +37,8 @@ class Actions(Base[T]):
 
     @without_our_frames
     def collect(self) -> list[T]:
-        """All records as a list. To read them from disk one at a time instead, loop over the Dataset.
+        """All records as a list. To read them from disk one at a time instead, loop over the
+        Dataset.
 
         Examples:
             >>> gm.from_list(range(3)).collect()
@@ -112,16 +115,29 @@ class Actions(Base[T]):
         result: U = self._reduce("reduce", f, Given(f, "reduce"))
         return result
 
-    def _reduce(self, name: str, f: Callable[[Any, Any], Any], given: Given | None, *before: Operator) -> Any:
-        results = not_empty(list(self._results(*before, combine.Summary(partial(combine.reduced, f)), given=given)), name)
+    def _reduce(
+        self, name: str, f: Callable[[Any, Any], Any], given: Given | None, *before: Operator
+    ) -> Any:
+        results = not_empty(
+            list(self._results(*before, combine.Summary(partial(combine.reduced, f)), given=given)),
+            name,
+        )
         with Calling():
             return functools.reduce(f, results)
 
-    def _extreme(self, name: str, choose: Callable[[Any, Any], Any], key: Callable[[Any], Any] | Names) -> Any:
+    def _extreme(
+        self, name: str, choose: Callable[[Any, Any], Any], key: Callable[[Any], Any] | Names
+    ) -> Any:
         if key is None:
             return self._reduce(name, choose, None)
         function, before = ranking(key)
-        return self._reduce(name, partial(combine.by_first, choose), Given(function, name), *before, each.Keyed(function))[1]
+        return self._reduce(
+            name,
+            partial(combine.by_first, choose),
+            Given(function, name),
+            *before,
+            each.Keyed(function),
+        )[1]
 
     @without_our_frames
     def min(self, key: Callable[[T], Any] | Names = None) -> T:
@@ -158,7 +174,9 @@ class Actions(Base[T]):
         return greatest
 
     def _sums(self, keyed: Operator) -> dict[Any, Any]:
-        totals = steps.by_key("sum_by_key", Flow(self._flow, (keyed, sums.Fold("+"))), sums.sum_group)
+        totals = steps.by_key(
+            "sum_by_key", Flow(self._flow, (keyed, sums.Fold("+"))), sums.sum_group
+        )
         return dict(self._run(self._action(), UNKEYED, flow=totals).values())
 
     @without_our_frames
@@ -192,8 +210,8 @@ class Actions(Base[T]):
 
         Args:
             n: The number of records.
-            key: What is compared: the result of a function, a column, or a list of columns. By default the record itself. Rows with `None`
-                in such a column are left out.
+            key: What is compared: the result of a function, a column, or a list of columns. By
+                default the record itself. Rows with `None` in such a column are left out.
 
         Examples:
             >>> gm.from_list([("ann", 5), ("bo", 2), ("cy", 7)]).top(2, key=lambda pair: pair[1])
@@ -201,7 +219,14 @@ class Actions(Base[T]):
         """
         function, before = (None, []) if key is None else ranking(key)
         largest = partial(ordering.largest, at_least(0, n, "n"), function)
-        pairs = list(self._results(*before, combine.Summary(largest), each.Map(operator.itemgetter(1)), given=optional(function, "top")))
+        pairs = list(
+            self._results(
+                *before,
+                combine.Summary(largest),
+                each.Map(operator.itemgetter(1)),
+                given=optional(function, "top"),
+            )
+        )
         with Calling():
             return [record for _, record in largest([], pairs)]
 
@@ -214,7 +239,8 @@ class Actions(Base[T]):
     def schema(self) -> Any:
         """The columns of `to_arrow` with their types, as a schema of pyarrow.
 
-        If the columns come from Parquet files, no rows are read. Otherwise all records are computed; `limit(100).schema()` uses only 100.
+        If the columns come from Parquet files, no rows are read. Otherwise all records are
+        computed; `limit(100).schema()` uses only 100.
 
         Examples:
             >>> gm.from_list([{"item": "rye", "sold": 9}]).schema()
@@ -223,7 +249,9 @@ class Actions(Base[T]):
         """
         require_arrow()
         flow = without_rows(self._flow) or Flow(self._flow, (batches.Examples(),))
-        return Results(self._run(self._action(), ends.Store("stream", (), (), True, False), flow=flow), ()).schema()
+        return Results(
+            self._run(self._action(), ends.Store("stream", (), (), True, False), flow=flow), ()
+        ).schema()
 
     @without_our_frames
     def to_arrow(self, columns: Sequence[str] | None = None) -> Any:
@@ -240,7 +268,8 @@ class Actions(Base[T]):
 
     @without_our_frames
     def to_pandas(self, columns: Sequence[str] | None = None) -> Any:
-        """All records as a pandas data frame, in memory. Integer columns that contain `None` stay integers.
+        """All records as a pandas data frame, in memory. Integer columns that contain `None` stay
+        integers.
 
         Args:
             columns: As for `write_parquet`.
@@ -258,13 +287,22 @@ class Actions(Base[T]):
 
     @without_our_frames
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
-        """Lets DuckDB, Polars and pyarrow read the rows of `to_arrow` batch by batch. Each call runs an action."""
+        """Lets DuckDB, Polars and pyarrow read the rows of `to_arrow` batch by batch.
+
+        Each call runs an action.
+        """
         return self._batches(None).reader().__arrow_c_stream__(requested_schema)
 
 
 def ranking(key: Callable[[Any], Any] | Names) -> tuple[Callable[[Any], Any], list[Operator]]:
-    """Returns the key function for `key`, which may be a function or column names, and the operators that must run before it."""
-    return (key, []) if callable(key) else (operator.itemgetter(*key_names(key)), [each.Complete(key_names(key))])
+    """Returns the key function for `key`, which may be a function or column names, and the
+    operators that must run before it.
+    """
+    return (
+        (key, [])
+        if callable(key)
+        else (operator.itemgetter(*key_names(key)), [each.Complete(key_names(key))])
+    )
 
 
 def not_empty(results: U, action: str) -> U:

@@ -37,7 +37,11 @@ def known_format(format_: str) -> str:
 
 def names_in(given: Sequence[Any], method: str) -> list[str]:
     """Validates column names, given as separate arguments or as a single list."""
-    names = given[0] if len(given) == 1 and isinstance(given[0], (list, tuple)) and method != "with_column" else given
+    names = (
+        given[0]
+        if len(given) == 1 and isinstance(given[0], (list, tuple)) and method != "with_column"
+        else given
+    )
     if not (names and all(isinstance(name, str) for name in names)):
         raise TypeError(f"{method} takes the names of columns, not {list(names)!r}")
     return column_names(names)
@@ -45,8 +49,12 @@ def names_in(given: Sequence[Any], method: str) -> list[str]:
 
 def key_names(given: Names) -> list[str]:
     names = [given] if isinstance(given, str) else given
-    if not (isinstance(names, (list, tuple)) and names and all(isinstance(name, str) for name in names)):
-        raise TypeError(f"a key must be a function, the name of a column, or a list of names, not {given!r}")
+    if not (
+        isinstance(names, (list, tuple)) and names and all(isinstance(name, str) for name in names)
+    ):
+        raise TypeError(
+            f"a key must be a function, the name of a column, or a list of names, not {given!r}"
+        )
     return column_names(names)
 
 

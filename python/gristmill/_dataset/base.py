@@ -19,18 +19,29 @@ class Base(Generic[T]):
     def __init__(self, flow: Flow) -> None:
         self._flow = flow
         self.counters: Mapping[str, int] = {}
-        """The sums of `counter` in the last action, by "GROUP:NAME". Those of the caches that it has read are included."""
+        """The sums of `counter` in the last action, by "GROUP:NAME". Those of the caches that it
+        has read are included.
+        """
         self.bad_records = 0
-        """The number of records that were skipped in the last action, or in the caches that it has read."""
+        """The number of records that were skipped in the last action, or in the caches that it has
+        read.
+        """
         self.profile = Profile()
         """Where the last action has spent its time."""
         self._skipped: list[tuple[str, object]] = []
 
     def _action(self, given: Given | None = None) -> Action:
-        return Action(places.current(flow.made_within for flow in reversed(list(flows_of(self._flow)))), given)
+        return Action(
+            places.current(flow.made_within for flow in reversed(list(flows_of(self._flow)))), given
+        )
 
     def _run(
-        self, action: Action, *sink: Operator, output: list[str] | None = None, take: int | None = None, flow: Flow | None = None
+        self,
+        action: Action,
+        *sink: Operator,
+        output: list[str] | None = None,
+        take: int | None = None,
+        flow: Flow | None = None,
     ) -> Stored:
         """Runs this Dataset's flow, or a `flow` derived from it."""
         stored = action.run(flow or self._flow, sink, output, take)

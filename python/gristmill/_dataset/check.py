@@ -1,4 +1,6 @@
-"""`Dataset.check`: runs each function over a sample in two ways that must agree, as `gristmill check` does for a job file."""
+"""`Dataset.check`: runs each function over a sample in two ways that must agree, as
+`gristmill check` does for a job file.
+"""
 
 from __future__ import annotations
 
@@ -52,20 +54,39 @@ class Function:
         return self.of(from_list(records, parts=1))
 
     def in_splits(self, records: Records) -> Records:
-        """Runs the function on several splits, each with a fresh copy of it. Each split is twice as long as the previous one."""
-        starts = range(len(records) + 1) if len(records) <= FEW else [2**n - 1 for n in range(len(records).bit_length() + 1)]
-        return [made for start, end in zip(starts, starts[1:]) for made in self.whole(records[start:end])]
+        """Runs the function on several splits, each with a fresh copy of it.
+
+        Each split is twice as long as the previous one.
+        """
+        starts = (
+            range(len(records) + 1)
+            if len(records) <= FEW
+            else [2**n - 1 for n in range(len(records).bit_length() + 1)]
+        )
+        return [
+            made
+            for start, end in zip(starts, starts[1:])
+            for made in self.whole(records[start:end])
+        ]
 
     def first_apart(self, pairs: Records) -> Records:
-        """Runs the function with the first value of each key in one task, and the remaining values in another."""
+        """Runs the function with the first value of each key in one task, and the remaining values
+        in another.
+        """
         firsts = {repr(key): n for n, (key, _) in reversed(list(enumerate(pairs)))}
-        own, others = ([pair for n, pair in enumerate(pairs) if (firsts[repr(pair[0])] == n) == is_first] for is_first in (True, False))
+        own, others = (
+            [pair for n, pair in enumerate(pairs) if (firsts[repr(pair[0])] == n) == is_first]
+            for is_first in (True, False)
+        )
         return self.of(from_list(own, parts=1).union(from_list(others, parts=1)))
 
 
 @dataclass
 class Probe:
-    """An alternative way to run functions of these `methods`. Its result must match that of a single task."""
+    """An alternative way to run functions of these `methods`.
+
+    Its result must match that of a single task.
+    """
 
     methods: tuple[str, ...]
     run: Callable[[Function, Records], Records]
@@ -102,17 +123,25 @@ def check(last: Flow, limit: int, allows_splits: bool) -> None:
     place = copy.copy(places.current())
     place._checkpoint = None
     # Suppress output, because every run would repeat the functions' counters and printed text.
-    with place, contextlib.redirect_stdout(io.StringIO()), contextlib.redirect_stderr(io.StringIO()):
+    with place, contextlib.redirect_stdout(io.StringIO()), contextlib.redirect_stderr(
+        io.StringIO()
+    ):
         taken = samples(last, limit)
         if not any(map(len, taken.values())):
             raise UsageError("the input has no records to check the Dataset with", 2)
-        sample = rebuilt(last, {flow: from_list(records, parts=1)._flow for flow, records in taken.items()})._flow
+        sample = rebuilt(
+            last, {flow: from_list(records, parts=1)._flow for flow, records in taken.items()}
+        )._flow
         inputs: list[tuple[Function, Records]] = []
-        # Test determinism first. A random function would fail the other probes too, and state kept in a module may affect only the first
-        # runs.
+        # Test determinism first. A random function would fail the other probes too, and state kept
+        # in a module may affect only the first runs.
         for function in functions(sample):
             try:
-                own: Records = first_batch(function.before, MAX_ROWS) if has_tables(function.after) else Dataset(function.before).collect()
+                own: Records = (
+                    first_batch(function.before, MAX_ROWS)
+                    if has_tables(function.after)
+                    else Dataset(function.before).collect()
+                )
                 compare(function, AGAIN, own, sample)
                 inputs.append((function, own))
             except JobError as error:
@@ -123,9 +152,13 @@ def check(last: Flow, limit: int, allows_splits: bool) -> None:
                 if function.method in probe.methods:
                     compare(function, probe, records, sample)
         is_empty = not Dataset(sample).count()
-    found = [f"found no mistake in {counted(len(inputs), 'function')} over {counted(sum(map(len, taken.values())), 'record')}"]
+    found = [
+        f"found no mistake in {counted(len(inputs), 'function')} over {counted(sum(map(len, taken.values())), 'record')}"
+    ]
     if untested := len(list(functions(last))) - len(inputs):
-        found.append(f"left out {counted(untested, 'function')}, because of input_file or of records that cannot be pickled")
+        found.append(
+            f"left out {counted(untested, 'function')}, because of input_file or of records that cannot be pickled"
+        )
     if is_empty:
         found.append("the result is empty, so this shows little")
     print(f"gristmill: {'; '.join(found)}", file=sys.stderr)
@@ -144,13 +177,19 @@ def samples(last: Flow, limit: int) -> dict[Flow, Records]:
             needed.update(flow.parents())
             as_tables.update(flow.parents() if has_tables(flow) else ())
         else:
-            taken[flow] = first_batch(flow, limit) if flow in as_tables else Dataset(flow).take(limit)
+            taken[flow] = (
+                first_batch(flow, limit) if flow in as_tables else Dataset(flow).take(limit)
+            )
     return taken
 
 
 def needs_file(flow: Flow) -> bool:
     names = References([flow.given.function]).names if flow.given else ()
-    return "input_file" in names or any(operator.needs_file for operator in flow.operators) or any(map(has_open_files, flow.parents()))
+    return (
+        "input_file" in names
+        or any(operator.needs_file for operator in flow.operators)
+        or any(map(has_open_files, flow.parents()))
+    )
 
 
 def has_open_files(flow: Flow) -> bool:
@@ -171,9 +210,17 @@ def first_batch(flow: Flow, size: int) -> Records:
 
 def functions(last: Flow) -> Iterator[Function]:
     for flow in flows_of(last):
-        first = flow.source.parents[0] if isinstance(flow.source, Step) and flow.source.name in BY_KEY else flow
+        first = (
+            flow.source.parents[0]
+            if isinstance(flow.source, Step) and flow.source.name in BY_KEY
+            else flow
+        )
         method = first.given.method if first.given else ""
-        if first.given and isinstance(first.source, Flow) and method in (PER_RECORD if first is flow else BY_KEY):
+        if (
+            first.given
+            and isinstance(first.source, Flow)
+            and method in (PER_RECORD if first is flow else BY_KEY)
+        ):
             yield Function(first.given.name, method, first.source, flow)
 
 
@@ -182,7 +229,11 @@ def rebuilt(last: Flow, replaced: Mapping[Flow, Flow]) -> Dataset[Any]:
     copies = dict(replaced)
     for flow in (flow for flow in flows_of(last) if flow not in replaced):
         parents = tuple(copies[parent] for parent in flow.parents())
-        source = replace(flow.source, parents=parents) if isinstance(flow.source, Step) else next(iter(parents), flow.source)
+        source = (
+            replace(flow.source, parents=parents)
+            if isinstance(flow.source, Step)
+            else next(iter(parents), flow.source)
+        )
         copies[flow] = replace(flow, source=source, is_cached=False)
     return Dataset(copies[last])
 
@@ -195,8 +246,11 @@ def compare(function: Function, probe: Probe, records: Records, last: Flow) -> N
         one, other = function.whole(some), probe.run(function, some)
         if function.method in BY_KEY:
             one, other = (sorted(pairs, key=lambda pair: repr(pair[0])) for pairs in (one, other))
-        # Differing results are fine if the final results agree: a batch function may return partial results that a later step adds up.
-        is_right = are_same(one, other) or (probe is not AGAIN and are_same(final(one), final(other)))
+        # Differing results are fine if the final results agree: a batch function may return partial
+        # results that a later step adds up.
+        is_right = are_same(one, other) or (
+            probe is not AGAIN and are_same(final(one), final(other))
+        )
         return None if is_right else (one, other)
 
     two = differences(records)
@@ -213,13 +267,23 @@ def compare(function: Function, probe: Probe, records: Records, last: Flow) -> N
         with contextlib.suppress(Exception):
             found = differences(fewer) if len(fewer) else None
         records, two, at = (fewer, found, at) if found else (records, two, at + size)
-    sections = [(f"its input, {counted(len(records), 'record')}", records), *zip((f"result {title}" for title in probe.titles), two)]
-    raise CheckError("\n".join([f"{function.name} {probe.mistake}", *(section(*one) for one in sections), probe.advice]), 6)
+    sections = [
+        (f"its input, {counted(len(records), 'record')}", records),
+        *zip((f"result {title}" for title in probe.titles), two),
+    ]
+    raise CheckError(
+        "\n".join(
+            [f"{function.name} {probe.mistake}", *(section(*one) for one in sections), probe.advice]
+        ),
+        6,
+    )
 
 
 def without(records: Records, at: int, size: int) -> Records:
     kept = [n for n in range(len(records)) if not at <= n < at + size]
-    return records.take(kept) if kept and not isinstance(records, list) else [records[n] for n in kept]
+    return (
+        records.take(kept) if kept and not isinstance(records, list) else [records[n] for n in kept]
+    )
 
 
 def section(title: str, records: Records) -> str:
@@ -233,21 +297,30 @@ def counted(n: int, noun: str) -> str:
 
 
 def are_same(one: Any, other: Any, tolerance: float = TOLERANCES[8]) -> bool:
-    """Compares values, ignoring the last digits of floats. NaN equals NaN. Arrays and plain objects are compared by content."""
+    """Compares values, ignoring the last digits of floats.
+
+    NaN equals NaN. Arrays and plain objects are compared by content.
+    """
     if hasattr(one, "__array__") and not isinstance(one, type):
         tolerance = TOLERANCES.get(one.__array__().itemsize, tolerance)
     one, other = content(one), content(other)
     if isinstance(one, float) and isinstance(other, float):
-        return math.isclose(one, other, rel_tol=tolerance, abs_tol=tolerance) or (math.isnan(one) and math.isnan(other))
+        return math.isclose(one, other, rel_tol=tolerance, abs_tol=tolerance) or (
+            math.isnan(one) and math.isnan(other)
+        )
     if isinstance(one, dict) and isinstance(other, dict):
-        return one.keys() == other.keys() and all(are_same(value, other[key], tolerance) for key, value in one.items())
+        return one.keys() == other.keys() and all(
+            are_same(value, other[key], tolerance) for key, value in one.items()
+        )
     if isinstance(one, (list, tuple)) and isinstance(other, (list, tuple)):
         return len(one) == len(other) and all(are_same(a, b, tolerance) for a, b in zip(one, other))
     return bool(one is other or one == other)
 
 
 def content(value: Any) -> Any:
-    if type(value) in (str, bytes, int, float, bool, type(None)) or isinstance(value, (dict, list, tuple, set, frozenset, type)):
+    if type(value) in (str, bytes, int, float, bool, type(None)) or isinstance(
+        value, (dict, list, tuple, set, frozenset, type)
+    ):
         return value
     if hasattr(value, "__array__"):
         return value.__array__().tolist()
@@ -257,4 +330,8 @@ def content(value: Any) -> Any:
     except TypeError:
         # Functions and regex patterns do not support `__reduce_ex__`, so compare them directly.
         return value
-    return made if isinstance(made, str) else [list(part) if isinstance(part, Iterator) else part for part in made[1:]]
+    return (
+        made
+        if isinstance(made, str)
+        else [list(part) if isinstance(part, Iterator) else part for part in made[1:]]
+    )

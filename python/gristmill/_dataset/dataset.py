@@ -1,4 +1,7 @@
-"""`Dataset`, whose transformations extend a graph. Its base classes define the actions, which run the graph as a job."""
+"""`Dataset`, whose transformations extend a graph.
+
+Its base classes define the actions, which run the graph as a job.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,20 @@ import operator
 import os
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, AsyncIterator, Callable, Coroutine, Iterable, Literal, Mapping, Sequence, TypeVar, Union, overload
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    AsyncIterator,
+    Callable,
+    Coroutine,
+    Iterable,
+    Literal,
+    Mapping,
+    Sequence,
+    TypeVar,
+    Union,
+    overload,
+)
 
 from gristmill._client.errors import without_our_frames
 from gristmill._client.paths import Paths, listed
@@ -16,14 +32,34 @@ from gristmill._client.session import LOCK
 from gristmill._client.stored import Stored, of_values
 from gristmill._codec import keys
 from gristmill._dataset.actions import Actions
-from gristmill._dataset.arguments import Names, Tabular, at_least, chosen, key_names, known_format, names_in, optional
+from gristmill._dataset.arguments import (
+    Names,
+    Tabular,
+    at_least,
+    chosen,
+    key_names,
+    known_format,
+    names_in,
+    optional,
+)
 from gristmill._dataset.base import T
 from gristmill._dataset.iteration import Iteration
 from gristmill._dataset.joins import JoinOptions, by_name
 from gristmill._dataset.keys_method import hidden_from_dict
 from gristmill._dataset.options import Options, function_of, required
 from gristmill._dataset.writers import Writers
-from gristmill._operators import batches, columns, combine, each, ends, groups, limits, ordering, skipped, sums
+from gristmill._operators import (
+    batches,
+    columns,
+    combine,
+    each,
+    ends,
+    groups,
+    limits,
+    ordering,
+    skipped,
+    sums,
+)
 from gristmill._operators.base import Operator
 from gristmill._operators.chains import Call
 from gristmill._plan import explain, steps
@@ -37,17 +73,21 @@ K = TypeVar("K")
 U = TypeVar("U")
 V = TypeVar("V")
 W = TypeVar("W")
-# The other kinds of callables: a class whose instances are called, an async function, or an async generator.
+# The other kinds of callables: a class whose instances are called, an async function, or an async
+# generator.
 Other = Union[type, Callable[[Any], Coroutine[Any, Any, Any]], Callable[[Any], AsyncIterator[Any]]]
 
 
 class Dataset(Actions[T], Iteration[T], Writers[T]):
-    """Records that are computed when an action needs them. The `read_` functions and `from_list` create one.
+    """Records that are computed when an action needs them. The `read_` functions and `from_list`
+    create one.
 
-    Transformations return a new Dataset and run nothing. They preserve the order of records, except for those by key, the joins and
-    `distinct`. These produce an unspecified order that is the same in each run over the same input.
+    Transformations return a new Dataset and run nothing. They preserve the order of records, except
+    for those by key, the joins and `distinct`. These produce an unspecified order that is the same
+    in each run over the same input.
 
-    A pair is a tuple of a key and a value. After an action, `counters`, `bad_records` and `profile` describe that action.
+    A pair is a tuple of a key and a value. After an action, `counters`, `bad_records` and `profile`
+    describe that action.
 
     Examples:
         >>> def words(line):
@@ -62,7 +102,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
 
     @property
     def skipped(self) -> Dataset[dict[str, Any]]:
-        """The records that the last action has skipped, as dictionaries with the "record", its "file" if known, and the "error" as text.
+        """The records that the last action has skipped, as dictionaries with the "record", its
+        "file" if known, and the "error" as text.
 
         Examples:
             >>> numbers = gm.from_list(["1", "two"]).map(int, on_error="skip")
@@ -74,7 +115,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         return skipped_in(self._skipped)
 
     def explain(self) -> None:
-        """Prints the steps that an action would run. The functions of one line run together, in the same tasks.
+        """Prints the steps that an action would run. The functions of one line run together, in the
+        same tasks.
 
         Examples:
             >>> gm.from_list(["a b", "b"]).flat_map(str.split).count_by_value().explain()
@@ -86,14 +128,18 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
 
     @without_our_frames
     def check(self, limit: int = 1000, *, allow: Literal["splits"] | None = None) -> None:
-        """Looks for functions that give a right result for a small input and a wrong one for a large input.
+        """Looks for functions that give a right result for a small input and a wrong one for a
+        large input.
 
-        It runs each function over a sample in several ways. This finds functions that are random, keep state or depend on their batch,
-        and a `reduce_by_key` or `aggregate_by_key` that is not associative. Side effects and paid calls happen in each run.
+        It runs each function over a sample in several ways. This finds functions that are random,
+        keep state or depend on their batch, and a `reduce_by_key` or `aggregate_by_key` that is not
+        associative. Side effects and paid calls happen in each run.
 
         Args:
-            limit: The sample has the first `limit` records of each input. Only mistakes that show in it are found.
-            allow: With "splits", it does not report functions whose result depends on where tasks and batches begin.
+            limit: The sample has the first `limit` records of each input. Only mistakes that show
+                in it are found.
+            allow: With "splits", it does not report functions whose result depends on where tasks
+                and batches begin.
 
         Raises:
             CheckError: Names the first function at fault, and a few records that prove it.
@@ -120,15 +166,21 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     def __reduce__(self) -> str:
         raise TypeError("it is a Dataset; collect it first, or join it")
 
-    def _then(self, operator_: Operator, given: Given | None = None, requires: tuple[str, ...] = ()) -> Dataset[Any]:
+    def _then(
+        self, operator_: Operator, given: Given | None = None, requires: tuple[str, ...] = ()
+    ) -> Dataset[Any]:
         return Dataset(Flow(self._flow, (operator_,), given, requires=requires))
 
-    def _apply(self, method: str, plain: type[each.Calling], f: Any, options: Options) -> Dataset[Any]:
+    def _apply(
+        self, method: str, plain: type[each.Calling], f: Any, options: Options
+    ) -> Dataset[Any]:
         given, paid = Given(f, method, True), function_of(method, f, options)
         return self._then(Call(paid) if paid else plain(f), given, required(options))
 
     @overload
-    def map(self, f: Callable[[T], Coroutine[Any, Any, U]], **options: Unpack[Options]) -> Dataset[U]: ...
+    def map(
+        self, f: Callable[[T], Coroutine[Any, Any, U]], **options: Unpack[Options]
+    ) -> Dataset[U]: ...
     @overload
     def map(self, f: Callable[[T], U], **options: Unpack[Options]) -> Dataset[U]: ...
     @overload
@@ -137,8 +189,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         """The result of `f` for each record.
 
         Args:
-            f: A function, an async function, or a class whose instances are called. Such a class is built once in each of its interpreters,
-                and its `close` is called at the end.
+            f: A function, an async function, or a class whose instances are called. Such a class is
+                built once in each of its interpreters, and its `close` is called at the end.
             **options: For a slow, large or flaky function: see `Options`.
 
         Examples:
@@ -175,7 +227,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         """All items that `f` returns or yields for each record.
 
         Args:
-            f: A function or a class, as for `map`. It returns a list or another iterable, or is a generator.
+            f: A function or a class, as for `map`. It returns a list or another iterable, or is a
+                generator.
             **options: See `Options`.
 
         Examples:
@@ -186,12 +239,18 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
 
     @overload
     def map_values(
-        self: Dataset[tuple[K, V]], f: Callable[[V], Coroutine[Any, Any, U]], **options: Unpack[Options]
+        self: Dataset[tuple[K, V]],
+        f: Callable[[V], Coroutine[Any, Any, U]],
+        **options: Unpack[Options],
     ) -> Dataset[tuple[K, U]]: ...
     @overload
-    def map_values(self: Dataset[tuple[K, V]], f: Callable[[V], U], **options: Unpack[Options]) -> Dataset[tuple[K, U]]: ...
+    def map_values(
+        self: Dataset[tuple[K, V]], f: Callable[[V], U], **options: Unpack[Options]
+    ) -> Dataset[tuple[K, U]]: ...
     @overload
-    def map_values(self: Dataset[tuple[K, V]], f: type, **options: Unpack[Options]) -> Dataset[tuple[K, Any]]: ...
+    def map_values(
+        self: Dataset[tuple[K, V]], f: type, **options: Unpack[Options]
+    ) -> Dataset[tuple[K, Any]]: ...
     def map_values(self, f: Any, **options: Unpack[Options]) -> Dataset[Any]:
         """Each pair with its value replaced by the result of `f`.
 
@@ -207,19 +266,38 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
 
     @overload
     def map_batches(
-        self, f: Callable[[list[T]], Iterable[U]], *, size: int = ..., format: Literal["list"] = ..., **options: Unpack[Options]
+        self,
+        f: Callable[[list[T]], Iterable[U]],
+        *,
+        size: int = ...,
+        format: Literal["list"] = ...,
+        **options: Unpack[Options],
     ) -> Dataset[U]: ...
     @overload
-    def map_batches(self, f: Callable[[Any], Any], *, size: int = ..., format: Tabular, **options: Unpack[Options]) -> Dataset[Any]: ...
+    def map_batches(
+        self,
+        f: Callable[[Any], Any],
+        *,
+        size: int = ...,
+        format: Tabular,
+        **options: Unpack[Options],
+    ) -> Dataset[Any]: ...
     @overload
-    def map_batches(self, f: Other, *, size: int = ..., format: str = ..., **options: Unpack[Options]) -> Dataset[Any]: ...
-    def map_batches(self, f: Any, *, size: int = 8192, format: str = "list", **options: Unpack[Options]) -> Dataset[Any]:
-        """The records that `f` returns for batches of records. The columns of a table keep their types until a function asks for rows.
+    def map_batches(
+        self, f: Other, *, size: int = ..., format: str = ..., **options: Unpack[Options]
+    ) -> Dataset[Any]: ...
+    def map_batches(
+        self, f: Any, *, size: int = 8192, format: str = "list", **options: Unpack[Options]
+    ) -> Dataset[Any]:
+        """The records that `f` returns for batches of records. The columns of a table keep their
+        types until a function asks for rows.
 
         Args:
-            f: A function or a class, as for `map`. It may return a batch of any format, and of another length.
+            f: A function or a class, as for `map`. It may return a batch of any format, and of
+                another length.
             size: The records in each batch. The last batch of a task may have fewer.
-            format: "list", "pyarrow" for a RecordBatch, "pandas" or "polars" for a DataFrame, or "numpy" for a dictionary of arrays.
+            format: "list", "pyarrow" for a RecordBatch, "pandas" or "polars" for a DataFrame, or
+                "numpy" for a dictionary of arrays.
             **options: See `Options`.
 
         Examples:
@@ -231,11 +309,17 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         """
         return self._in_batches(Given(f, "map_batches", True), size, format, options)
 
-    def _in_batches(self, given: Given, size: int, format_: str, options: Options, column: str | None = None) -> Dataset[Any]:
+    def _in_batches(
+        self, given: Given, size: int, format_: str, options: Options, column: str | None = None
+    ) -> Dataset[Any]:
         paid = function_of("map_batches", given.function, options, known_format(format_), column)
-        sized = batches.Batches(at_least(1, size, "size"), format_ != "list" or column is not None, format_ == "numpy")
+        sized = batches.Batches(
+            at_least(1, size, "size"), format_ != "list" or column is not None, format_ == "numpy"
+        )
         call = Call(paid) if paid else batches.MapBatches(given.function, format_, column)
-        return Dataset(Flow(self._flow, (sized, call, batches.Unpack()), given, requires=required(options)))
+        return Dataset(
+            Flow(self._flow, (sized, call, batches.Unpack()), given, requires=required(options))
+        )
 
     def with_column(
         self,
@@ -246,13 +330,15 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         size: int | None = None,
         **options: Unpack[Options],
     ) -> Dataset[dict[str, Any]]:
-        """The rows with a column that `f` computes. It is appended, or replaces the column of that name. Other columns keep their types.
+        """The rows with a column that `f` computes. It is appended, or replaces the column of that
+        name. Other columns keep their types.
 
         Args:
             name: The name of the column.
             f: A function or a class, as for `map`. It gets a row, and returns its cell.
-            format: With a format of `map_batches`, `f` gets a batch instead. It returns a list, an array or a Series of that length,
-                or a table of one column. A Series of pandas is aligned by its index.
+            format: With a format of `map_batches`, `f` gets a batch instead. It returns a list, an
+                array or a Series of that length, or a table of one column. A Series of pandas is
+                aligned by its index.
             size: The rows in each such batch, by default 8192.
             **options: See `Options`.
 
@@ -267,12 +353,17 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         if format is not None:
             return self._in_batches(given, 8192 if size is None else size, format, options, name)
         if size is not None:
-            raise TypeError('size is for a function over batches; add a format, as in format="numpy"')
+            raise TypeError(
+                'size is for a function over batches; add a format, as in format="numpy"'
+            )
         paid = function_of("with_column", f, options, column=name)
-        return self._then(Call(paid) if paid else columns.WithColumn(f, name), given, required(options))
+        return self._then(
+            Call(paid) if paid else columns.WithColumn(f, name), given, required(options)
+        )
 
     def select(self, *names: str | Sequence[str]) -> Dataset[dict[str, Any]]:
-        """The rows with only these columns, in this order. Directly after `read_parquet`, the other columns are not read at all.
+        """The rows with only these columns, in this order. Directly after `read_parquet`, the other
+        columns are not read at all.
 
         Args:
             *names: The columns, or a list of them.
@@ -282,8 +373,14 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             [{'sold': 9, 'item': 'rye'}]
         """
         own, flow = names_in(names, "select"), self._flow
-        if isinstance(source := flow.source, Files) and flow.is_table and not (flow.is_cached or source.settings.get("columns")):
-            return Dataset(replace(flow, source=replace(source, settings={**source.settings, "columns": own})))
+        if (
+            isinstance(source := flow.source, Files)
+            and flow.is_table
+            and not (flow.is_cached or source.settings.get("columns"))
+        ):
+            return Dataset(
+                replace(flow, source=replace(source, settings={**source.settings, "columns": own}))
+            )
         return self._then(columns.Select(own))
 
     def drop(self, *names: str | Sequence[str], strict: bool = True) -> Dataset[dict[str, Any]]:
@@ -312,7 +409,14 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         """
         if not isinstance(names, Mapping):
             raise TypeError(f"rename takes a dictionary such as {{'old': 'new'}}, not {names!r}")
-        return self._then(columns.Rename(dict(zip(names_in(list(names), "rename"), names_in(list(names.values()), "rename"))), strict))
+        return self._then(
+            columns.Rename(
+                dict(
+                    zip(names_in(list(names), "rename"), names_in(list(names.values()), "rename"))
+                ),
+                strict,
+            )
+        )
 
     def sample(self, fraction: float, seed: int | None = None) -> Dataset[T]:
         """A random share of the records.
@@ -330,9 +434,11 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         return self._then(each.Sample(fraction, chosen(seed)))
 
     def shard(self, n: int, index: int) -> Dataset[T]:
-        """One of `n` disjoint shards that together cover all records, as for distributed training. Later functions get only that shard.
+        """One of `n` disjoint shards that together cover all records, as for distributed training.
+        Later functions get only that shard.
 
-        All processes must build the same Dataset before this call, so pass a seed to each earlier `sample` and `shuffle`.
+        All processes must build the same Dataset before this call, so pass a seed to each earlier
+        `sample` and `shuffle`.
 
         Args:
             n: The number of shares. Their sizes differ by at most one record for each task.
@@ -378,14 +484,17 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         enough = Flow(self._flow, (limits.Head(at_least(0, n, "n")),), take=n)
         return Dataset(enough).repartition(1)._then(limits.Limit(n))
 
-    def _by_key(self, name: str, before: Operator, reduce: Callable[..., Any], given: Given | None = None) -> Dataset[Any]:
+    def _by_key(
+        self, name: str, before: Operator, reduce: Callable[..., Any], given: Given | None = None
+    ) -> Dataset[Any]:
         return Dataset(steps.by_key(name, Flow(self._flow, (before,), given), reduce))
 
     def group_by(self, key: Callable[[T], Any] | Names) -> Grouped:
         """The records in groups, for `Grouped.map_groups`.
 
         Args:
-            key: What the records of a group have in common: a column, a list of columns, or the result of a function. `None` is a key too.
+            key: What the records of a group have in common: a column, a list of columns, or the
+                result of a function. `None` is a key too.
 
         Examples:
             >>> gm.from_list(["rye", "oats", "hay"]).group_by(len).map_groups(lambda words: [" ".join(words)]).collect()
@@ -398,8 +507,9 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     def group_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, list[V]]]:
         """Each key with the list of its values, in input order.
 
-        Above 4 MiB, a key's values stay on disk, and each loop over them loads fresh copies that include earlier changes. For sums and
-        similar results, `sum_by_key` and `reduce_by_key` shuffle less data.
+        Above 4 MiB, a key's values stay on disk, and each loop over them loads fresh copies that
+        include earlier changes. For sums and similar results, `sum_by_key` and `reduce_by_key`
+        shuffle less data.
 
         Examples:
             >>> sorted(gm.from_list([("ann", 5), ("bo", 2), ("ann", 1)]).group_by_key())
@@ -417,10 +527,18 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> sorted(gm.from_list([("ann", 5), ("bo", 2), ("ann", 3)]).reduce_by_key(lambda a, b: a * b))
             [('ann', 15), ('bo', 2)]
         """
-        return self._by_key("reduce_by_key", combine.Combine(f), partial(groups.reduce_group, f), Given(f, "reduce_by_key"))
+        return self._by_key(
+            "reduce_by_key",
+            combine.Combine(f),
+            partial(groups.reduce_group, f),
+            Given(f, "reduce_by_key"),
+        )
 
-    def aggregate_by_key(self: Dataset[tuple[K, V]], zero: U, add: Callable[[U, V], U], merge: Callable[[U, U], U]) -> Dataset[tuple[K, U]]:
-        """Each key with its values aggregated into a result of another type. Both functions may mutate their first argument.
+    def aggregate_by_key(
+        self: Dataset[tuple[K, V]], zero: U, add: Callable[[U, V], U], merge: Callable[[U, U], U]
+    ) -> Dataset[tuple[K, U]]:
+        """Each key with its values aggregated into a result of another type. Both functions may
+        mutate their first argument.
 
         Args:
             zero: The result without values. Each task begins with a copy of it for each key.
@@ -434,9 +552,18 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             [('ann', 3.0), ('bo', 2.0)]
         """
         added = Flow(self._flow, (combine.Aggregate(zero, add),), Given(add, "aggregate_by_key"))
-        return Dataset(steps.by_key("aggregate_by_key", added, partial(groups.reduce_group, merge), Given(merge, "aggregate_by_key")))
+        return Dataset(
+            steps.by_key(
+                "aggregate_by_key",
+                added,
+                partial(groups.reduce_group, merge),
+                Given(merge, "aggregate_by_key"),
+            )
+        )
 
-    def top_by_key(self: Dataset[tuple[K, V]], n: int, key: Callable[[V], Any] | None = None) -> Dataset[tuple[K, list[V]]]:
+    def top_by_key(
+        self: Dataset[tuple[K, V]], n: int, key: Callable[[V], Any] | None = None
+    ) -> Dataset[tuple[K, list[V]]]:
         """Each key with a list of its greatest values, in descending order.
 
         Args:
@@ -448,13 +575,19 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             [('ann', [7, 5]), ('bo', [2])]
         """
         add = combine.Aggregate([], partial(combine.with_value, at_least(0, n, "n"), key))
-        best = self._by_key("top_by_key", add, partial(groups.reduce_group, partial(combine.with_best, n)), optional(key, "top_by_key"))
+        best = self._by_key(
+            "top_by_key",
+            add,
+            partial(groups.reduce_group, partial(combine.with_best, n)),
+            optional(key, "top_by_key"),
+        )
         return best._then(each.MapValues(partial(combine.best_values, n)))
 
     def sum_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, V]]:
         """Each key with the sum of its values.
 
-        A sum of floats is rounded only once, as by `math.fsum`. Tuples of numbers are added item by item. Numbers as text are refused.
+        A sum of floats is rounded only once, as by `math.fsum`. Tuples of numbers are added item by
+        item. Numbers as text are refused.
 
         Examples:
             >>> sorted(gm.from_list([("ann", 5), ("bo", 2), ("ann", 1)]).sum_by_key())
@@ -464,15 +597,27 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         """
         return self._by_key("sum_by_key", sums.Fold("+"), sums.sum_group)
 
-    def _extreme_by_key(self, name: str, sign: str, choose: Callable[[Any, Any], Any], key: Callable[[Any], Any] | None) -> Dataset[Any]:
+    def _extreme_by_key(
+        self,
+        name: str,
+        sign: str,
+        choose: Callable[[Any, Any], Any],
+        key: Callable[[Any], Any] | None,
+    ) -> Dataset[Any]:
         if key is None:
             return self._by_key(name, sums.Fold(sign), partial(groups.reduce_group, choose))
-        ranked, choose = self._then(each.KeyedValues(key), Given(key, name)), partial(combine.by_first, choose)
+        ranked, choose = (
+            self._then(each.KeyedValues(key), Given(key, name)),
+            partial(combine.by_first, choose),
+        )
         chosen = ranked._by_key(name, combine.Combine(choose), partial(groups.reduce_group, choose))
         return chosen._then(each.MapValues(operator.itemgetter(1)))
 
-    def min_by_key(self: Dataset[tuple[K, V]], key: Callable[[V], Any] | None = None) -> Dataset[tuple[K, V]]:
-        """Each key with its smallest value, or the first of several equal ones. A NaN counts as the smallest.
+    def min_by_key(
+        self: Dataset[tuple[K, V]], key: Callable[[V], Any] | None = None
+    ) -> Dataset[tuple[K, V]]:
+        """Each key with its smallest value, or the first of several equal ones. A NaN counts as the
+        smallest.
 
         Args:
             key: Gives what is compared for a value. By default that is the value itself.
@@ -483,8 +628,11 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         """
         return self._extreme_by_key("min_by_key", "<", ordering.least, key)
 
-    def max_by_key(self: Dataset[tuple[K, V]], key: Callable[[V], Any] | None = None) -> Dataset[tuple[K, V]]:
-        """Each key with its greatest value, or the first of several equal ones. A NaN counts as the greatest.
+    def max_by_key(
+        self: Dataset[tuple[K, V]], key: Callable[[V], Any] | None = None
+    ) -> Dataset[tuple[K, V]]:
+        """Each key with its greatest value, or the first of several equal ones. A NaN counts as the
+        greatest.
 
         Args:
             key: Gives what is compared for a value. By default that is the value itself.
@@ -519,7 +667,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         """The records without their duplicates. Of equal records, the first is kept.
 
         Args:
-            key: What must be equal: the result of a function, a column, or a list of columns. By default the whole record.
+            key: What must be equal: the result of a function, a column, or a list of columns. By
+                default the whole record.
 
         Examples:
             >>> sorted(gm.from_list([3, 1, 3]).distinct())
@@ -532,16 +681,24 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         else:
             keyed = self._then(each.Keyed(key or keys.frozen), optional(key, "distinct"))
             if not self._flow.is_table:
-                return keyed._by_key("distinct", combine.First(), groups.first_of_group)._then(VALUES)
+                return keyed._by_key("distinct", combine.First(), groups.first_of_group)._then(
+                    VALUES
+                )
             keyed_ = keyed._then(each.Unseen())._flow
-        return Dataset(Flow(Step("distinct", (keyed_,), descends=False, keeps_first=True), (VALUES,)))
+        return Dataset(
+            Flow(Step("distinct", (keyed_,), descends=False, keeps_first=True), (VALUES,))
+        )
 
-    def sort_by(self, key: Callable[[T], Any] | Names = None, *, reverse: bool | Sequence[bool] = False) -> Dataset[T]:
+    def sort_by(
+        self, key: Callable[[T], Any] | Names = None, *, reverse: bool | Sequence[bool] = False
+    ) -> Dataset[T]:
         """The records in sorted order. The sort is stable, and NaN is the greatest number.
 
         Args:
-            key: A function, a column, or a list of columns. By default the whole record. Columns are faster than a function.
-            reverse: Whether the greatest comes first. With a list of columns, it may be a list with a direction for each.
+            key: A function, a column, or a list of columns. By default the whole record. Columns
+                are faster than a function.
+            reverse: Whether the greatest comes first. With a list of columns, it may be a list with
+                a direction for each.
 
         Examples:
             >>> gm.from_list(["rye", "barley", "oats"]).sort_by(len).collect()
@@ -549,15 +706,27 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> gm.from_list([{"sold": 9}, {"sold": 12}]).sort_by("sold", reverse=True).collect()
             [{'sold': 12}, {'sold': 9}]
         """
-        if isinstance(reverse, (list, tuple)) and not (isinstance(key, (list, tuple)) and len(key) == len(reverse)):
-            raise ValueError(f"reverse={reverse!r} needs a list with a column for each direction, not {key!r}")
+        if isinstance(reverse, (list, tuple)) and not (
+            isinstance(key, (list, tuple)) and len(key) == len(reverse)
+        ):
+            raise ValueError(
+                f"reverse={reverse!r} needs a list with a column for each direction, not {key!r}"
+            )
         descends = list(map(bool, reverse)) if isinstance(reverse, (list, tuple)) else bool(reverse)
         if key is None or callable(key):
-            return Dataset(steps.ordered(Flow(self._flow, (each.SortKeyed(key or combine.same),), optional(key, "sort_by")), descends))
+            return Dataset(
+                steps.ordered(
+                    Flow(
+                        self._flow, (each.SortKeyed(key or combine.same),), optional(key, "sort_by")
+                    ),
+                    descends,
+                )
+            )
         return Dataset(steps.ordered(Flow(self._flow, (by_columns(key, "order"),)), descends))
 
     def shuffle(self, seed: int | None = None) -> Dataset[T]:
-        """All records in a random order, which is the same in each action. For another order in each epoch, call `shuffle(epoch)` in the loop.
+        """All records in a random order, which is the same in each action. For another order in
+        each epoch, call `shuffle(epoch)` in the loop.
 
         Args:
             seed: The same seed and input give the same order.
@@ -567,12 +736,15 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> mixed == list(range(100)), sorted(mixed) == list(range(100))
             (False, True)
         """
-        number = int.from_bytes(hashlib.blake2b(str(chosen(seed)).encode(), digest_size=8).digest(), "little")
+        number = int.from_bytes(
+            hashlib.blake2b(str(chosen(seed)).encode(), digest_size=8).digest(), "little"
+        )
         keyed = Flow(self._flow, (ends.Store({"shuffle": number}),))
         return Dataset(Flow(Step("shuffle", (keyed,), descends=False), (VALUES,)))
 
     def repartition(self, n: int) -> Dataset[T]:
-        """The same records in parts of even size. Each part is a task for the next functions, and a file if it is written.
+        """The same records in parts of even size. Each part is a task for the next functions, and a
+        file if it is written.
 
         Args:
             n: The number of parts.
@@ -597,28 +769,44 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
 
     @functools.cached_property
     def _pairs(self) -> Flow:
-        """This Dataset as pairs. It is cached so that all joins share one flow, which is then computed only once."""
+        """This Dataset as pairs.
+
+        It is cached so that all joins share one flow, which is then computed only once.
+        """
         return Flow(self._flow, (PAIRED,))
 
     def _join(self, other: Dataset[Any], how: str, on: Names, options: JoinOptions) -> Dataset[Any]:
         name = "join" if how == "inner" else f"{how}_join"
         if on is None and not options:
-            return Dataset(Flow(Step(name, (self._pairs, dataset(other)._pairs), groups.Join(how), how)))
-        return Dataset(steps.joined(name, (self._flow, dataset(other)._flow), by_name(how, on, options)))
+            return Dataset(
+                Flow(Step(name, (self._pairs, dataset(other)._pairs), groups.Join(how), how))
+            )
+        return Dataset(
+            steps.joined(name, (self._flow, dataset(other)._flow), by_name(how, on, options))
+        )
 
     @overload
-    def join(self: Dataset[tuple[K, V]], other: Dataset[tuple[K, W]]) -> Dataset[tuple[K, tuple[V, W]]]: ...
+    def join(
+        self: Dataset[tuple[K, V]], other: Dataset[tuple[K, W]]
+    ) -> Dataset[tuple[K, tuple[V, W]]]: ...
     @overload
-    def join(self, other: Dataset[Any], on: Names = ..., **options: Unpack[JoinOptions]) -> Dataset[dict[str, Any]]: ...
-    def join(self, other: Dataset[Any], on: Names = None, **options: Unpack[JoinOptions]) -> Dataset[Any]:
-        """The inner join of two Datasets: one record for each combination of a left and a right record with the same key.
+    def join(
+        self, other: Dataset[Any], on: Names = ..., **options: Unpack[JoinOptions]
+    ) -> Dataset[dict[str, Any]]: ...
+    def join(
+        self, other: Dataset[Any], on: Names = None, **options: Unpack[JoinOptions]
+    ) -> Dataset[Any]:
+        """The inner join of two Datasets: one record for each combination of a left and a right
+        record with the same key.
 
-        With `on`, it joins rows into flat rows with the columns of both, and a `None` key matches nothing. Without `on`, it joins pairs
-        into `(key, (left, right))`, and `None` matches `None`. If one side has at most 64 MiB, it is held in memory and nothing is sorted.
+        With `on`, it joins rows into flat rows with the columns of both, and a `None` key matches
+        nothing. Without `on`, it joins pairs into `(key, (left, right))`, and `None` matches
+        `None`. If one side has at most 64 MiB, it is held in memory and nothing is sorted.
 
         Args:
             other: The right side.
-            on: The key: a column of both sides, or a list of such columns. The result has each of them once.
+            on: The key: a column of both sides, or a list of such columns. The result has each of
+                them once.
             **options: See `JoinOptions`.
 
         Examples:
@@ -632,11 +820,18 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         return self._join(other, "inner", on, options)
 
     @overload
-    def left_join(self: Dataset[tuple[K, V]], other: Dataset[tuple[K, W]]) -> Dataset[tuple[K, tuple[V, W | None]]]: ...
+    def left_join(
+        self: Dataset[tuple[K, V]], other: Dataset[tuple[K, W]]
+    ) -> Dataset[tuple[K, tuple[V, W | None]]]: ...
     @overload
-    def left_join(self, other: Dataset[Any], on: Names = ..., **options: Unpack[JoinOptions]) -> Dataset[dict[str, Any]]: ...
-    def left_join(self, other: Dataset[Any], on: Names = None, **options: Unpack[JoinOptions]) -> Dataset[Any]:
-        """Like `join`, but also keeps the unmatched records of this Dataset, with `None` for the other side's value or columns.
+    def left_join(
+        self, other: Dataset[Any], on: Names = ..., **options: Unpack[JoinOptions]
+    ) -> Dataset[dict[str, Any]]: ...
+    def left_join(
+        self, other: Dataset[Any], on: Names = None, **options: Unpack[JoinOptions]
+    ) -> Dataset[Any]:
+        """Like `join`, but also keeps the unmatched records of this Dataset, with `None` for the
+        other side's value or columns.
 
         Args:
             other: The right side.
@@ -650,11 +845,18 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         return self._join(other, "left", on, options)
 
     @overload
-    def right_join(self: Dataset[tuple[K, V]], other: Dataset[tuple[K, W]]) -> Dataset[tuple[K, tuple[V | None, W]]]: ...
+    def right_join(
+        self: Dataset[tuple[K, V]], other: Dataset[tuple[K, W]]
+    ) -> Dataset[tuple[K, tuple[V | None, W]]]: ...
     @overload
-    def right_join(self, other: Dataset[Any], on: Names = ..., **options: Unpack[JoinOptions]) -> Dataset[dict[str, Any]]: ...
-    def right_join(self, other: Dataset[Any], on: Names = None, **options: Unpack[JoinOptions]) -> Dataset[Any]:
-        """Like `join`, but also keeps the unmatched records of the other Dataset, filled with `None` as in `left_join`.
+    def right_join(
+        self, other: Dataset[Any], on: Names = ..., **options: Unpack[JoinOptions]
+    ) -> Dataset[dict[str, Any]]: ...
+    def right_join(
+        self, other: Dataset[Any], on: Names = None, **options: Unpack[JoinOptions]
+    ) -> Dataset[Any]:
+        """Like `join`, but also keeps the unmatched records of the other Dataset, filled with
+        `None` as in `left_join`.
 
         Args:
             other: The right side.
@@ -668,11 +870,18 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         return self._join(other, "right", on, options)
 
     @overload
-    def full_join(self: Dataset[tuple[K, V]], other: Dataset[tuple[K, W]]) -> Dataset[tuple[K, tuple[V | None, W | None]]]: ...
+    def full_join(
+        self: Dataset[tuple[K, V]], other: Dataset[tuple[K, W]]
+    ) -> Dataset[tuple[K, tuple[V | None, W | None]]]: ...
     @overload
-    def full_join(self, other: Dataset[Any], on: Names = ..., **options: Unpack[JoinOptions]) -> Dataset[dict[str, Any]]: ...
-    def full_join(self, other: Dataset[Any], on: Names = None, **options: Unpack[JoinOptions]) -> Dataset[Any]:
-        """Like `join`, but also keeps the unmatched records of both Datasets, filled with `None` as in `left_join`.
+    def full_join(
+        self, other: Dataset[Any], on: Names = ..., **options: Unpack[JoinOptions]
+    ) -> Dataset[dict[str, Any]]: ...
+    def full_join(
+        self, other: Dataset[Any], on: Names = None, **options: Unpack[JoinOptions]
+    ) -> Dataset[Any]:
+        """Like `join`, but also keeps the unmatched records of both Datasets, filled with `None` as
+        in `left_join`.
 
         Args:
             other: The right side.
@@ -686,9 +895,11 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         return self._join(other, "full", on, options)
 
     def cache(self) -> Dataset[T]:
-        """Marks this Dataset for caching, and returns it. The first action that needs its records stores them, and later actions read them.
+        """Marks this Dataset for caching, and returns it. The first action that needs its records
+        stores them, and later actions read them.
 
-        The records are files in `TMPDIR`, or in a cluster's store. They are deleted when no Dataset needs them any more.
+        The records are files in `TMPDIR`, or in a cluster's store. They are deleted when no Dataset
+        needs them any more.
 
         Examples:
             >>> squares = gm.from_list(range(4)).map(lambda n: n * n).cache()
@@ -711,13 +922,18 @@ class Grouped:
         self._step = Step("group_by", (keyed,), descends=False, marks_keys=True)
 
     def map_groups(
-        self, f: Callable[[Any], Any] | type, *, format: Tabular | Literal["list"] = "list", **options: Unpack[Options]
+        self,
+        f: Callable[[Any], Any] | type,
+        *,
+        format: Tabular | Literal["list"] = "list",
+        **options: Unpack[Options],
     ) -> Dataset[Any]:
-        """The records that `f` returns for each group, in key order. Each group keeps the order of its rows, and must fit in memory.
+        """The records that `f` returns for each group, in key order. Each group keeps the order of
+        its rows, and must fit in memory.
 
         Args:
-            f: As for `map_batches`, with a group for a batch. A Series of pandas with text labels is one row.
-                With `on_error="skip"`, a group is skipped as a whole.
+            f: As for `map_batches`, with a group for a batch. A Series of pandas with text labels
+                is one row. With `on_error="skip"`, a group is skipped as a whole.
             format: As for `map_batches`.
             **options: See `Options`.
 
@@ -730,10 +946,15 @@ class Grouped:
             Oslo  9     0.75
             Oslo  3     0.25
         """
-        given, paid = Given(f, "map_groups", True), function_of("map_groups", f, options, known_format(format))
+        given, paid = (
+            Given(f, "map_groups", True),
+            function_of("map_groups", f, options, known_format(format)),
+        )
         call = Call(paid) if paid else batches.MapGroups(f, format)
         operators = batches.Marked(), batches.Groups(format), call, batches.Unpack()
-        return Dataset(Flow(self._step, operators, given, requires=required(options), is_table=True))
+        return Dataset(
+            Flow(self._step, operators, given, requires=required(options), is_table=True)
+        )
 
 
 def by_columns(given: Names, end: str = "keys") -> Operator:
@@ -754,7 +975,12 @@ def skipped_in(lists: Sequence[tuple[str, object]]) -> Dataset[dict[str, Any]]:
     if not lists:
         with LOCK:
             return Dataset(Flow(of_values([], 1), (VALUES,)))
-    return Dataset(Flow(Files("json", [path for path, _ in lists], os.getcwd(), "json", owner=lists), (skipped.Skipped(),)))
+    return Dataset(
+        Flow(
+            Files("json", [path for path, _ in lists], os.getcwd(), "json", owner=lists),
+            (skipped.Skipped(),),
+        )
+    )
 
 
 def dataset(given: Any) -> Dataset[Any]:

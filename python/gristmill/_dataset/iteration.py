@@ -20,16 +20,20 @@ from gristmill._plan.graph import UNKEYED
 
 
 class Iteration(Base[T]):
-    def _streamed(self, action: Action, sink: Operator, read: Callable[[Stored], Iterator[Any]]) -> Generator[Any, None, None]:
+    def _streamed(
+        self, action: Action, sink: Operator, read: Callable[[Stored], Iterator[Any]]
+    ) -> Generator[Any, None, None]:
         action.streams = True
         with contextlib.closing(without_our_frames(self._run)(action, sink)) as stored:
             yield from read(stored)
         self._report(action)
 
     def stream(self) -> Generator[T, None, None]:
-        """Yields the records in order while the job runs. The job starts with the loop, pauses if the loop falls behind, and stops with it.
+        """Yields the records in order while the job runs. The job starts with the loop, pauses if
+        the loop falls behind, and stops with it.
 
-        If the job fails, the loop gets its exception after some records. With `in_process`, all records are computed first.
+        If the job fails, the loop gets its exception after some records. With `in_process`, all
+        records are computed first.
 
         Examples:
             >>> for square in gm.from_list(range(10**9)).map(lambda n: n * n).stream():
@@ -42,15 +46,22 @@ class Iteration(Base[T]):
 
     @without_our_frames
     def iter_batches(
-        self, size: int = 8192, *, format: Tabular | Literal["list"] = "pyarrow", drop_last: bool = False, stream: bool = False
+        self,
+        size: int = 8192,
+        *,
+        format: Tabular | Literal["list"] = "pyarrow",
+        drop_last: bool = False,
+        stream: bool = False,
     ) -> Iterator[Any]:
-        """The records in batches. By default all are computed first, and then read from disk one batch at a time.
+        """The records in batches. By default all are computed first, and then read from disk one
+        batch at a time.
 
         Args:
             size: The records in each batch but the last. A table also ends at 128 MiB.
             format: As for `map_batches`.
             drop_last: Whether to leave out a last batch with fewer records.
-            stream: Whether batches arrive while the job runs, as with the method `stream`. Later ones may then have more columns or wider types.
+            stream: Whether batches arrive while the job runs, as with the method `stream`. Later
+                ones may then have more columns or wider types.
 
         Examples:
             >>> [batch["n"].tolist() for batch in gm.from_list([{"n": 1}, {"n": 2}, {"n": 3}]).iter_batches(2, format="numpy")]
@@ -59,20 +70,34 @@ class Iteration(Base[T]):
 
         def read(stored: Stored) -> Iterator[Any]:
             if format == "list":
-                return (batch for batch in lists_of(stored.values(), size) if len(batch) == size or not drop_last)
+                return (
+                    batch
+                    for batch in lists_of(stored.values(), size)
+                    if len(batch) == size or not drop_last
+                )
             return Results(stored, ()).batches(size, format, drop_last, stream)
 
         size = at_least(1, size, "size")
         if known_format(format) != "list":
             require_arrow()
-        sink = UNKEYED if format == "list" else ends.Store("stream", (), (), True, False, format == "numpy")
-        return self._streamed(self._action(), sink, read) if stream else read(self._run(self._action(), sink))
+        sink = (
+            UNKEYED
+            if format == "list"
+            else ends.Store("stream", (), (), True, False, format == "numpy")
+        )
+        return (
+            self._streamed(self._action(), sink, read)
+            if stream
+            else read(self._run(self._action(), sink))
+        )
 
     @without_our_frames
     def to_sequence(self) -> Sequence[T]:
-        """All records as a sequence on disk. A PyTorch `DataLoader` accepts it, with any sampler, and with forked or spawned workers.
+        """All records as a sequence on disk. A PyTorch `DataLoader` accepts it, with any sampler,
+        and with forked or spawned workers.
 
-        Pickling it does not copy the records. A copy works in other processes on this machine, as long as the original exists.
+        Pickling it does not copy the records. A copy works in other processes on this machine, as
+        long as the original exists.
 
         Examples:
             >>> squares = gm.from_list(range(100)).map(lambda n: n * n).to_sequence()

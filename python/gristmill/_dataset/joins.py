@@ -9,7 +9,8 @@ from gristmill._operators.joins import JoinRows
 
 
 class JoinOptions(TypedDict, total=False):
-    """The options of `join`, `left_join`, `right_join` and `full_join` for rows. Pass them as keyword arguments.
+    """The options of `join`, `left_join`, `right_join` and `full_join` for rows. Pass them as
+    keyword arguments.
 
     Examples:
         >>> orders, users = gm.from_list([{"id": 1, "buyer": 7}]), gm.from_list([{"id": 7, "name": "ann"}])
@@ -20,22 +21,40 @@ class JoinOptions(TypedDict, total=False):
     left_on: str | Sequence[str]
     """In place of `on`: the key columns of the left side."""
     right_on: str | Sequence[str]
-    """The key columns of the right side, in the same order. The result has the keys of both sides, unless they have the same name."""
+    """The key columns of the right side, in the same order.
+
+    The result has the keys of both sides, unless they have the same name.
+    """
     suffix: str
-    """Appended to the name of a right column if the left row has that name too. By default "_right"."""
+    """Appended to the name of a right column if the left row has that name too.
+
+    By default "_right".
+    """
 
 
 def by_name(how: str, on: Names, options: JoinOptions) -> JoinRows:
     for name in options.keys() - JoinOptions.__annotations__:
-        advice = "use left_join, right_join or full_join" if name == "how" else f"it has on, {', '.join(JoinOptions.__annotations__)}"
+        advice = (
+            "use left_join, right_join or full_join"
+            if name == "how"
+            else f"it has on, {', '.join(JoinOptions.__annotations__)}"
+        )
         raise TypeError(f"a join has no option {name!r}; {advice}")
     if not (on is None) == ("left_on" in options) == ("right_on" in options):
         raise TypeError("a join of rows needs either on, or both left_on and right_on")
     if callable(on):
-        raise TypeError("a join takes the names of columns; compute its key first, with with_column")
-    left, right, suffix = key_names(options.get("left_on", on)), key_names(options.get("right_on", on)), options.get("suffix", "_right")
+        raise TypeError(
+            "a join takes the names of columns; compute its key first, with with_column"
+        )
+    left, right, suffix = (
+        key_names(options.get("left_on", on)),
+        key_names(options.get("right_on", on)),
+        options.get("suffix", "_right"),
+    )
     if len(left) != len(right):
-        raise ValueError(f"left_on and right_on need the same number of columns, unlike {left} and {right}")
+        raise ValueError(
+            f"left_on and right_on need the same number of columns, unlike {left} and {right}"
+        )
     if not (isinstance(suffix, str) and suffix):
         raise ValueError(f"suffix must be some text, not {suffix!r}")
     return JoinRows(how, left, right, suffix)

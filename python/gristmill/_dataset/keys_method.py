@@ -1,8 +1,9 @@
 """Lets a Dataset have a method `keys` without being mistaken for a mapping.
 
-`dict(pairs)` and `update(pairs)` treat their argument as a mapping if it has an attribute `keys`, and otherwise as pairs. Their lookup
-happens while the calling frame executes a call instruction, whereas `pairs.keys()` executes an attribute load. So the descriptor inspects
-the caller's current instruction, and returns the method only for an attribute load.
+`dict(pairs)` and `update(pairs)` treat their argument as a mapping if it has an attribute `keys`,
+and otherwise as pairs. Their lookup happens while the calling frame executes a call instruction,
+whereas `pairs.keys()` executes an attribute load. So the descriptor inspects the caller's current
+instruction, and returns the method only for an attribute load.
 """
 
 from __future__ import annotations
@@ -16,9 +17,14 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 def loads_attribute(frame: FrameType) -> bool:
-    # Before Python 3.10, `f_lasti` may point to an EXTENDED_ARG prefix instead of the instruction itself.
+    # Before Python 3.10, `f_lasti` may point to an EXTENDED_ARG prefix instead of the instruction
+    # itself.
     instructions = (dis.opname[code] for code in frame.f_code.co_code[frame.f_lasti :: 2])
-    return next(name for name in instructions if name != "EXTENDED_ARG") in ("LOAD_ATTR", "LOAD_METHOD", "LOAD_SUPER_ATTR")
+    return next(name for name in instructions if name != "EXTENDED_ARG") in (
+        "LOAD_ATTR",
+        "LOAD_METHOD",
+        "LOAD_SUPER_ATTR",
+    )
 
 
 class Keys:
@@ -27,7 +33,9 @@ class Keys:
 
     def __get__(self, instance: object, owner: type) -> Any:
         if instance is not None and not loads_attribute(sys._getframe(1)):
-            raise AttributeError("getattr does not find `keys`, so that dict() takes a Dataset for pairs; write `.keys`")
+            raise AttributeError(
+                "getattr does not find `keys`, so that dict() takes a Dataset for pairs; write `.keys`"
+            )
         return self.method.__get__(instance, owner)
 
 

@@ -20,10 +20,11 @@ MAX_TIMEOUT = 86_400
 
 
 class Options(TypedDict, total=False):
-    """The options of `map`, `filter`, `with_column`, `foreach` and similar methods, for a slow, large or flaky function.
+    """The options of `map`, `filter`, `with_column`, `foreach` and similar methods, for a slow,
+    large or flaky function.
 
-    Pass them as keyword arguments. A class, an async function, and a function with `interpreters`, `concurrency` or `timeout` run in
-    interpreters of their own, so their records must be picklable.
+    Pass them as keyword arguments. A class, an async function, and a function with `interpreters`,
+    `concurrency` or `timeout` run in interpreters of their own, so their records must be picklable.
 
     Examples:
         >>> async def length(text):
@@ -37,13 +38,24 @@ class Options(TypedDict, total=False):
     kwargs: Mapping[str, Any]
     """For a class: the keyword arguments with which each interpreter constructs it."""
     keep: bool
-    """For a class: whether later actions reuse its instances, as long as its code and arguments are the same."""
+    """For a class: whether later actions reuse its instances, as long as its code and arguments are
+    the same.
+    """
     interpreters: int | None
-    """Maximum interpreters per machine that run the function. By default one per thread, or a single one with `concurrency`."""
+    """Maximum interpreters per machine that run the function.
+
+    By default one per thread, or a single one with `concurrency`.
+    """
     concurrency: int | None
-    """Maximum calls in flight in the whole job. They run in threads, unless the function is async."""
+    """Maximum calls in flight in the whole job.
+
+    They run in threads, unless the function is async.
+    """
     pool: str | None
-    """On a cluster: the worker pool that runs the function, overriding the pool of `connect`. The function gets its own step."""
+    """On a cluster: the worker pool that runs the function, overriding the pool of `connect`.
+
+    The function gets its own step.
+    """
     require: str | Sequence[str]
     """Like `pool`, for capabilities that these workers must have, such as "gpu"."""
     retries: int
@@ -51,11 +63,14 @@ class Options(TypedDict, total=False):
     timeout: float | None
     """Seconds after which a call fails with a TimeoutError."""
     on_error: Literal["raise", "skip"]
-    """Whether a record that still fails after all retries fails the job ("raise") or is skipped ("skip")."""
+    """Whether a record that still fails after all retries fails the job ("raise") or is skipped
+    ("skip").
+    """
     version: str | None
     """A version label.
 
-    A checkpoint reuses the function's calls, even after code edits, while its name, arguments and label are unchanged.
+    A checkpoint reuses the function's calls, even after code edits, while its name, arguments and
+    label are unchanged.
     """
 
 
@@ -64,26 +79,44 @@ def is_built(function: Any, options: Options) -> bool:
 
     Other classes, such as `int` or `itemgetter`, are called per record.
     """
-    is_class = isinstance(function, type) and any("__call__" in vars(base) for base in function.__mro__)
+    is_class = isinstance(function, type) and any(
+        "__call__" in vars(base) for base in function.__mro__
+    )
     has_arguments = "args" in options or "kwargs" in options
     if has_arguments and not is_class:
-        raise TypeError("args and kwargs are for a class with a method __call__; for a function, use functools.partial")
+        raise TypeError(
+            "args and kwargs are for a class with a method __call__; for a function, use functools.partial"
+        )
     try:
-        return is_class and bool(inspect.signature(function).bind(*options.get("args", ()), **options.get("kwargs", {})))
+        return is_class and bool(
+            inspect.signature(function).bind(*options.get("args", ()), **options.get("kwargs", {}))
+        )
     except (TypeError, ValueError) as error:
         if has_arguments and isinstance(error, TypeError):
-            raise TypeError(f"{function.__name__} does not take these args and kwargs: {error}") from None
+            raise TypeError(
+                f"{function.__name__} does not take these args and kwargs: {error}"
+            ) from None
         return has_arguments
 
 
 def checked(options: Mapping[str, Any]) -> None:
     for name, value in options.items():
         if name not in Options.__annotations__:
-            raise TypeError(f"there is no option {name!r}, but {', '.join(Options.__annotations__)}")
-        if name in BOUNDS and value is not None and not BOUNDS[name][0] <= operator.index(value) <= BOUNDS[name][1]:
-            raise ValueError(f"{name} must be from {BOUNDS[name][0]} to {BOUNDS[name][1]}, not {value}")
+            raise TypeError(
+                f"there is no option {name!r}, but {', '.join(Options.__annotations__)}"
+            )
+        if (
+            name in BOUNDS
+            and value is not None
+            and not BOUNDS[name][0] <= operator.index(value) <= BOUNDS[name][1]
+        ):
+            raise ValueError(
+                f"{name} must be from {BOUNDS[name][0]} to {BOUNDS[name][1]}, not {value}"
+            )
     if options.get("timeout") is not None and not 0 < options["timeout"] <= MAX_TIMEOUT:
-        raise ValueError(f"timeout must be above 0 and at most {MAX_TIMEOUT} seconds, not {options['timeout']}")
+        raise ValueError(
+            f"timeout must be above 0 and at most {MAX_TIMEOUT} seconds, not {options['timeout']}"
+        )
     if options.get("on_error", "raise") not in ("raise", "skip"):
         raise ValueError(f"on_error must be 'raise' or 'skip', not {options['on_error']!r}")
     if not isinstance(options.get("version"), (str, type(None))):
@@ -100,21 +133,36 @@ def required(options: Options) -> tuple[str, ...]:
     return tuple(sorted(set(words)))
 
 
-def function_of(method: str, function: Any, options: Options, format_: str = "list", column: str | None = None) -> Function | None:
-    """Validates the options and wraps them with the function. Returns None for a plain function without options."""
+def function_of(
+    method: str, function: Any, options: Options, format_: str = "list", column: str | None = None
+) -> Function | None:
+    """Validates the options and wraps them with the function.
+
+    Returns None for a plain function without options.
+    """
     checked(options)
-    arguments = (tuple(options.get("args", ())), dict(options.get("kwargs", {}))) if is_built(function, options) else None
+    arguments = (
+        (tuple(options.get("args", ())), dict(options.get("kwargs", {})))
+        if is_built(function, options)
+        else None
+    )
     if options.get("keep") and not arguments:
-        raise TypeError("keep is for a class with a method __call__, whose instances then stay for later actions")
+        raise TypeError(
+            "keep is for a class with a method __call__, whose instances then stay for later actions"
+        )
     awaits = is_async(function.__call__ if arguments else function)
     if not (options or arguments or awaits):
         return None
     given, interpreters = options.get("concurrency"), options.get("interpreters")
     concurrency = given or (max(CONCURRENCY, interpreters or 1) if awaits else None)
     if concurrency and concurrency < (interpreters or 1):
-        raise ValueError(f"concurrency={concurrency} leaves some of interpreters={interpreters} without a call")
+        raise ValueError(
+            f"concurrency={concurrency} leaves some of interpreters={interpreters} without a call"
+        )
     if concurrency and not awaits and concurrency > MAX_THREADS * (interpreters or 1):
-        raise ValueError(f"an interpreter has at most {MAX_THREADS} threads; make the function async, or add interpreters=...")
+        raise ValueError(
+            f"an interpreter has at most {MAX_THREADS} threads; make the function async, or add interpreters=..."
+        )
     return Function(
         *(method, function, format_, arguments, awaits),
         needs_actors=bool(arguments or concurrency or interpreters or options.get("timeout")),

@@ -54,13 +54,20 @@ class Result:
 
 
 class Detached(Result):
-    """The result of a job that may still be running. Every attribute except `job` blocks until the job ends."""
+    """The result of a job that may still be running.
+
+    Every attribute except `job` blocks until the job ends.
+    """
 
     def __init__(self, place: places.Place, job: str) -> None:
         vars(self).update(job=job, _place=place)
 
     def __getattribute__(self, name: str) -> Any:
-        return getattr(self._ended, name) if name != "job" and name in Result.__annotations__ else super().__getattribute__(name)
+        return (
+            getattr(self._ended, name)
+            if name != "job" and name in Result.__annotations__
+            else super().__getattribute__(name)
+        )
 
     def __repr__(self) -> str:
         return f"Result(job={self.job!r})"
@@ -72,7 +79,8 @@ class Detached(Result):
 
 @without_our_frames
 def result_of(job: str) -> Result:
-    """Waits for a job on the connected cluster, and returns its result or raises its error. Ctrl-C leaves the job running.
+    """Waits for a job on the connected cluster, and returns its result or raises its error. Ctrl-C
+    leaves the job running.
 
     Args:
         job: The id in `Result.job`, also from another program.
@@ -95,16 +103,24 @@ def result_at(place: places.Place, job: str) -> Result:
         report = place._cluster.follow(job, progress)
     (profile := Profile())._add({**report, "times": progress.times})
     flags = dict(flag.partition("=")[::2] for flag in report["arguments"])
-    output = written(report["output"], flags.get("--output-format"), "--partition-by" in flags or "--split-by-key" in flags)
+    output = written(
+        report["output"],
+        flags.get("--output-format"),
+        "--partition-by" in flags or "--split-by-key" in flags,
+    )
     skipped = [(f"{report['output']}/{report['bad_list']}", None)] if report["bad_records"] else []
-    return Result(output, report["counters"], report["bad_records"], profile, skipped, report["job"])
+    return Result(
+        output, report["counters"], report["bad_records"], profile, skipped, report["job"]
+    )
 
 
 def written(folder: Path, output_format: object, is_partitioned: bool = False) -> Dataset[Any]:
     """Returns a Dataset that reads a job's output."""
     from gristmill._dataset.dataset import files
 
-    kind, format_ = {"jsonl": ("json", "json"), "csv": ("csv", "csv:,"), "parquet": ("parquet", None)}.get(
-        str(output_format), ("text", "lines")
-    )
+    kind, format_ = {
+        "jsonl": ("json", "json"),
+        "csv": ("csv", "csv:,"),
+        "parquet": ("parquet", None),
+    }.get(str(output_format), ("text", "lines"))
     return files(kind, os.path.join(os.fsdecode(folder), ""), format_, is_output=not is_partitioned)

@@ -25,16 +25,21 @@ if TYPE_CHECKING:
     import pyarrow.dataset as ds
 
 T = TypeVar("T")
-# `from_list` gives each task about `RANGE` numbers of a range, unless that would need more than `MAX_RANGES` tasks.
+# `from_list` gives each task about `RANGE` numbers of a range, unless that would need more than
+# `MAX_RANGES` tasks.
 RANGE, MAX_RANGES = 1 << 20, 256
 
 
-def read_text(paths: Paths, *, format: str | None = None, encoding: str | None = None) -> Dataset[str]:
+def read_text(
+    paths: Paths, *, format: str | None = None, encoding: str | None = None
+) -> Dataset[str]:
     """The lines of files, without line endings. Compressed files are detected automatically.
 
     Args:
-        paths: A file, a folder, a glob or the URL of a bucket, or a list of these. Names that begin with `_` or `.` are left out.
-        format: Other records than lines: "whole" for one in each file, "xml:NAME", "nul", "fixed:N" or "delimiter:STRING".
+        paths: A file, a folder, a glob or the URL of a bucket, or a list of these. Names that begin
+            with `_` or `.` are left out.
+        format: Other records than lines: "whole" for one in each file, "xml:NAME", "nul", "fixed:N"
+            or "delimiter:STRING".
         encoding: Such as "latin-1". UTF-8 and UTF-16 need none.
 
     Examples:
@@ -45,7 +50,8 @@ def read_text(paths: Paths, *, format: str | None = None, encoding: str | None =
 
 
 def read_files(paths: Paths) -> Dataset[dict[str, Any]]:
-    """A dictionary for each file, with its "path" and its "bytes" exactly as they are stored. A file may have up to 256 MiB.
+    """A dictionary for each file, with its "path" and its "bytes" exactly as they are stored. A
+    file may have up to 256 MiB.
 
     Args:
         paths: As for `read_text`, but only names that begin with a dot are left out.
@@ -59,9 +65,11 @@ def read_files(paths: Paths) -> Dataset[dict[str, Any]]:
 
 
 def open_files(paths: Paths) -> Dataset[BinaryIO]:
-    """Each file as a seekable binary file object that reads the bytes exactly as stored. It may have any size, and `name` is its path.
+    """Each file as a seekable binary file object that reads the bytes exactly as stored. It may
+    have any size, and `name` is its path.
 
-    An open file cannot leave its task. So read it with a plain function of `map` or `flat_map`, before any class, shuffle, cache or limit.
+    An open file cannot leave its task. So read it with a plain function of `map` or `flat_map`,
+    before any class, shuffle, cache or limit.
 
     Args:
         paths: As for `read_files`.
@@ -77,7 +85,8 @@ def open_files(paths: Paths) -> Dataset[BinaryIO]:
 
 
 def read_skipped(output: Path) -> Dataset[dict[str, Any]]:
-    """Reads the records of `Result.skipped` from a job's output folder. For a table, these are the skipped records of all its jobs.
+    """Reads the records of `Result.skipped` from a job's output folder. For a table, these are the
+    skipped records of all its jobs.
 
     Args:
         output: The folder. It must be your own, because its records are unpickled.
@@ -90,12 +99,15 @@ def read_skipped(output: Path) -> Dataset[dict[str, Any]]:
     return skipped_in([(f"{listed(output)[0].rstrip('/')}/_bad/", None)])
 
 
-def read_json(paths: Paths, columns: Sequence[str] | None = None, *, encoding: str | None = None) -> Dataset[Any]:
+def read_json(
+    paths: Paths, columns: Sequence[str] | None = None, *, encoding: str | None = None
+) -> Dataset[Any]:
     """The values of JSON Lines, or the elements of a file's array.
 
     Args:
         paths: As for `read_text`.
-        columns: Makes each record a dictionary of only these fields, with `None` for those that it lacks.
+        columns: Makes each record a dictionary of only these fields, with `None` for those that it
+            lacks.
         encoding: As for `read_text`.
 
     Examples:
@@ -107,7 +119,12 @@ def read_json(paths: Paths, columns: Sequence[str] | None = None, *, encoding: s
 
 @overload
 def read_csv(
-    paths: Paths, columns: Sequence[str] | None = ..., *, separator: str | None = ..., options: str | None = ..., encoding: str | None = ...
+    paths: Paths,
+    columns: Sequence[str] | None = ...,
+    *,
+    separator: str | None = ...,
+    options: str | None = ...,
+    encoding: str | None = ...,
 ) -> Dataset[dict[str, str]]: ...
 @overload
 def read_csv(
@@ -134,18 +151,21 @@ def read_csv(
     options: str | None = None,
     encoding: str | None = None,
 ) -> Dataset[dict[str, Any]]:
-    """The rows of CSV files as dictionaries, keyed by each file's header. Cells are text, unless `types` names their column.
+    """The rows of CSV files as dictionaries, keyed by each file's header. Cells are text, unless
+    `types` names their column.
 
     Args:
         paths: As for `read_text`.
         columns: Reads only these columns.
-        types: `int`, `float`, `Decimal`, `bool`, `date`, `time` or `datetime` for some columns. A date or a time may have a format of
-            `strptime`, as in `{"day": (date, "%d.%m.%Y")}`. An empty cell is `None`.
+        types: `int`, `float`, `Decimal`, `bool`, `date`, `time` or `datetime` for some columns. A
+            date or a time may have a format of `strptime`, as in `{"day": (date, "%d.%m.%Y")}`. An
+            empty cell is `None`.
         null_values: Cells that stand for `None` in any column, such as "NA".
         decimal: The decimal mark of typed numbers.
         thousands: The mark between their groups of digits.
         separator: By default a comma, a semicolon or a tab, whichever the header has.
-        options: Those of `--input-format csv`, such as "header=3,quote=none". With "header=none", rows are lists.
+        options: Those of `--input-format csv`, such as "header=3,quote=none". With "header=none",
+            rows are lists.
         encoding: As for `read_text`.
 
     Examples:
@@ -156,20 +176,40 @@ def read_csv(
         raise ValueError("columns, types and null_values need the names of a header")
     nulls = [null_values] if isinstance(null_values, str) else list(null_values)
     if not all(isinstance(null, str) for null in nulls):
-        raise TypeError(f"null_values must be the texts of cells, as in ['NA', '-999'], not {null_values!r}")
-    own = "csv" if separator is None else "csv:" + separator.replace("\\", "\\\\").replace("\t", "\\t")
-    format_, spellings = ",".join(filter(None, (own, options))), spellings_of(types, decimal, thousands)
-    return files("csv", paths, format_, columns=column_names(columns), types=spellings, null_values=nulls, encoding=encoding)
+        raise TypeError(
+            f"null_values must be the texts of cells, as in ['NA', '-999'], not {null_values!r}"
+        )
+    own = (
+        "csv"
+        if separator is None
+        else "csv:" + separator.replace("\\", "\\\\").replace("\t", "\\t")
+    )
+    format_, spellings = (
+        ",".join(filter(None, (own, options))),
+        spellings_of(types, decimal, thousands),
+    )
+    return files(
+        "csv",
+        paths,
+        format_,
+        columns=column_names(columns),
+        types=spellings,
+        null_values=nulls,
+        encoding=encoding,
+    )
 
 
-def read_parquet(paths: Paths, columns: Sequence[str] | None = None, *, filters: Filters = None) -> Dataset[dict[str, Any]]:
+def read_parquet(
+    paths: Paths, columns: Sequence[str] | None = None, *, filters: Filters = None
+) -> Dataset[dict[str, Any]]:
     """The rows of Parquet files as dictionaries. A folder such as `year=2026` adds that column.
 
     Args:
         paths: As for `read_text`.
         columns: Reads only these columns.
-        filters: Chooses rows as in pyarrow: those that meet all of `[("day", ">=", 7), ("city", "in", ["Oslo"])]`, or all of one list among
-            several. Folders and row groups without such rows are not read.
+        filters: Chooses rows as in pyarrow: those that meet all of `[("day", ">=", 7), ("city",
+            "in", ["Oslo"])]`, or all of one list among several. Folders and row groups without such
+            rows are not read.
 
     Examples:
         >>> result = gm.read_json("examples/shop/orders.jsonl").write_parquet("orders")
@@ -180,13 +220,19 @@ def read_parquet(paths: Paths, columns: Sequence[str] | None = None, *, filters:
 
 
 def read_dataset(
-    dataset: ds.Dataset, columns: Sequence[str] | None = None, *, filters: Filters | ds.Expression = None
+    dataset: ds.Dataset,
+    columns: Sequence[str] | None = None,
+    *,
+    filters: Filters | ds.Expression = None,
 ) -> Dataset[dict[str, Any]]:
-    """The rows of a dataset of pyarrow, such as a table of Delta Lake, or files of ORC or Feather. Tasks read its files with pyarrow.
+    """The rows of a dataset of pyarrow, such as a table of Delta Lake, or files of ORC or Feather.
+    Tasks read its files with pyarrow.
 
     Args:
-        dataset: A `pyarrow.dataset.Dataset`. Files of CSV, and data that is not in files, are copied at once, as by `from_list`.
-        columns: Reads only these columns. As in pyarrow, "user.id" gives that field of a struct as the column `id`.
+        dataset: A `pyarrow.dataset.Dataset`. Files of CSV, and data that is not in files, are
+            copied at once, as by `from_list`.
+        columns: Reads only these columns. As in pyarrow, "user.id" gives that field of a struct as
+            the column `id`.
         filters: As for `read_parquet`, or an expression of pyarrow.
 
     Examples:
@@ -200,38 +246,58 @@ def read_dataset(
 
     places.refuse_nesting()
     if not isinstance(dataset, pyarrow.dataset.Dataset):
-        advice = "call its to_pyarrow_dataset()" if hasattr(dataset, "to_pyarrow_dataset") else "pyarrow.dataset.dataset(...) makes one"
+        advice = (
+            "call its to_pyarrow_dataset()"
+            if hasattr(dataset, "to_pyarrow_dataset")
+            else "pyarrow.dataset.dataset(...) makes one"
+        )
         raise TypeError(f"expected a dataset of pyarrow, not {type(dataset).__name__}; {advice}")
     filter_ = None if filters is None else pyarrow.parquet.filters_to_expression(filters)
     if isinstance(columns, dict):
-        raise TypeError("columns must be a list of names; to compute or rename a column, use with_column or rename")
+        raise TypeError(
+            "columns must be a list of names; to compute or rename a column, use with_column or rename"
+        )
 
     names = column_names(columns) or None
     scanner = dataset.scanner(columns=names, filter=filter_)
     distinct_names(scanner.projected_schema.names)
     for name in set(names or ()) - set(dataset.schema.names):
         if name in fragments.POSITIONS:
-            raise ValueError(f"the column {name!r} numbers the pieces of one scan, but each task makes a scan of its own")
+            raise ValueError(
+                f"the column {name!r} numbers the pieces of one scan, but each task makes a scan of its own"
+            )
 
     leaves = fragments.leaves_of(dataset)
     if not all(isinstance(leaf, pyarrow.dataset.FileSystemDataset) for leaf in leaves):
         return from_list(scanner.to_reader())
-    # Called only for its error: it raises if the dataset has its own filter, which reading the fragments would ignore.
+    # Called only for its error: it raises if the dataset has its own filter, which reading the
+    # fragments would ignore.
     dataset.get_fragments()
-    # Prune fragments by the filter only if a leaf has the full schema. A leaf of a union may lack the filter's columns.
-    found = [list(leaf.get_fragments(filter_ if leaf.schema == dataset.schema else None)) for leaf in leaves]
-    scan = fragments.Scan(fragments.file_systems_of(found), dataset.schema, scanner.projected_schema, filter_, names)
+    # Prune fragments by the filter only if a leaf has the full schema. A leaf of a union may lack
+    # the filter's columns.
+    found = [
+        list(leaf.get_fragments(filter_ if leaf.schema == dataset.schema else None))
+        for leaf in leaves
+    ]
+    scan = fragments.Scan(
+        fragments.file_systems_of(found), dataset.schema, scanner.projected_schema, filter_, names
+    )
     pieces = fragments.pieces_of(found)
-    listed_ = stored.of_iterator(fragments.records_of(pieces, scan), min(len(pieces), fragments.MAX_TASKS))
-    # Wrap the flow in another one. Its source is a `Stored`, so `cache` would wrongly assume that its records are already stored.
+    listed_ = stored.of_iterator(
+        fragments.records_of(pieces, scan), min(len(pieces), fragments.MAX_TASKS)
+    )
+    # Wrap the flow in another one. Its source is a `Stored`, so `cache` would wrongly assume that
+    # its records are already stored.
     return Dataset(Flow(Flow(listed_, (scan,), is_table=True, hides_files=True)))
 
 
 def from_list(records: Iterable[T], *, parts: int = 8) -> Dataset[T]:
-    """A Dataset of records from your program. They are copied to disk immediately. A generator is consumed one record at a time.
+    """A Dataset of records from your program. They are copied to disk immediately. A generator is
+    consumed one record at a time.
 
     Args:
-        records: Any iterable, or a table of pyarrow, pandas, Polars or DuckDB, whose rows become dictionaries.
+        records: Any iterable, or a table of pyarrow, pandas, Polars or DuckDB, whose rows become
+            dictionaries.
         parts: At least this many tasks share the records.
 
     Examples:
@@ -244,7 +310,9 @@ def from_list(records: Iterable[T], *, parts: int = 8) -> Dataset[T]:
     if isinstance(records, range):
         n = len(records)
         parts = max(1, min(max(parts, min(n // RANGE, MAX_RANGES)), n))
-        values: list[Any] = [records[n * part // parts : n * (part + 1) // parts] for part in range(parts)]
+        values: list[Any] = [
+            records[n * part // parts : n * (part + 1) // parts] for part in range(parts)
+        ]
         values, chain = [(one.start, one.stop, one.step) for one in values], [VALUES, each.Ranges()]
     elif isinstance(records, Dataset):
         values = records.collect()
@@ -274,7 +342,8 @@ def run(
     Args:
         file: The path of the job file.
         inputs: As for `read_text`, or a dictionary of such paths by the names of the job's inputs.
-        output: A new folder. Without it, the result's `output` has the job's pairs as the objects that they are.
+        output: A new folder. Without it, the result's `output` has the job's pairs as the objects
+            that they are.
         params: The job finds these as text in `gristmill.params`.
         env: Environment variables of its functions.
         **flags: Flags of `gristmill run python`, as in `input_format="csv"` or `map_only=True`.
@@ -290,19 +359,42 @@ def run(
         return [one if place._cluster else located(one) for one in listed(paths)]
 
     texts, variables = {name: str(value) for name, value in (params or {}).items()}, env or {}
-    named = [f"{name}={one}" for name, paths in inputs.items() for one in own_paths(paths)] if isinstance(inputs, Mapping) else []
+    named = (
+        [f"{name}={one}" for name, paths in inputs.items() for one in own_paths(paths)]
+        if isinstance(inputs, Mapping)
+        else []
+    )
     unnamed = [] if isinstance(inputs, Mapping) else own_paths(inputs)
-    pairs = {flag: [f"{name}={value}" for name, value in given.items()] for flag, given in (("param", texts), ("env", variables))}
+    pairs = {
+        flag: [f"{name}={value}" for name, value in given.items()]
+        for flag, given in (("param", texts), ("env", variables))
+    }
     has_checkpoint = bool(place._checkpoint or flags.get("checkpoint"))
     serve = attached.of_file(path, texts, variables, has_checkpoint) if place._is_attached else None
     with LOCK, stored.meeting_classes() as met:
-        folder = (place._cluster or shared()).path("result") if output is None else own_paths(output)[0]
+        folder = (
+            (place._cluster or shared()).path("result") if output is None else own_paths(output)[0]
+        )
         kept = place._checkpoint and place._checkpoint.next_numbered()
         if place._checkpoint and not kept:
-            job = checkpoints.Identity(checkpoints.digest(os.path.basename(path)), checkpoints.digest(path, named, unnamed, pairs, flags))
+            job = checkpoints.Identity(
+                checkpoints.digest(os.path.basename(path)),
+                checkpoints.digest(path, named, unnamed, pairs, flags),
+            )
             kept = place._checkpoint.calls(path) if place._cluster else place._checkpoint.tasks(job)
-        own = places.flags(checkpoint=kept) + places.flags(input=named, output=folder, pairs=output is None, **pairs, **flags)
-        report = place._run([*own, *places.flags(detach=place._detaches and output is not None), "--", path, *unnamed], serve)
+        own = places.flags(checkpoint=kept) + places.flags(
+            input=named, output=folder, pairs=output is None, **pairs, **flags
+        )
+        report = place._run(
+            [
+                *own,
+                *places.flags(detach=place._detaches and output is not None),
+                "--",
+                path,
+                *unnamed,
+            ],
+            serve,
+        )
         checkpoints.completed.update([kept] if kept else [])
     if output is not None and place._detaches:
         return Detached(place, report["job"])

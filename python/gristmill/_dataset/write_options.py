@@ -1,4 +1,6 @@
-"""The options that all writers share: how to handle an existing output, and how large its files may get."""
+"""The options that all writers share: how to handle an existing output, and how large its files may
+get.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +17,8 @@ MODES = ("overwrite", "append", "replace_partitions")
 
 
 class WriteOptions(TypedDict, total=False):
-    """The options of `write_parquet`, `write_csv`, `write_json` and `write_text`. Pass them as keyword arguments.
+    """The options of `write_parquet`, `write_csv`, `write_json` and `write_text`. Pass them as
+    keyword arguments.
 
     Examples:
         >>> for day in (1, 2):
@@ -27,9 +30,15 @@ class WriteOptions(TypedDict, total=False):
     overwrite: bool
     """Whether to replace the whole output of an earlier job."""
     append: bool
-    """Whether to add to the output of earlier jobs, in one commit. It is created if it is missing."""
+    """Whether to add to the output of earlier jobs, in one commit.
+
+    It is created if it is missing.
+    """
     replace_partitions: bool
-    """Like `append`, but the partitions that the job writes replace those of the output. The others stay."""
+    """Like `append`, but the partitions that the job writes replace those of the output.
+
+    The others stay.
+    """
     only_new: bool | Dataset[Any] | Sequence[Dataset[Any]]
     """With `append`: whether to read only files that no earlier job added to the output.
 
@@ -46,9 +55,13 @@ class WriteOptions(TypedDict, total=False):
 
 def flags_of(options: WriteOptions, format_: str | None, is_partitioned: bool) -> dict[str, object]:
     """Converts these options to command-line flags, except for `only_new`."""
-    known = [name for name in WriteOptions.__annotations__ if format_ or not name.startswith("max_file")]
+    known = [
+        name for name in WriteOptions.__annotations__ if format_ or not name.startswith("max_file")
+    ]
     if unknown := [name for name in options if name not in known]:
-        raise TypeError(f"this writer has no option {unknown[0]!r}; its options are {', '.join(known)}")
+        raise TypeError(
+            f"this writer has no option {unknown[0]!r}; its options are {', '.join(known)}"
+        )
     given: dict[str, Any] = dict(options)
     if len(modes := [name for name in MODES if given.get(name)]) > 1:
         raise ValueError(f"choose either {modes[0]} or {modes[1]}")
@@ -70,25 +83,38 @@ def sources_read_once(flow: Flow, only_new: object) -> list[Files]:
     all_files = files_of(flow)
     if only_new is True:
         if len(all_files) > 1 or has_other_source(flow):
-            raise ValueError("the job has several sources; name those that grow, as in only_new=events, and do not cache them")
+            raise ValueError(
+                "the job has several sources; name those that grow, as in only_new=events, and do not cache them"
+            )
         chosen = all_files
     else:
         datasets: Sequence[Any] = only_new if isinstance(only_new, (list, tuple)) else [only_new]
         if not all(isinstance(dataset, Base) for dataset in datasets):
-            raise TypeError(f"only_new takes True, or the Datasets whose files grow, not {only_new!r}")
+            raise TypeError(
+                f"only_new takes True, or the Datasets whose files grow, not {only_new!r}"
+            )
         if any(has_other_source(dataset._flow) for dataset in datasets):
-            raise ValueError("the Dataset of only_new has several sources; pass the one that grows, as it is before any join or cache")
+            raise ValueError(
+                "the Dataset of only_new has several sources; pass the one that grows, as it is before any join or cache"
+            )
         chosen = [files for dataset in datasets for files in files_of(dataset._flow)]
 
     if not chosen or any(files not in all_files for files in chosen):
-        raise ValueError("only_new needs files that this job reads, by read_parquet or a similar function, and without a cache between")
+        raise ValueError(
+            "only_new needs files that this job reads, by read_parquet or a similar function, and without a cache between"
+        )
     if any(files in chosen for earlier in jobs_before(flow, True) for files in files_of(earlier)):
-        raise ValueError("with only_new, the job cannot have cache or limit between the new files and the writer")
+        raise ValueError(
+            "with only_new, the job cannot have cache or limit between the new files and the writer"
+        )
     return chosen
 
 
 def has_other_source(last: Flow) -> bool:
-    """Whether it is unclear which files of a flow grow. A lookup table that counted as added would match no later rows."""
+    """Whether it is unclear which files of a flow grow.
+
+    A lookup table that counted as added would match no later rows.
+    """
     if not files_of(last):
         return False
 
@@ -103,4 +129,6 @@ def has_other_source(last: Flow) -> bool:
 
 
 def files_of(last: Flow) -> list[Files]:
-    return list(dict.fromkeys(flow.source for flow in flows_of(last) if isinstance(flow.source, Files)))
+    return list(
+        dict.fromkeys(flow.source for flow in flows_of(last) if isinstance(flow.source, Files))
+    )

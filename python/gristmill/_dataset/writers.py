@@ -10,7 +10,14 @@ from gristmill._client import places
 from gristmill._client.errors import without_our_frames
 from gristmill._client.paths import Path, listed, located
 from gristmill._connectors.sink import Sink, Write
-from gristmill._dataset.arguments import Names, Tabular, at_least, column_names, known_format, storable
+from gristmill._dataset.arguments import (
+    Names,
+    Tabular,
+    at_least,
+    column_names,
+    known_format,
+    storable,
+)
 from gristmill._dataset.base import Base, T
 from gristmill._dataset.options import Options, function_of, required
 from gristmill._dataset.result import Detached, Result, written
@@ -42,26 +49,50 @@ class Writers(Base[T]):
         names, action, folder = column_names(columns), self._action(), listed(path)[0]
         flags.update(flags_of(options, format_, bool(partition_by)))
         action.only_new = sources_read_once(self._flow, options.get("only_new", False))
-        by, flow = column_names([partition_by] if isinstance(partition_by, str) else partition_by), self._flow
+        by, flow = (
+            column_names([partition_by] if isinstance(partition_by, str) else partition_by),
+            self._flow,
+        )
         keeps_rows = format_ != "parquet" or schema is not None
-        # Sort by the partition columns first. Otherwise every task would write a file into every folder.
+        # Sort by the partition columns first. Otherwise every task would write a file into every
+        # folder.
         if by and format_:
-            keyed = ends.ByColumns({"groups": by}, names or getattr(schema, "names", ()), by, False, keeps_rows)
+            keyed = ends.ByColumns(
+                {"groups": by}, names or getattr(schema, "names", ()), by, False, keeps_rows
+            )
             flow, flags["partition_by"] = steps.ordered(Flow(flow, (keyed,))), by
         elif by:
             keyed_lines = Flow(flow, (each.AsFolders(*by), each.SortKeyed(operator.itemgetter(0))))
             flow, flags["split_by_key"] = steps.ordered(keyed_lines), True
-        flow = flow if parts is None else steps.in_parts(flow, at_least(1, parts, "the number of parts"), keeps_rows)
+        flow = (
+            flow
+            if parts is None
+            else steps.in_parts(flow, at_least(1, parts, "the number of parts"), keeps_rows)
+        )
         if schema is not None:
             flow, names = Flow(flow, (batches.Cast(storable(schema), names),)), []
         route = {"table": {"columns": names, "compress": flags["compress"]}}
-        sink = ends.AsRows(route, names, (), True, format_ != "parquet") if format_ else each.AsLines()
+        sink = (
+            ends.AsRows(route, names, (), True, format_ != "parquet") if format_ else each.AsLines()
+        )
         own = folder if action.place._cluster else located(folder)
-        output = places.flags(output=own, output_format=format_, empty_column=names or getattr(schema, "names", None), **flags)
+        output = places.flags(
+            output=own,
+            output_format=format_,
+            empty_column=names or getattr(schema, "names", None),
+            **flags,
+        )
         self._run(action, sink, output=output, flow=flow)
         if action.job and action.place._detaches:
             return Detached(action.place, action.job)
-        return Result(written(folder, format_, bool(by)), self.counters, self.bad_records, self.profile, self._skipped, action.job)
+        return Result(
+            written(folder, format_, bool(by)),
+            self.counters,
+            self.bad_records,
+            self.profile,
+            self._skipped,
+            action.job,
+        )
 
     @without_our_frames
     def write_text(
@@ -87,7 +118,9 @@ class Writers(Base[T]):
             ['ann\t5', 'bo\t2']
         """
         if not isinstance(partition_by, (str, type(None))):
-            raise TypeError(f"partition_by of write_text must be one name for the keys of pairs, not {partition_by!r}")
+            raise TypeError(
+                f"partition_by of write_text must be one name for the keys of pairs, not {partition_by!r}"
+            )
         return self._write(path, None, None, parts, partition_by, None, options, compress=compress)
 
     @without_our_frames
@@ -117,7 +150,9 @@ class Writers(Base[T]):
             >>> gm.from_list([("ann", 5)]).write_json("amounts", ["user", "amount"], compress="gzip").output.collect()
             [{'user': 'ann', 'amount': 5}]
         """
-        return self._write(path, "jsonl", columns, parts, partition_by, schema, options, compress=compress)
+        return self._write(
+            path, "jsonl", columns, parts, partition_by, schema, options, compress=compress
+        )
 
     @without_our_frames
     def write_csv(
@@ -141,7 +176,8 @@ class Writers(Base[T]):
             parts: The number of files. By default each task writes one.
             partition_by: As for `write_parquet`.
             compress: The codec of the files.
-            escape_formulas: Whether to put ' before text that a spreadsheet would take for a formula.
+            escape_formulas: Whether to put ' before text that a spreadsheet would take for a
+                formula.
             **options: See `WriteOptions`, for an output that exists and for the size of files.
 
         Examples:
@@ -151,7 +187,17 @@ class Writers(Base[T]):
             ann,5
             bo,2
         """
-        return self._write(path, "csv", columns, parts, partition_by, schema, options, compress=compress, escape_formulas=escape_formulas)
+        return self._write(
+            path,
+            "csv",
+            columns,
+            parts,
+            partition_by,
+            schema,
+            options,
+            compress=compress,
+            escape_formulas=escape_formulas,
+        )
 
     @without_our_frames
     def write_parquet(
@@ -165,14 +211,18 @@ class Writers(Base[T]):
         compress: Codec | None = None,
         **options: Unpack[WriteOptions],
     ) -> Result:
-        """Writes a row of Parquet for each record to a new folder. The folder appears when it is complete.
+        """Writes a row of Parquet for each record to a new folder. The folder appears when it is
+        complete.
 
         Args:
             path: The folder, also as the URL of a bucket.
-            columns: Names the items of tuples, or chooses among the fields of dictionaries, dataclasses and named tuples. Without it, a
-                pair has the columns `key` and `value`, and a single value the column `value`.
-            schema: A schema of pyarrow, which chooses the columns and their types. By default the values decide.
-            parts: The number of files, or the most in each folder of `partition_by`. By default each task writes one.
+            columns: Names the items of tuples, or chooses among the fields of dictionaries,
+                dataclasses and named tuples. Without it, a pair has the columns `key` and `value`,
+                and a single value the column `value`.
+            schema: A schema of pyarrow, which chooses the columns and their types. By default the
+                values decide.
+            parts: The number of files, or the most in each folder of `partition_by`. By default
+                each task writes one.
             partition_by: Columns whose values become folders, as in `year=2026`.
             compress: "zstd" or "gzip" in place of Snappy.
             **options: See `WriteOptions`, for an output that exists and for the size of files.
@@ -183,11 +233,21 @@ class Writers(Base[T]):
             >>> gm.read_parquet("sales/year=2026").collect()
             [{'item': 'oats', 'year': 2026}]
         """
-        return self._write(path, "parquet", columns, parts, partition_by, schema, options, compress=compress)
+        return self._write(
+            path, "parquet", columns, parts, partition_by, schema, options, compress=compress
+        )
 
     @without_our_frames
-    def write_to(self, sink: Sink, *, size: int = 8192, format: Tabular | Literal["list"] = "list", schema: Any = None) -> Any:
-        """Writes the records to a database or another destination, exactly once or not at all. Returns the result of the sink's `commit`.
+    def write_to(
+        self,
+        sink: Sink,
+        *,
+        size: int = 8192,
+        format: Tabular | Literal["list"] = "list",
+        schema: Any = None,
+    ) -> Any:
+        """Writes the records to a database or another destination, exactly once or not at all.
+        Returns the result of the sink's `commit`.
 
         Args:
             sink: An instance of your subclass of `Sink`.
@@ -205,7 +265,9 @@ class Writers(Base[T]):
             2
         """
         if not isinstance(sink, Sink):
-            raise TypeError(f"write_to takes an instance of a subclass of gristmill.Sink, not {sink!r}")
+            raise TypeError(
+                f"write_to takes an instance of a subclass of gristmill.Sink, not {sink!r}"
+            )
         try:
             cast = [] if schema is None else [batches.Cast(storable(schema), [])]
             write = Write(sink, at_least(1, size, "size"), known_format(format))
@@ -220,7 +282,8 @@ class Writers(Base[T]):
 
     @without_our_frames
     def foreach(self, f: Callable[[T], object] | type, **options: Unpack[Options]) -> None:
-        """Calls `f` on each record for its side effects, at least once: a task that runs again repeats its calls.
+        """Calls `f` on each record for its side effects, at least once: a task that runs again
+        repeats its calls.
 
         Args:
             f: A function or a class, as for `map`. Its results are dropped.
@@ -232,8 +295,15 @@ class Writers(Base[T]):
             >>> Path("oats").exists()
             True
         """
-        # Always pass at least one option. A cluster starts no backup attempts for a function with options, so side effects are not
-        # duplicated.
-        given, function = Given(f, "foreach", True), function_of("foreach", f, options or Options(retries=0))
+        # Always pass at least one option. A cluster starts no backup attempts for a function with
+        # options, so side effects are not duplicated.
+        given, function = (
+            Given(f, "foreach", True),
+            function_of("foreach", f, options or Options(retries=0)),
+        )
         assert function, "it has options"
-        self._run(self._action(), UNKEYED, flow=Flow(self._flow, (Call(function),), given, requires=required(options)))
+        self._run(
+            self._action(),
+            UNKEYED,
+            flow=Flow(self._flow, (Call(function),), given, requires=required(options)),
+        )

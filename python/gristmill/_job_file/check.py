@@ -1,7 +1,7 @@
 """The interpreter's side of `gristmill check`.
 
-It lists the functions of a job file, and varies how its combine and reduce functions are called. `code/src/check` chooses the variation and
-compares the results.
+It lists the functions of a job file, and varies how its combine and reduce functions are called.
+`code/src/check` chooses the variation and compares the results.
 """
 
 from __future__ import annotations
@@ -34,31 +34,54 @@ def functions(job: Job) -> Iterator[dict[str, Any]]:
             function = step.map_batch or mapper(step, source)
             if function:
                 of_source = f"{where}, for {source}," if len(sources) > 1 else where
-                yield described(function, ("map", number, index), of_source, source in job.graph.inputs)
+                yield described(
+                    function, ("map", number, index), of_source, source in job.graph.inputs
+                )
         if step.combine:
             yield described(step.combine, ("combine", number, 0), where)
         if step.reduce or step.join:
-            yield described(step.reduce or step.join, ("reduce", number, 0), where, role="join" if step.join else "")
+            yield described(
+                step.reduce or step.join,
+                ("reduce", number, 0),
+                where,
+                role="join" if step.join else "",
+            )
 
 
-def described(function: Any, id_: tuple[str, int, int], where: str, reads_splits: bool = False, role: str = "") -> dict[str, Any]:
+def described(
+    function: Any, id_: tuple[str, int, int], where: str, reads_splits: bool = False, role: str = ""
+) -> dict[str, Any]:
     role, function = role or id_[0], inspect.unwrap(getattr(function, "func", function))
-    own, code = getattr(function, "__name__", type(function).__name__), getattr(function, "__code__", None)
+    own, code = (
+        getattr(function, "__name__", type(function).__name__),
+        getattr(function, "__code__", None),
+    )
     name = own if own in (role, f"{role}_batch") else f"{role} function {own}"
     place = f" ({os.path.basename(code.co_filename)}, line {code.co_firstlineno})" if code else ""
-    return {"id": dict(zip(("kind", "step", "source"), id_)), "name": name + place + where, "reads_splits": reads_splits}
+    return {
+        "id": dict(zip(("kind", "step", "source"), id_)),
+        "name": name + place + where,
+        "reads_splits": reads_splits,
+    }
 
 
 def vary(job: Job, variation: dict[str, Any]) -> None:
-    """Wraps the combine and reduce functions of the varied step, or of all steps if the variation names no function."""
+    """Wraps the combine and reduce functions of the varied step, or of all steps if the variation
+    names no function.
+    """
     combining, order = variation["combining"], variation["order"]
     if not job.graph:
-        job.combine, job.reduce = varied_combine(job.combine, combining, order), varied_reduce(job.reduce, order)
+        job.combine, job.reduce = (
+            varied_combine(job.combine, combining, order),
+            varied_reduce(job.reduce, order),
+        )
         return
     for number, step in enumerate(job.graph.steps):
         if not variation["function"] or variation["function"]["step"] == number:
             combine = varied_combine(step.combine, combining, order)
-            job.graph.steps[number] = step._replace(combine=combine, reduce=varied_reduce(step.reduce, order))
+            job.graph.steps[number] = step._replace(
+                combine=combine, reduce=varied_reduce(step.reduce, order)
+            )
 
 
 def varied_reduce(reduce: Any, order: str) -> Any:
@@ -78,5 +101,10 @@ def varied_combine(combine: Any, combining: str, order: str) -> Any:
         combined = list(combined_values(key, values, combine(key, list(values))))
         return combine(key, combined) if combined else None
 
-    ways = {"never": None, "once": lambda key, values: combine(key, ORDERS[order](values)), "apart": apart, "twice": twice}
+    ways = {
+        "never": None,
+        "once": lambda key, values: combine(key, ORDERS[order](values)),
+        "apart": apart,
+        "twice": twice,
+    }
     return ways[combining] if combine else None

@@ -1,4 +1,7 @@
-"""Fingerprints a job file's functions. Each fingerprint also covers the side effects of loading the file."""
+"""Fingerprints a job file's functions.
+
+Each fingerprint also covers the side effects of loading the file.
+"""
 
 from __future__ import annotations
 
@@ -22,30 +25,53 @@ def names_in(trees: Iterable[ast.AST]) -> set[str]:
 def has_effects(statement: ast.stmt, used: set[str], own: set[str]) -> bool:
     """Whether a top-level statement may do more than define names, as `random.seed(1)` does.
 
-    `used` has the names that the file reads. `own` has the names of the user's functions, classes and modules.
+    `used` has the names that the file reads. `own` has the names of the user's functions, classes
+    and modules.
     """
     if isinstance(statement, (ast.Assign, ast.AnnAssign)):
         targets = statement.targets if isinstance(statement, ast.Assign) else [statement.target]
-        if any(isinstance(node, (ast.Attribute, ast.Subscript)) for target in targets for node in ast.walk(target)):
+        if any(
+            isinstance(node, (ast.Attribute, ast.Subscript))
+            for target in targets
+            for node in ast.walk(target)
+        ):
             return True
         called = names_in(node.func for node in ast.walk(statement) if isinstance(node, ast.Call))
-        return bool(called) and "steps" not in names_in(targets) and bool(called & own or not names_in(targets) & used)
+        return (
+            bool(called)
+            and "steps" not in names_in(targets)
+            and bool(called & own or not names_in(targets) & used)
+        )
     if isinstance(statement, ast.If):
-        return bool(statement.orelse) or ast.dump(statement.test) != ast.dump(ast.parse("__name__ == '__main__'", mode="eval").body)
+        return bool(statement.orelse) or ast.dump(statement.test) != ast.dump(
+            ast.parse("__name__ == '__main__'", mode="eval").body
+        )
     is_text = isinstance(statement, ast.Expr) and isinstance(statement.value, ast.Constant)
-    return not is_text and not isinstance(statement, (ast.FunctionDef, ast.ClassDef, ast.Import, ast.ImportFrom))
+    return not is_text and not isinstance(
+        statement, (ast.FunctionDef, ast.ClassDef, ast.Import, ast.ImportFrom)
+    )
 
 
 def module_of(value: Any) -> str | None:
     """The name of a module, or of the module that defines a function or a class."""
-    return value.__name__ if isinstance(value, types.ModuleType) else getattr(value, "__module__", None)
+    return (
+        value.__name__
+        if isinstance(value, types.ModuleType)
+        else getattr(value, "__module__", None)
+    )
 
 
 def effects_of(job: Job, path: str) -> types.FunctionType:
-    """Compiles the file's top-level statements that have side effects into a function, so that they can be fingerprinted."""
+    """Compiles the file's top-level statements that have side effects into a function, so that they
+    can be fingerprinted.
+    """
     with open(path, "rb") as file:
         tree, namespace = ast.parse(file.read()), vars(job.module)
-    used = {node.id for node in ast.walk(tree) if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load)}
+    used = {
+        node.id
+        for node in ast.walk(tree)
+        if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load)
+    }
     modules = {job.module.__name__, *dict(own_modules())}
     own = {name for name, value in namespace.items() if module_of(value) in modules}
     tree.body = [statement for statement in tree.body if has_effects(statement, used, own)]
@@ -53,9 +79,17 @@ def effects_of(job: Job, path: str) -> types.FunctionType:
 
 
 def functions_of(job: Job) -> Iterator[tuple[str, Function]]:
-    """Yields the job's functions by key: STEP/SOURCE for the map of a source, and STEP/reduce for the rest of the step."""
+    """Yields the job's functions by key: STEP/SOURCE for the map of a source, and STEP/reduce for
+    the rest of the step.
+    """
     if not job.graph:
-        yield "0/0", Function("the map function", (job.map, job.map_batch, job.combine, job.partition, job.shuffle, bool(job.reduce)))
+        yield (
+            "0/0",
+            Function(
+                "the map function",
+                (job.map, job.map_batch, job.combine, job.partition, job.shuffle, bool(job.reduce)),
+            ),
+        )
         yield "0/reduce", Function("the reduce function", job.reduce, ["0/0"])
         return
     results: dict[str, list[str]] = {}
@@ -65,22 +99,51 @@ def functions_of(job: Job) -> Iterator[tuple[str, Function]]:
         rounds = step.repeat and (step.map, step.reduce, step.join)
         for key, name in zip(maps, step.inputs or ()):
             map_ = step.map.get(name) if isinstance(step.map, dict) else step.map
-            code = map_, step.map_batch, step.combine, bool(step.reduce), name, job.graph.is_named, rounds
-            yield key, Function(f"the map of {name} in step {step.name}", code, results.get(name, ()))
+            code = (
+                map_,
+                step.map_batch,
+                step.combine,
+                bool(step.reduce),
+                name,
+                job.graph.is_named,
+                rounds,
+            )
+            yield (
+                key,
+                Function(f"the map of {name} in step {step.name}", code, results.get(name, ())),
+            )
         results[str(step.name)] = [f"{n}/reduce"]
         rest = step.reduce, step.join, step.how, step.repeat and step.repeat.condition
         yield f"{n}/reduce", Function(f"the reduce of step {step.name}", rest, maps)
 
 
 def of_file(job: Job, path: str) -> dict[str, dict[str, str]]:
-    """Calls `of_functions` for a job file. `path` is the file's copy in the folder of shipped files."""
+    """Calls `of_functions` for a job file.
+
+    `path` is the file's copy in the folder of shipped files.
+    """
     folder, namespace = os.path.dirname(path), vars(job.module)
-    shipped = [file for file in source_files.files_below(folder) if file != path and "/.harness/" not in file and os.path.isfile(file)]
-    # All functions depend on all imported user modules, because importing one module may modify others.
-    imported = [file for name, file in sorted(own_modules()) if sys.modules[name] is not job.module] if process.is_supervised else []
+    shipped = [
+        file
+        for file in source_files.files_below(folder)
+        if file != path and "/.harness/" not in file and os.path.isfile(file)
+    ]
+    # All functions depend on all imported user modules, because importing one module may modify
+    # others.
+    imported = (
+        [file for name, file in sorted(own_modules()) if sys.modules[name] is not job.module]
+        if process.is_supervised
+        else []
+    )
     common = {
-        "the top-level statements": (effects_of(job, path), namespace.get("setup"), job.batch_format),
-        "the shipped files": [(os.path.relpath(file, folder), source_files.source_of(file).digest) for file in shipped],
+        "the top-level statements": (
+            effects_of(job, path),
+            namespace.get("setup"),
+            job.batch_format,
+        ),
+        "the shipped files": [
+            (os.path.relpath(file, folder), source_files.source_of(file).digest) for file in shipped
+        ],
         "the imported modules": [source_files.source_of(file).digest for file in imported],
     }
     temporary = os.path.basename(os.path.dirname(folder)), os.path.basename(os.getcwd())

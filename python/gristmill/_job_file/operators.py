@@ -23,18 +23,40 @@ class Setting(NamedTuple):
     # The job file's name as shown to the user. `file` is its name in tracebacks.
     name: str
     file: str
-    # Whether the function may return records instead of pairs, and whether returned tables are kept whole instead of split into rows.
+    # Whether the function may return records instead of pairs, and whether returned tables are kept
+    # whole instead of split into rows.
     takes_records: bool
     keeps_tables: bool
 
     def pairs(self, made: Any, what: str) -> Records:
-        return () if made is None else records_or_pairs(made, what, self.keeps_tables) if self.takes_records else pairs_of(made, what)
+        return (
+            ()
+            if made is None
+            else records_or_pairs(made, what, self.keeps_tables)
+            if self.takes_records
+            else pairs_of(made, what)
+        )
 
-    def skip(self, operator: Operator, error: Exception, record: Record, offset: int | None = None) -> None:
-        """Reports a record as bad. The reason names the exception and the line of the job file that raised it."""
-        what = masked(traceback.format_exception_only(type(error), error)[0]).strip().splitlines()[0][:500]
-        lines = [line for frame, line in traceback.walk_tb(error.__traceback__) if frame.f_code.co_filename == self.file]
-        operator.task.scope.skip((f"{what} ({self.name}, line {lines[-1]})" if lines else what, field(record), offset))
+    def skip(
+        self, operator: Operator, error: Exception, record: Record, offset: int | None = None
+    ) -> None:
+        """Reports a record as bad.
+
+        The reason names the exception and the line of the job file that raised it.
+        """
+        what = (
+            masked(traceback.format_exception_only(type(error), error)[0])
+            .strip()
+            .splitlines()[0][:500]
+        )
+        lines = [
+            line
+            for frame, line in traceback.walk_tb(error.__traceback__)
+            if frame.f_code.co_filename == self.file
+        ]
+        operator.task.scope.skip(
+            (f"{what} ({self.name}, line {lines[-1]})" if lines else what, field(record), offset)
+        )
 
 
 class Calling(Each):
@@ -63,7 +85,10 @@ class Map(Calling):
                 yield self.setting.pairs(made, "map") if takes_records else pairs_of(made, "map")
 
     def whole(self, key: Any, value: Record) -> Any:
-        """Calls the function, and collects all of its pairs before returning any. If it raises, the record is skipped."""
+        """Calls the function, and collects all of its pairs before returning any.
+
+        If it raises, the record is skipped.
+        """
         function = self.function
         try:
             made = function(key, value)
@@ -75,7 +100,9 @@ class Map(Calling):
 
 
 class MapAndShuffle(Map):
-    """Supports older job files that define `shuffle_function`, which groups all the pairs of a frame."""
+    """Supports older job files that define `shuffle_function`, which groups all the pairs of a
+    frame.
+    """
 
     takes = "frames"
 
@@ -86,15 +113,21 @@ class MapAndShuffle(Map):
     def apply(self, frames: Records) -> Iterator[Record]:
         for values in frames:
             self.task.position.count = 0
-            pairs = list(super().apply(zip(repeat(self.task.told.name), self.task.position.through(values))))
+            pairs = list(
+                super().apply(zip(repeat(self.task.told.name), self.task.position.through(values)))
+            )
             for key, of_key in pairs_of(self.shuffle(pairs) or (), "shuffle_function"):
-                yield from zip(repeat(key), of_key if isinstance(of_key, (list, tuple)) else [of_key])
+                yield from zip(
+                    repeat(key), of_key if isinstance(of_key, (list, tuple)) else [of_key]
+                )
 
 
 class MapBatch(Calling):
     takes, takes_tables, is_batched = "frames", True, True
 
-    def __init__(self, function: UserFunction, setting: Setting, key: str, takes_arrow: bool, skips: bool) -> None:
+    def __init__(
+        self, function: UserFunction, setting: Setting, key: str, takes_arrow: bool, skips: bool
+    ) -> None:
         super().__init__(function, setting)
         self.key, self.takes_arrow, self.skips = key, takes_arrow, skips
         # Disable helpers when skipping: only the task knows the offsets of bad records.
@@ -102,15 +135,23 @@ class MapBatch(Calling):
 
     def apply(self, frames: Records) -> Records:
         return chain.from_iterable(
-            self.halving(values, 0) if self.skips else self.setting.pairs(self.call(values), "map_batch") for values in frames
+            self.halving(values, 0)
+            if self.skips
+            else self.setting.pairs(self.call(values), "map_batch")
+            for values in frames
         )
 
     def call(self, values: Record) -> Any:
         function = self.function
-        return function(self.key, as_arrow(values) if self.takes_arrow and type(values) is list else values)
+        return function(
+            self.key, as_arrow(values) if self.takes_arrow and type(values) is list else values
+        )
 
     def halving(self, values: Record, first: int) -> Records:
-        """Maps a batch, and bisects it on failure to skip the bad records. `first` is the index of its first record in the frame."""
+        """Maps a batch, and bisects it on failure to skip the bad records.
+
+        `first` is the index of its first record in the frame.
+        """
         counts = dict(self.task.scope.counts)
         try:
             made = self.call(restored(snapshot(values)))
@@ -121,14 +162,19 @@ class MapBatch(Calling):
             self.task.scope.reset(counts)
             if len(values) == 1:
                 self.setting.skip(
-                    self, error, (values if type(values) is list else values.to_pylist())[0], self.task.position.offset_of(first)
+                    self,
+                    error,
+                    (values if type(values) is list else values.to_pylist())[0],
+                    self.task.position.offset_of(first),
                 )
             return chain.from_iterable(self.halving(*half) for half in halves(values, first))
         return self.setting.pairs(made, "map_batch")
 
 
 class Flush(Operator):
-    """Sends the output after each frame, because the function may reuse the same objects for the next frame."""
+    """Sends the output after each frame, because the function may reuse the same objects for the
+    next frame.
+    """
 
     def write(self, pairs: Records) -> None:
         self.out.write(pairs)
@@ -139,20 +185,27 @@ class Flush(Operator):
 
 
 class Reduce(Calling):
-    """Calls a reduce or join function. Each input record is the argument tuple of one call, starting with the key.
+    """Calls a reduce or join function. Each input record is the argument tuple of one call,
+    starting with the key.
 
     A result that is not a pair gets that key.
     """
 
     def apply(self, calls: Records) -> Iterator[Record]:
-        function, position, takes_records = self.function, self.task.position, self.setting.takes_records
+        function, position, takes_records = (
+            self.function,
+            self.task.position,
+            self.setting.takes_records,
+        )
         for arguments in calls:
             position.at = key = arguments[0]
             made = function(*arguments)
             if type(made) in SCALARS:
                 yield key, made
             elif made is not None:
-                for one in made if type(made) is GeneratorType or hasattr(made, "__next__") else (made,):
+                for one in (
+                    made if type(made) is GeneratorType or hasattr(made, "__next__") else (made,)
+                ):
                     if type(one) is tuple and len(one) == 2:
                         yield one
                     elif takes_records and (is_record(one) or is_table(one)):

@@ -1,4 +1,7 @@
-"""A job's `map` and `reduce` shadow Python's functions of the same names. This module keeps both usable."""
+"""A job's `map` and `reduce` shadow Python's functions of the same names.
+
+This module keeps both usable.
+"""
 
 from __future__ import annotations
 
@@ -9,15 +12,20 @@ HIDDEN: dict[str, Callable[..., Any]] = {"map": map, "reduce": functools.reduce}
 
 
 def reveal(namespace: dict[str, Any]) -> None:
-    """Routes calls such as `map(int, cells)` to Python's function, recognising them by their callable first argument.
+    """Routes calls such as `map(int, cells)` to Python's function, recognising them by their
+    callable first argument.
 
-    This is safe because the job's own function gets a key as its first argument, and a key is never callable.
+    This is safe because the job's own function gets a key as its first argument, and a key is never
+    callable.
     """
     steps = namespace.get("steps")
     for name, usual in HIDDEN.items():
         own = namespace.get(name)
-        # In a file with steps, a function of this name may be an ordinary utility that no step uses. Leave it alone then.
-        is_jobs = not isinstance(steps, (list, tuple)) or any(getattr(step, name, None) is own for step in steps)
+        # In a file with steps, a function of this name may be an ordinary utility that no step
+        # uses. Leave it alone then.
+        is_jobs = not isinstance(steps, (list, tuple)) or any(
+            getattr(step, name, None) is own for step in steps
+        )
         if is_jobs and getattr(own, "__globals__", None) is namespace:
             namespace[name] = either(own, usual)
 
@@ -25,6 +33,8 @@ def reveal(namespace: dict[str, Any]) -> None:
 def either(own: Any, usual: Callable[..., Any]) -> Callable[..., Any]:
     @functools.wraps(own)
     def call(*arguments: Any, **named: Any) -> Any:
-        return (usual if len(arguments) > 1 and callable(arguments[0]) else own)(*arguments, **named)
+        return (usual if len(arguments) > 1 and callable(arguments[0]) else own)(
+            *arguments, **named
+        )
 
     return call

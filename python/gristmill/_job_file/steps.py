@@ -1,6 +1,7 @@
 """The steps of a job file: `step` and `until`, which define them, and the functions of each pass.
 
-This module checks what only Python can see, such as function signatures. The program that runs the passes checks names and limits.
+This module checks what only Python can see, such as function signatures. The program that runs the
+passes checks names and limits.
 """
 
 from __future__ import annotations
@@ -23,9 +24,10 @@ def until(condition: Callable[[Any, Any], Any] | str, most: int) -> Until:
     """Repeats a step of a job file until its result is stable. Pass it as `repeat` of `step`.
 
     Args:
-        condition: A function of a key's values before and after a round, which must be true for all keys. Or a counter as "GROUP:NAME",
-            which a round must leave at 0.
-        most: The maximum number of rounds. If the condition is still not met, the job prints a note and goes on.
+        condition: A function of a key's values before and after a round, which must be true for all
+            keys. Or a counter as "GROUP:NAME", which a round must leave at 0.
+        most: The maximum number of rounds. If the condition is still not met, the job prints a note
+            and goes on.
 
     Examples:
         >>> from pathlib import Path
@@ -39,9 +41,13 @@ def until(condition: Callable[[Any, Any], Any] | str, most: int) -> Until:
         [('n', 1)]
     """
     if not callable(condition) and not (isinstance(condition, str) and ":" in condition):
-        raise TypeError(f"until takes a function of two values, or a counter as 'GROUP:NAME', not {condition!r}")
+        raise TypeError(
+            f"until takes a function of two values, or a counter as 'GROUP:NAME', not {condition!r}"
+        )
     if callable(condition) and not takes(condition, 2):
-        raise TypeError("the function of until must take two values: those of a key before and after a round")
+        raise TypeError(
+            "the function of until must take two values: those of a key before and after a round"
+        )
     return Until(condition, most)
 
 
@@ -73,11 +79,15 @@ def step(
 
     Args:
         name: The name by which later steps and messages refer to it. By default its number, from 1.
-        inputs: Names of the job's inputs and of earlier steps. By default the step before it, or all inputs for the first step.
-        map: A function, or a dictionary with one for each input. Without it, the pairs of an earlier step pass unchanged.
-        map_batch: An alternative to `map` that gets lists of records, for a step that reads only inputs of the job.
+        inputs: Names of the job's inputs and of earlier steps. By default the step before it, or
+            all inputs for the first step.
+        map: A function, or a dictionary with one for each input. Without it, the pairs of an
+            earlier step pass unchanged.
+        map_batch: An alternative to `map` that gets lists of records, for a step that reads only
+            inputs of the job.
         combine: Shrinks a key's values before the shuffle. A join cannot have one.
-        reduce: Gets the key, and a list of its values from each input. A step with neither `reduce` nor `join` only maps.
+        reduce: Gets the key, and a list of its values from each input. A step with neither `reduce`
+            nor `join` only maps.
         join: An alternative to `reduce`, for two inputs: gets the key and one value from each.
         how: The kind of `join`: "inner", "left" or "right".
         repeat: A number of rounds, or the result of `until`.
@@ -93,7 +103,13 @@ def step(
         >>> gm.run("job.py", "examples/books").output.collect()
         [('most', 'the')]
     """
-    for function in (*(map.values() if isinstance(map, dict) else [map]), map_batch, combine, reduce, join):
+    for function in (
+        *(map.values() if isinstance(map, dict) else [map]),
+        map_batch,
+        combine,
+        reduce,
+        join,
+    ):
         if function is not None and not callable(function):
             raise TypeError(f"step takes functions, not {function!r}")
     if map and map_batch:
@@ -101,7 +117,9 @@ def step(
     if join and (combine or reduce):
         raise TypeError("a step with join has no combine or reduce; add another step for them")
     if how not in ("inner", "left", "right"):
-        raise TypeError(f"how must be 'inner', 'left' or 'right', not {how!r}; for a full join use reduce")
+        raise TypeError(
+            f"how must be 'inner', 'left' or 'right', not {how!r}; for a full join use reduce"
+        )
     if how != "inner" and not join:
         raise TypeError("a step with how needs join too")
     if combine and not reduce:
@@ -111,7 +129,17 @@ def step(
     if repeat and not (isinstance(repeat.most, int) and repeat.most > 0):
         raise TypeError(f"a repeated step needs a number of rounds from 1, not {repeat.most!r}")
     sources = None if inputs is None else names(inputs)
-    return Step(None if name is None else names(name)[0], sources, map, map_batch, combine, reduce, join, how, repeat)
+    return Step(
+        None if name is None else names(name)[0],
+        sources,
+        map,
+        map_batch,
+        combine,
+        reduce,
+        join,
+        how,
+        repeat,
+    )
 
 
 def names(given: Any) -> list[str]:
@@ -122,7 +150,10 @@ def names(given: Any) -> list[str]:
 
 
 def signature_of(function: Callable[..., Any]) -> inspect.Signature:
-    """Like `inspect.signature`, but does not evaluate annotations. Since Python 3.14 they are lazy, and may use undefined names."""
+    """Like `inspect.signature`, but does not evaluate annotations.
+
+    Since Python 3.14 they are lazy, and may use undefined names.
+    """
     if sys.version_info >= (3, 14):
         import annotationlib
 
@@ -131,7 +162,10 @@ def signature_of(function: Callable[..., Any]) -> inspect.Signature:
 
 
 def takes(function: Callable[..., Any], count: int) -> bool:
-    """Whether a function can be called with this many arguments. True if its signature is unknown."""
+    """Whether a function can be called with this many arguments.
+
+    True if its signature is unknown.
+    """
     try:
         signature = signature_of(function)
     except (TypeError, ValueError):
@@ -158,7 +192,11 @@ class Functions(NamedTuple):
 
 def has_steps(file: dict[str, Any]) -> bool:
     steps = file.get("steps")
-    return isinstance(steps, Step) or isinstance(steps, (list, tuple)) and any(isinstance(one, Step) for one in steps)
+    return (
+        isinstance(steps, Step)
+        or isinstance(steps, (list, tuple))
+        and any(isinstance(one, Step) for one in steps)
+    )
 
 
 class Graph:
@@ -183,15 +221,25 @@ class Graph:
 
     def check(self, one: Step) -> None:
         sources = one.inputs or []
-        unknown = [name for name in one.map if name not in sources] if isinstance(one.map, dict) else []
+        unknown = (
+            [name for name in one.map if name not in sources] if isinstance(one.map, dict) else []
+        )
         if unknown:
-            raise TypeError(f"step {one.name} has a map function for {unknown[0]!r}, but reads {', '.join(sources)}")
+            raise TypeError(
+                f"step {one.name} has a map function for {unknown[0]!r}, but reads {', '.join(sources)}"
+            )
         if one.map_batch and not set(sources) <= set(self.inputs):
-            raise TypeError(f"step {one.name} reads the pairs of a step, so it needs map instead of map_batch")
+            raise TypeError(
+                f"step {one.name} reads the pairs of a step, so it needs map instead of map_batch"
+            )
         if one.combine and len(sources) > 1:
-            raise TypeError(f"step {one.name} is a join, which has no combine; combine in a step before it")
+            raise TypeError(
+                f"step {one.name} is a join, which has no combine; combine in a step before it"
+            )
         if one.join and len(sources) == 2 and not takes(one.join, 3):
-            raise TypeError(f"the join function of step {one.name} must take a key, and a value of each of {', '.join(sources)}")
+            raise TypeError(
+                f"the join function of step {one.name} must take a key, and a value of each of {', '.join(sources)}"
+            )
         if one.reduce and not takes(one.reduce, 1 + len(sources)):
             values = ", ".join(sources) if len(sources) > 1 else "values"
             raise TypeError(f"the reduce function of step {one.name} must take (key, {values})")
@@ -205,15 +253,25 @@ class Graph:
             return {"most": min(int(given.most), 2**63), "until": given.condition and "converged"}
 
         def described(one: Step) -> dict[str, Any]:
-            sources = [{"name": name, "maps": bool(mapper(one, name) or one.map_batch)} for name in one.inputs or []]
+            sources = [
+                {"name": name, "maps": bool(mapper(one, name) or one.map_batch)}
+                for name in one.inputs or []
+            ]
             rounds, join = one.repeat and repeat(one.repeat), one.how if one.join else None
-            return {"name": one.name, "sources": sources, "reduces": bool(one.reduce or join), "repeat": rounds, "join": join}
+            return {
+                "name": one.name,
+                "sources": sources,
+                "reduces": bool(one.reduce or join),
+                "repeat": rounds,
+                "join": join,
+            }
 
         inputs = [{"name": name, "format": self.formats.get(name)} for name in self.inputs]
         return {"inputs": inputs, "steps": [described(one) for one in self.steps]}
 
     def of_pass(self, pass_: Pass) -> tuple[Functions, str | None]:
-        """Returns the functions of a pass, and the key passed to `map` with input records, or None to use the file name.
+        """Returns the functions of a pass, and the key passed to `map` with input records, or None
+        to use the file name.
 
         The reduce function of a join takes the key and a sequence with the values of each source.
         """
@@ -227,7 +285,9 @@ class Graph:
         source, reduce = (one.inputs or [])[pass_["source"]], one.reduce
         if reduce and len(pass_["reads"]) > 1:
             return Functions(reduce=lambda key, sides: reduce(key, *sides)), None
-        return Functions(mapper(one, source), one.map_batch, one.combine, reduce), source if self.is_named else None
+        return Functions(
+            mapper(one, source), one.map_batch, one.combine, reduce
+        ), source if self.is_named else None
 
 
 def mapper(one: Step, source: str) -> Function:
@@ -235,7 +295,9 @@ def mapper(one: Step, source: str) -> Function:
 
 
 def comparison(repeat: Any) -> Function:
-    """Returns a reduce function that emits one record for each key whose values have not converged in the last round."""
+    """Returns a reduce function that emits one record for each key whose values have not converged
+    in the last round.
+    """
 
     def compare(key: Any, sides: Sequence[Sequence[Any]]) -> tuple[None, None] | None:
         before, after = sides

@@ -1,1 +1,4 @@
-"""The operators that a task passes its records through. Each declares the forms of its input and output."""
+"""The operators that a task passes its records through.
+
+Each declares the forms of its input and output.
+"""

@@ -1,4 +1,7 @@
-"""Base classes of operators. A plan stores an operator as its name and arguments, and each task starts its own copy."""
+"""Base classes of operators.
+
+A plan stores an operator as its name and arguments, and each task starts its own copy.
+"""
 
 from __future__ import annotations
 
@@ -14,40 +17,50 @@ T = TypeVar("T", bound="Operator")
 
 
 class Operator(Writer):
-    """One step of a chain: takes records, and writes its results to the next step. The planner reads only the attributes below."""
+    """One step of a chain: takes records, and writes its results to the next step.
 
-    # The input that a chain needs if it starts with this operator: "records" of files, "pairs", or "frames" (one list of records per
-    # frame).
+    The planner reads only the attributes below.
+    """
+
+    # The input that a chain needs if it starts with this operator: "records" of files, "pairs", or
+    # "frames" (one list of records per frame).
     takes = "pairs"
     # Whether it is a `Beginning`.
     is_beginning = False
-    # `gives_tables`: whether it may emit tables. `takes_views`: whether it only filters rows or changes their columns, and so can work on
-    # views, after an `Open`.
+    # `gives_tables`: whether it may emit tables. `takes_views`: whether it only filters rows or
+    # changes their columns, and so can work on views, after an `Open`.
     gives_tables = takes_views = False
-    # Whether it maps rows to arbitrary records. If bytecode analysis proves which columns it reads, it may end a run of operators that
-    # starts with an `Open`.
+    # Whether it maps rows to arbitrary records. If bytecode analysis proves which columns it reads,
+    # it may end a run of operators that starts with an `Open`.
     maps_rows = False
-    # For a `Beginning`: whether its records may be JSON objects, from which the program can drop unused fields.
+    # For a `Beginning`: whether its records may be JSON objects, from which the program can drop
+    # unused fields.
     gives_json = False
-    # For operators that take views. `calls`: whether it calls a function. `stops`: whether it ends its task after a number of rows.
+    # For operators that take views. `calls`: whether it calls a function. `stops`: whether it ends
+    # its task after a number of rows.
     calls = stops = False
     # The preferred number of rows in a table, if it takes tables.
     batch_rows: int | None = None
-    # For the last step of a chain: where its results go, as the JSON of `End` in code/src/python/plan/route.rs.
+    # For the last step of a chain: where its results go, as the JSON of `End` in
+    # code/src/python/plan/route.rs.
     end: object = None
-    # `draws`: whether it uses random numbers seeded by its task. `shows_tasks`: whether its results depend on task boundaries.
+    # `draws`: whether it uses random numbers seeded by its task. `shows_tasks`: whether its results
+    # depend on task boundaries.
     draws = shows_tasks = False
-    # `skips`: whether it may skip records. `sorts`: whether its keys are only sorted, and never compared for equality.
+    # `skips`: whether it may skip records. `sorts`: whether its keys are only sorted, and never
+    # compared for equality.
     skips = sorts = False
     # Whether it needs the name of each record's file.
     needs_file = False
     # Whether it reads or writes outside the job. A checkpoint then never saves its task.
     is_external = False
-    # Its function, if that has options. Such a function is called "paid", because each call may cost money.
+    # Its function, if that has options. Such a function is called "paid", because each call may
+    # cost money.
     paid: Function | None = None
     # Its name in `explain`. If it calls a user function, the function's name is shown instead.
     label = ""
-    # The first version of plans that has it with today's arguments, if that is later than `plan.USUAL`.
+    # The first version of plans that has it with today's arguments, if that is later than
+    # `plan.USUAL`.
     plan_version = 0
 
     arguments: tuple[Any, ...]
@@ -73,11 +86,16 @@ class Operator(Writer):
         return operator
 
     def needs(self, later: set[str] | None) -> set[str] | None:
-        """The input columns that it needs in order to output the `later` columns. None means all columns."""
+        """The input columns that it needs in order to output the `later` columns.
+
+        None means all columns.
+        """
         return later
 
     def is_proven(self) -> bool:
-        """Whether bytecode analysis proves that its functions neither mutate a row nor keep a reference to it."""
+        """Whether bytecode analysis proves that its functions neither mutate a row nor keep a
+        reference to it.
+        """
         return True
 
     def begin(self) -> None:
@@ -95,7 +113,8 @@ class Each(Operator):
 
     # The functions that it calls, which may be slow.
     functions: Sequence[UserFunction] = ()
-    # `resizes`: whether it changes the number of records. `aliases`: whether several of its results may share an object.
+    # `resizes`: whether it changes the number of records. `aliases`: whether several of its results
+    # may share an object.
     resizes = aliases = False
     # Whether its records are batches.
     is_batched = False
@@ -108,12 +127,19 @@ class Each(Operator):
 
 
 class Beginning(Each):
-    """The first operator of a chain. It passes records, the values of pairs, or tables on unchanged."""
+    """The first operator of a chain.
+
+    It passes records, the values of pairs, or tables on unchanged.
+    """
 
     is_beginning = True
 
     def begin(self) -> None:
-        self.takes_tables, self.keeps_rows, self.keeps_tables = self.out.takes_tables, self.out.keeps_rows, self.out.keeps_tables
+        self.takes_tables, self.keeps_rows, self.keeps_tables = (
+            self.out.takes_tables,
+            self.out.keeps_rows,
+            self.out.keeps_tables,
+        )
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
         self.out.write_table(batch, is_borrowed)

@@ -1,4 +1,6 @@
-"""The operators of `map_batches` and `map_groups`, and those that infer a schema or cast rows to a writer's schema."""
+"""The operators of `map_batches` and `map_groups`, and those that infer a schema or cast rows to a
+writer's schema.
+"""
 
 from __future__ import annotations
 
@@ -36,8 +38,15 @@ class Batches(Operator):
     shows_tasks = True
 
     def __init__(self, size: int, takes_tables: bool, stacks: bool = False) -> None:
-        """With `stacks`, a new column of arrays that all have the same shape becomes a column of fixed-size lists."""
-        self.size, self.takes_tables, self.batch_rows, self.stacks = size, takes_tables, size, stacks
+        """With `stacks`, a new column of arrays that all have the same shape becomes a column of
+        fixed-size lists.
+        """
+        self.size, self.takes_tables, self.batch_rows, self.stacks = (
+            size,
+            takes_tables,
+            size,
+            stacks,
+        )
         self.batch: list[Record] = []
         self.tables = Rebatcher(size)
         # The first empty batch. It supplies the columns if the task gets no rows.
@@ -45,7 +54,8 @@ class Batches(Operator):
         self.has_called = False
 
     def begin(self) -> None:
-        # Only the chain's first batcher should report progress. Chains are built back to front, so its assignment comes last and wins.
+        # Only the chain's first batcher should report progress. Chains are built back to front, so
+        # its assignment comes last and wins.
         self.task.position.batcher = self
 
     def write(self, records: Records) -> None:
@@ -60,7 +70,11 @@ class Batches(Operator):
 
     def write_view(self, view: View) -> None:
         try:
-            batch = view.to_arrow(self.task.streams, self.stacks) if view.columns and arrow.is_installed() else None
+            batch = (
+                view.to_arrow(self.task.streams, self.stacks)
+                if view.columns and arrow.is_installed()
+                else None
+            )
         except (TypeError, ValueError):
             batch = None
         if batch is None:
@@ -87,10 +101,16 @@ class Batches(Operator):
     def call_each(self, batches: Iterable[Record]) -> None:
         scope, position = self.task.scope, self.task.position
         for batch in batches:
-            file, scope.file, self.has_called, size = scope.file, "" if position.has_files else scope.file, True, len(batch)
+            file, scope.file, self.has_called, size = (
+                scope.file,
+                "" if position.has_files else scope.file,
+                True,
+                len(batch),
+            )
             self.call(batch)
             position.batched += size * (position.batcher is self)
-            # Have later operators copy or send any results that they hold, because the function may reuse those objects for its next batch.
+            # Have later operators copy or send any results that they hold, because the function may
+            # reuse those objects for its next batch.
             self.out.hold(0)
             scope.file = file
 
@@ -124,7 +144,8 @@ class Groups(Batches):
 
     def __init__(self, format_: str) -> None:
         super().__init__(8192, format_ != "list")
-        # The tables and the lists of records that the current group has so far, and the bytes of these tables.
+        # The tables and the lists of records that the current group has so far, and the bytes of
+        # these tables.
         self.pieces: list[Any] = []
         self.bytes = 0
 
@@ -149,7 +170,13 @@ class Groups(Batches):
         pieces, self.pieces, self.bytes = self.pieces, [], 0
         whole = None if list in map(type, pieces) or not pieces else arrow.combined(pieces)
         if pieces:
-            self.call_each([[row for piece in pieces for row in formatted(piece, "list")] if whole is None else whole])
+            self.call_each(
+                [
+                    [row for piece in pieces for row in formatted(piece, "list")]
+                    if whole is None
+                    else whole
+                ]
+            )
 
     def flush(self) -> None:
         self.send()
@@ -157,7 +184,10 @@ class Groups(Batches):
 
 
 class MapBatches(Each):
-    """Calls the function of `map_batches`. A returned table or list is wrapped in `Whole`, which `Unpack` later expands."""
+    """Calls the function of `map_batches`.
+
+    A returned table or list is wrapped in `Whole`, which `Unpack` later expands.
+    """
 
     resizes = aliases = is_batched = True
     method = "map_batches"
@@ -192,11 +222,18 @@ class MapGroups(MapBatches):
 
 
 def columns_for(function: Function, empty: Table, scope: Scope) -> list[Whole]:
-    """Calls a function on an empty batch to discover its output columns. Returns [] if the call fails or returns no table."""
+    """Calls a function on an empty batch to discover its output columns.
+
+    Returns [] if the call fails or returns no table.
+    """
     counts = dict(scope.counts)
     try:
-        (made,) = function.results_of(empty, awaited(function.call(function.argument_of(empty)), True))
-        return [Whole(next(libraries.batches_of(made.table, False, made.like) or iter(())).slice(0, 0))]
+        (made,) = function.results_of(
+            empty, awaited(function.call(function.argument_of(empty)), True)
+        )
+        return [
+            Whole(next(libraries.batches_of(made.table, False, made.like) or iter(())).slice(0, 0))
+        ]
     except Exception:
         return []
     finally:
@@ -217,7 +254,9 @@ class Unpack(Operator):
                 self.out.write(run)
             for table, like in run if kind is Whole else ():
                 batches = (
-                    libraries.batches_of(table, self.out.keeps_rows, like) if self.out.takes_tables and type(table) is not list else None
+                    libraries.batches_of(table, self.out.keeps_rows, like)
+                    if self.out.takes_tables and type(table) is not list
+                    else None
                 )
                 if batches is None:
                     self.out.write(records_of(table))
@@ -256,11 +295,18 @@ class Cast(Batches):
         import pyarrow
 
         if type(batch) is list:
-            rows = [record if type(record) is dict else as_row(self.columns, record) for record in batch]
-            arrays = [of_values(field, [row.get(field.name) for row in rows]) for field in self.schema]
+            rows = [
+                record if type(record) is dict else as_row(self.columns, record) for record in batch
+            ]
+            arrays = [
+                of_values(field, [row.get(field.name) for row in rows]) for field in self.schema
+            ]
         else:
             own = dict(zip(batch.schema.names, batch.columns))
-            arrays = [cast(field, own[field.name] if field.name in own else pyarrow.nulls(len(batch))) for field in self.schema]
+            arrays = [
+                cast(field, own[field.name] if field.name in own else pyarrow.nulls(len(batch)))
+                for field in self.schema
+            ]
         self.out.write_table(pyarrow.RecordBatch.from_arrays(arrays, schema=self.schema))
 
     def call_empty(self) -> None:
@@ -270,15 +316,22 @@ class Cast(Batches):
 def of_values(field: pa.Field, values: list[Any]) -> pa.Array:
     """Builds a column of the field's type.
 
-    It infers the values' own type first and then casts, because pyarrow silently truncates floats if it is given the target type.
+    It infers the values' own type first and then casts, because pyarrow silently truncates floats
+    if it is given the target type.
     """
     try:
         array = arrow_column(field.name, values)
     except (TypeError, ValueError):
         return cast(field, values)
-    # Maps, and structs that are given as tuples, cannot be inferred from the values, so build them directly with the schema's type.
+    # Maps, and structs that are given as tuples, cannot be inferred from the values, so build them
+    # directly with the schema's type.
     is_by_position = any(arrow.name_of(one) == "map" for one in arrow.types_in(field.type))
-    return cast(field, values if is_by_position or (arrow.name_of(field.type) == "struct" and tuple in map(type, values)) else array)
+    return cast(
+        field,
+        values
+        if is_by_position or (arrow.name_of(field.type) == "struct" and tuple in map(type, values))
+        else array,
+    )
 
 
 def cast(field: pa.Field, cells: Any) -> pa.Array:
@@ -292,7 +345,11 @@ def cast(field: pa.Field, cells: Any) -> pa.Array:
         else:
             array = cells.cast(field.type)
     except (pyarrow.ArrowException, TypeError, ValueError, OverflowError) as error:
-        raise ValueError(f"the column {field.name!r} does not fit the type {field.type} of the schema: {error}") from None
+        raise ValueError(
+            f"the column {field.name!r} does not fit the type {field.type} of the schema: {error}"
+        ) from None
     if array.null_count and not field.nullable:
-        raise ValueError(f"the column {field.name!r} has a missing value, but the schema allows none")
+        raise ValueError(
+            f"the column {field.name!r} has a missing value, but the schema allows none"
+        )
     return array

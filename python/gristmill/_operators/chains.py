@@ -1,4 +1,7 @@
-"""Links a task's operators into a chain. Operators that call functions get a window, which offloads calls to other interpreters."""
+"""Links a task's operators into a chain.
+
+Operators that call functions get a window, which offloads calls to other interpreters.
+"""
 
 from __future__ import annotations
 
@@ -28,12 +31,19 @@ class Call(Each):
     is_first = False
 
     def __init__(self, function: Function) -> None:
-        self.function, self.functions, self.is_batched, self.skips = function, (function.call,), function.is_batched, function.skips
+        self.function, self.functions, self.is_batched, self.skips = (
+            function,
+            (function.call,),
+            function.is_batched,
+            function.skips,
+        )
         self.aliases, self.paid = function.method != "filter", function
         self.takes_views = self.calls = function.method in ("filter", "with_column")
 
     def arranged(self, columns: Mapping[str, Any], is_strict: bool) -> dict[str, Any]:
-        return dict(columns) if self.function.column is None else {**columns, self.function.column: []}
+        return (
+            dict(columns) if self.function.column is None else {**columns, self.function.column: []}
+        )
 
     def needs(self, later: set[str] | None) -> set[str] | None:
         """Needs all columns, because skipped records and saved calls contain whole rows."""
@@ -44,11 +54,20 @@ class Call(Each):
 
     def begin(self) -> None:
         told = self.task.told
-        self.attempts = Attempts(self.function, self.function.call, self.task.scope, not (told.opens_files or told.delivers))
+        self.attempts = Attempts(
+            self.function,
+            self.function.call,
+            self.task.scope,
+            not (told.opens_files or told.delivers),
+        )
         self.keeps_tables = self.is_batched and self.out.keeps_tables
 
     def apply(self, records: Records) -> Records:
-        return self.of_batches(records) if self.is_batched else self.attempts.apply(records, self.task.position if self.is_first else None)
+        return (
+            self.of_batches(records)
+            if self.is_batched
+            else self.attempts.apply(records, self.task.position if self.is_first else None)
+        )
 
     def of_batches(self, batches: Records) -> Iterator[Record]:
         for batch in batches:
@@ -78,11 +97,16 @@ class Work(NamedTuple):
 def stages(operators: Sequence[Operator]) -> list[list[int]]:
     """Splits the operators into stages, and returns the positions in each stage.
 
-    A stage ends after an operator that changes the number of records. A function with options always starts a new stage.
+    A stage ends after an operator that changes the number of records. A function with options
+    always starts a new stage.
     """
     found: list[list[int]] = []
     for n, (before, one) in enumerate(zip([Operator(), *operators], operators)):
-        if isinstance(before, Each) and isinstance(one, Each) and not (before.resizes or before.is_beginning or one.paid):
+        if (
+            isinstance(before, Each)
+            and isinstance(one, Each)
+            and not (before.resizes or before.is_beginning or one.paid)
+        ):
             found[-1].append(n)
         else:
             found.append([n])
@@ -109,17 +133,33 @@ def chained(chain: Chain, task: Task, out: Writer) -> Writer:
             started[:0] = [out] if isinstance(out, Each) else []
         if not any(one.functions for one in started):
             continue
-        keys = [chain.keys.get(n) if n in calling else f"{type(each[n]).__name__}{each[n].arguments}" for n in positions]
+        keys = [
+            chain.keys.get(n) if n in calling else f"{type(each[n]).__name__}{each[n].arguments}"
+            for n in positions
+        ]
         name = paid and paid.version is None and profile.name_of(paid.call)
-        journal = Journal(task.streams, " ".join(map(str, keys)), started[0].is_batched, name or None) if all(keys) else None
-        may_get_files = task.told.opens_files and all(operators[n].takes_views for n in calling if n < first)
-        # With seeded random numbers, run a function with options in actors, which seed each call separately. Otherwise the numbers that a
-        # call draws would depend on the calls before it.
-        if paid and staff and (paid.needs_actors or ((task.told.isolates or staff.seeds) and not may_get_files)):
+        journal = (
+            Journal(task.streams, " ".join(map(str, keys)), started[0].is_batched, name or None)
+            if all(keys)
+            else None
+        )
+        may_get_files = task.told.opens_files and all(
+            operators[n].takes_views for n in calling if n < first
+        )
+        # With seeded random numbers, run a function with options in actors, which seed each call
+        # separately. Otherwise the numbers that a call draws would depend on the calls before it.
+        if (
+            paid
+            and staff
+            and (paid.needs_actors or ((task.told.isolates or staff.seeds) and not may_get_files))
+        ):
             out = Actors(task, next_, paid, staff, journal, is_fresh)
             continue
         if isinstance(started[0], Call):
-            task.scope.may_need_actors, started[0].is_first = True, first > 0 and all(one.is_beginning for one in operators[:first])
+            task.scope.may_need_actors, started[0].is_first = (
+                True,
+                first > 0 and all(one.is_beginning for one in operators[:first]),
+            )
         stage = Stage(
             functools.partial(fused, started),
             [function for one in started for function in one.functions],
@@ -131,6 +171,13 @@ def chained(chain: Chain, task: Task, out: Writer) -> Writer:
             is_last=positions[-1] + 1 == len(operators),
         )
         # Use no helpers with a limit: they would call the function on records that are not needed.
-        out = Helpers(task, next_, stage, task.told.shares and not (task.limit or (staff and staff.seeds)), journal, is_fresh)
+        out = Helpers(
+            task,
+            next_,
+            stage,
+            task.told.shares and not (task.limit or (staff and staff.seeds)),
+            journal,
+            is_fresh,
+        )
         out.keeps_tables = started[0].keeps_tables
     return out

@@ -1,4 +1,7 @@
-"""The operators that add, select and rename columns. Error messages read the record from the local variable `record`."""
+"""The operators that add, select and rename columns.
+
+Error messages read the record from the local variable `record`.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,10 @@ class WithColumn(OfRows):
         function, name, ready = self.function, self.name, READY
         for record in records:
             made = function(record)
-            yield {**(record if type(record) is dict else fields_of(record)), name: made if type(made) in ready else awaited(made)}
+            yield {
+                **(record if type(record) is dict else fields_of(record)),
+                name: made if type(made) in ready else awaited(made),
+            }
 
     def arranged(self, columns: Named, is_strict: bool) -> dict[str, Any]:
         return {**columns, self.name: []}
@@ -34,7 +40,10 @@ class WithColumn(OfRows):
 
 
 class Projection(Operator):
-    """Base class of operators that only rearrange columns. `arranged` handles both a row and the columns of a view."""
+    """Base class of operators that only rearrange columns.
+
+    `arranged` handles both a row and the columns of a view.
+    """
 
     takes_views = True
 
@@ -44,9 +53,12 @@ class Projection(Operator):
     def apply(self, records: Records) -> Iterator[Record]:
         cursor = self.cursor if self.cursor and self.cursor.is_narrow else None
         for record in records:
-            # A narrow row has only the columns that functions read, so do not check it for missing columns. `Open` has already checked the
-            # columns of its table.
-            yield self.arranged(record if type(record) is dict else fields_of(record), not (cursor and cursor.place()[0]))
+            # A narrow row has only the columns that functions read, so do not check it for missing
+            # columns. `Open` has already checked the columns of its table.
+            yield self.arranged(
+                record if type(record) is dict else fields_of(record),
+                not (cursor and cursor.place()[0]),
+            )
 
     def write_view(self, view: View) -> None:
         self.out.write_view(View(view.source, view.numbers, self.arranged(view.columns, True)))
@@ -72,10 +84,18 @@ class Select(Projection):
 
 class Drop(Projection):
     def __init__(self, names: Sequence[str], is_strict: bool) -> None:
-        self.names, self.is_strict, self.label = dict.fromkeys(names), is_strict, f"drop {', '.join(names)}"
+        self.names, self.is_strict, self.label = (
+            dict.fromkeys(names),
+            is_strict,
+            f"drop {', '.join(names)}",
+        )
 
     def arranged(self, columns: Named, is_strict: bool) -> dict[str, Any]:
-        require(self.names if is_strict and self.is_strict else (), columns, "to allow that, add strict=False")
+        require(
+            self.names if is_strict and self.is_strict else (),
+            columns,
+            "to allow that, add strict=False",
+        )
         return {name: column for name, column in columns.items() if name not in self.names}
 
 
@@ -86,11 +106,21 @@ class Rename(Projection):
         self.names, self.is_strict = names, is_strict
 
     def arranged(self, columns: Named, is_strict: bool) -> dict[str, Any]:
-        require(self.names if is_strict and self.is_strict else (), columns, "to allow that, add strict=False")
+        require(
+            self.names if is_strict and self.is_strict else (),
+            columns,
+            "to allow that, add strict=False",
+        )
         renamed = {self.names.get(name, name): column for name, column in columns.items()}
         if len(renamed) < len(columns):
-            taken = next(new for old, new in self.names.items() if old in columns and new in columns and new not in self.names)
-            raise ValueError(f"rename would give a record two columns {taken!r}; drop or rename the other one")
+            taken = next(
+                new
+                for old, new in self.names.items()
+                if old in columns and new in columns and new not in self.names
+            )
+            raise ValueError(
+                f"rename would give a record two columns {taken!r}; drop or rename the other one"
+            )
         return renamed
 
     def needs(self, later: set[str] | None) -> set[str] | None:

@@ -1,4 +1,7 @@
-"""Combines records within a task, two at a time. Error messages read the record from the local variable `record`."""
+"""Combines records within a task, two at a time.
+
+Error messages read the record from the local variable `record`.
+"""
 
 from __future__ import annotations
 
@@ -13,14 +16,19 @@ from gristmill._program.values import IMMUTABLE
 from gristmill._task.views import View
 from gristmill._task.writer import Records, Table, UserFunction
 
-# Maximum number of keys that are combined in memory. Beyond it, the pairs are flushed to the next operator.
+# Maximum number of keys that are combined in memory. Beyond it, the pairs are flushed to the next
+# operator.
 MAX_KEYS = 200_000
 MISSING = object()
 
 
 def own(value: Any) -> Any:
-    """Copies a value, because the function may mutate its first argument (as `a += b` does) and other records may share the value."""
-    is_fixed = type(value) in IMMUTABLE or (type(value) is tuple and IMMUTABLE.issuperset(map(type, value)))
+    """Copies a value, because the function may mutate its first argument (as `a += b` does) and
+    other records may share the value.
+    """
+    is_fixed = type(value) in IMMUTABLE or (
+        type(value) is tuple and IMMUTABLE.issuperset(map(type, value))
+    )
     return value if is_fixed else next(copies(value, 2))
 
 
@@ -31,7 +39,8 @@ class Combine(Operator):
 
     def __init__(self, function: UserFunction) -> None:
         self.function = function
-        # `firsts` has the value of each key that has occurred only once. `values` has the combined value of every other key.
+        # `firsts` has the value of each key that has occurred only once. `values` has the combined
+        # value of every other key.
         self.firsts: dict[Any, Any] = {}
         self.values: dict[Any, Any] = {}
 
@@ -81,7 +90,10 @@ def with_value(n: int, key: UserFunction | None, best: list[Any], value: Any) ->
 
 
 def with_best(n: int, best: list[Any], more: list[Any]) -> list[Any]:
-    """Merges two lists of (sort key, value). Trims to the n best only once the list has grown long, to sort less often."""
+    """Merges two lists of (sort key, value).
+
+    Trims to the n best only once the list has grown long, to sort less often.
+    """
     best += more
     return first_of(n, best) if len(best) > 2 * n + 8 else best
 
@@ -91,7 +103,10 @@ def best_values(n: int, best: list[Any]) -> list[Any]:
 
 
 class Summary(Operator):
-    """Folds a task's records with `step(state, records)`, starting from an empty list. Writes the items of the final state."""
+    """Folds a task's records with `step(state, records)`, starting from an empty list.
+
+    Writes the items of the final state.
+    """
 
     shows_tasks = True
 

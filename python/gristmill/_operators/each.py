@@ -1,6 +1,8 @@
-"""Dataset operators that process one record at a time. Error messages read the record from the local variable `record`.
+"""Dataset operators that process one record at a time. Error messages read the record from the
+local variable `record`.
 
-They are generators, because Python's `map` and `filter` would mistake a function's StopIteration for the end of the records.
+They are generators, because Python's `map` and `filter` would mistake a function's StopIteration
+for the end of the records.
 """
 
 from __future__ import annotations
@@ -26,7 +28,10 @@ MAX_SEEN = 200_000
 
 
 class Read(Beginning):
-    """Passes on the records of input files. If `is_parquet` is set, the files must be Parquet. Otherwise they must not be."""
+    """Passes on the records of input files.
+
+    If `is_parquet` is set, the files must be Parquet. Otherwise they must not be.
+    """
 
     takes = "records"
 
@@ -48,7 +53,8 @@ class Values(Beginning):
 class Sorted(Beginning):
     """Forwards the values of sorted pairs.
 
-    A pair still has its key only if the key's class may define `__lt__`. Such keys are checked to be in the order that it defines.
+    A pair still has its key only if the key's class may define `__lt__`. Such keys are checked to
+    be in the order that it defines.
     """
 
     gives_tables = True
@@ -73,7 +79,9 @@ class Calling(Each):
 
 
 class OfRows(Calling):
-    """Base class of operators that call a function but output their input records, possibly with an added key or column."""
+    """Base class of operators that call a function but output their input records, possibly with an
+    added key or column.
+    """
 
     takes_views = calls = True
 
@@ -117,7 +125,11 @@ class FlatMap(Mapping):
         function, iterables = self.function, ITERABLES
         for record in records:
             made = function(record)
-            yield from made if type(made) in iterables else items_of(made if type(made) in READY else awaited(made, True))
+            yield from (
+                made
+                if type(made) in iterables
+                else items_of(made if type(made) in READY else awaited(made, True))
+            )
 
 
 class MapValues(Calling):
@@ -137,7 +149,10 @@ class Keyed(OfRows):
 
 
 class Unseen(Operator):
-    """Drops pairs whose key this task has already seen. Wraps each key in a tuple, because the key None marks an empty batch."""
+    """Drops pairs whose key this task has already seen.
+
+    Wraps each key in a tuple, because the key None marks an empty batch.
+    """
 
     takes_views = calls = True
 
@@ -248,13 +263,20 @@ class Unkeyed(Each):
 
 
 class AsLines(Each):
-    """Converts records to pairs for text output. A record that is already a pair is written as key, tab and value."""
+    """Converts records to pairs for text output.
+
+    A record that is already a pair is written as key, tab and value.
+    """
 
     def apply(self, records: Records) -> Iterator[Record]:
         for record in records:
             is_pair = type(record) is tuple and len(record) == 2
             # The line writer would omit a None field and its tab, so use "" instead.
-            yield tuple("" if field is None else field for field in record) if is_pair else (None, record)
+            yield (
+                tuple("" if field is None else field for field in record)
+                if is_pair
+                else (None, record)
+            )
 
 
 class AsFolders(Each):
@@ -265,7 +287,10 @@ class AsFolders(Each):
 
     def apply(self, records: Records) -> Iterator[Record]:
         for record in map(as_pair, records):
-            key, line = "__HIVE_DEFAULT_PARTITION__" if record[0] is None else field(record[0]), field(record[1])
+            key, line = (
+                "__HIVE_DEFAULT_PARTITION__" if record[0] is None else field(record[0]),
+                field(record[1]),
+            )
             if not {"/", "\t", "\n", "\r"}.isdisjoint(key) or "\n" in line:
                 raise ValueError(
                     "with partition_by, a key cannot have slashes, tabs or line ends, and a value no line feed; use write_json"
@@ -293,7 +318,10 @@ class Sample(Operator):
 
 
 class Shard(Operator):
-    """Passes on every nth record. The count starts at the task's number, so that small tasks do not all go to one shard."""
+    """Passes on every nth record.
+
+    The count starts at the task's number, so that small tasks do not all go to one shard.
+    """
 
     draws = shows_tasks = takes_views = True
     label = "shard"

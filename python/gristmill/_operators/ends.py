@@ -1,4 +1,7 @@
-"""The operators that end a Dataset's chain. They turn records into pairs, and forward tables and views unchanged."""
+"""The operators that end a Dataset's chain.
+
+They turn records into pairs, and forward tables and views unchanged.
+"""
 
 from __future__ import annotations
 
@@ -29,12 +32,19 @@ class End(Each):
         keeps_rows: bool = True,
         stacks: bool = False,
     ) -> None:
-        """`columns` names the items of tuples. `keys` names the key columns; with `needs_keys`, a record that lacks one fails.
+        """`columns` names the items of tuples. `keys` names the key columns; with `needs_keys`, a
+        record that lacks one fails.
 
         With `stacks`, arrays that all have the same shape become fixed-size lists.
         """
         self.stacks = stacks
-        self.end, self.columns, self.keys, self.needs_keys, self.keeps_rows = end, columns, keys, needs_keys, keeps_rows
+        self.end, self.columns, self.keys, self.needs_keys, self.keeps_rows = (
+            end,
+            columns,
+            keys,
+            needs_keys,
+            keeps_rows,
+        )
         self.draws = self.shows_tasks = "shuffle" in end
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
@@ -45,9 +55,16 @@ class End(Each):
             self.write(batch.to_pylist())
 
     def write_view(self, view: View) -> None:
-        columns = {name: one if isinstance(one, int) else self.column_of(name, one) for name, one in view.columns.items()}
+        columns = {
+            name: one if isinstance(one, int) else self.column_of(name, one)
+            for name, one in view.columns.items()
+        }
         keys = view.keys and self.keys_of(view.keys)
-        if None in columns.values() or not set(columns).issuperset([*self.columns, *self.keys]) or (view.keys and not keys):
+        if (
+            None in columns.values()
+            or not set(columns).issuperset([*self.columns, *self.keys])
+            or (view.keys and not keys)
+        ):
             return self.write(view.records(self.task.streams))
         self.out.flush()
         self.task.streams.write(Up.VIEW, view.encoded(columns, keys))
@@ -55,13 +72,16 @@ class End(Each):
     def column_of(self, name: str, cells: list[Any]) -> object:
         """Encodes a column that a function has produced.
 
-        Returns None if the values will be read back into Python, and a round trip through Arrow would change them.
+        Returns None if the values will be read back into Python, and a round trip through Arrow
+        would change them.
         """
         if not self.keeps_rows and (numbers := as_numbers(cells, self.stacks)):
             return tuple(numbers)
         if (self.keeps_rows or self.end == "stream") and not are_read_back(cells):
             if not (isinstance(self.end, dict) and "table" in self.end):
-                note(f"stores whole rows as Python's values, and so loses their types, because Arrow would change the column {name!r}")
+                note(
+                    f"stores whole rows as Python's values, and so loses their types, because Arrow would change the column {name!r}"
+                )
             return None
         try:
             return packable(cells)
@@ -69,10 +89,16 @@ class End(Each):
             return None
 
     def keys_of(self, keys: list[Any]) -> list[Any] | None:
-        """Encodes the keys of a view. Returns None if a key has a custom `__lt__`, because `Sorted` can check that order only for pairs."""
+        """Encodes the keys of a view.
+
+        Returns None if a key has a custom `__lt__`, because `Sorted` can check that order only for
+        pairs.
+        """
         if PLAIN.issuperset(map(type, keys)):
             return keys
-        return with_tags(keys, {tuple}) or (None if any(map(with_own_order, keys)) else [sent(key, self.sorts) for key in keys])
+        return with_tags(keys, {tuple}) or (
+            None if any(map(with_own_order, keys)) else [sent(key, self.sorts) for key in keys]
+        )
 
 
 class WithKeys(End):

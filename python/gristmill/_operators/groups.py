@@ -1,4 +1,6 @@
-"""The operators that begin the chain of a Dataset after a shuffle: they reduce groups, or join the values of two sources."""
+"""The operators that begin the chain of a Dataset after a shuffle: they reduce groups, or join the
+values of two sources.
+"""
 
 from __future__ import annotations
 
@@ -48,9 +50,16 @@ class Join(Each):
 
 
 def joined(records: Records, how: str, task: Task) -> Iterator[tuple[Any, Any, Any]]:
-    """Yields (key, left, right) for each join result. Values are copied as needed, so that a function may mutate them."""
+    """Yields (key, left, right) for each join result.
+
+    Values are copied as needed, so that a function may mutate them.
+    """
     pass_ = task.told.pass_
-    return probes(records, pass_["source"]) if pass_ and pass_["work"] == "probe" else nested_loops(records, how)
+    return (
+        probes(records, pass_["source"])
+        if pass_ and pass_["work"] == "probe"
+        else nested_loops(records, how)
+    )
 
 
 def nested_loops(groups: Records, how: str) -> Iterator[tuple[Any, Any, Any]]:
@@ -63,7 +72,9 @@ def nested_loops(groups: Records, how: str) -> Iterator[tuple[Any, Any, Any]]:
                 yield key, own, next(copies(right, 2)) if is_shared else right
 
 
-def probes(found: Iterable[tuple[Any, Any, list[Any]]], source: int) -> Iterator[tuple[Any, Any, Any]]:
+def probes(
+    found: Iterable[tuple[Any, Any, list[Any]]], source: int
+) -> Iterator[tuple[Any, Any, Any]]:
     """Joins each key and value of the probing `source` with its matches from the other side."""
     for key, value, matches in found:
         if len(matches) == 1 and type(matches[0]) is not bytes:

@@ -1,4 +1,7 @@
-"""The operators of a join on column names. The program finds the matches: see code/src/python/input/join."""
+"""The operators of a join on column names.
+
+The program finds the matches: see code/src/python/input/join.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,8 @@ from gristmill._task.writer import Record, Records
 class Side(ByColumns):
     """Ends the chain of one side of a join.
 
-    The program cannot see the fields of a pickled row. So whenever a row has new column names, they are also sent in a pair without a key.
+    The program cannot see the fields of a pickled row. So whenever a row has new column names, they
+    are also sent in a pair without a key.
     """
 
     def __init__(self, keys: list[str]) -> None:
@@ -23,10 +27,14 @@ class Side(ByColumns):
 
     def apply(self, records: Records) -> Iterator[Record]:
         names = self.names
-        for pair in super().apply(record if type(record) is dict else fields_of(record) for record in records):
+        for pair in super().apply(
+            record if type(record) is dict else fields_of(record) for record in records
+        ):
             if not names.issuperset(record := pair[1]):
                 if not all(type(name) is str for name in record):
-                    raise TypeError(f"the columns of a join need text for their names, unlike {list(record)}")
+                    raise TypeError(
+                        f"the columns of a join need text for their names, unlike {list(record)}"
+                    )
                 names.update(record)
                 yield None, dict.fromkeys(record)
             yield pair
@@ -45,7 +53,11 @@ class JoinRows(Beginning):
         self.shared = {name for name, other in zip(left, right) if name == other}
 
     def description(self) -> dict[str, object]:
-        return {"keys": self.keys, "keeps": [self.how in (side, "full") for side in ("left", "right")], "suffix": self.suffix}
+        return {
+            "keys": self.keys,
+            "keeps": [self.how in (side, "full") for side in ("left", "right")],
+            "suffix": self.suffix,
+        }
 
     def apply(self, found: Records) -> Iterator[Record]:
         for _, row, *matches in found:
@@ -55,10 +67,13 @@ class JoinRows(Beginning):
         row = dict(left)
         for name, cell in right.items():
             if name in self.shared:
-                # The left key is missing only if the left row is a blank for an unmatched right row.
+                # The left key is missing only if the left row is a blank for an unmatched right
+                # row.
                 row[name] = cell if self.how == "right" or left.get(name) is None else left[name]
             elif (own := name + self.suffix if name in left else name) in row:
-                raise ValueError(f"the join would give a row two columns {own!r}; rename one, or choose another suffix")
+                raise ValueError(
+                    f"the join would give a row two columns {own!r}; rename one, or choose another suffix"
+                )
             else:
                 row[own] = cell
         return row

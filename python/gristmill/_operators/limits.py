@@ -1,8 +1,9 @@
-"""The operators of `take` and `limit`. Records beyond the limit must not cause failures, counter updates or skips.
+"""The operators of `take` and `limit`. Records beyond the limit must not cause failures, counter
+updates or skips.
 
-Tasks run in parallel, so most cannot know how many of their records will be needed. Such a task *defers* its side effects: it writes its
-counters, skipped records and failure as `Event`s between its records. A second job then replays the events in order, up to the last record
-that is needed.
+Tasks run in parallel, so most cannot know how many of their records will be needed. Such a task
+*defers* its side effects: it writes its counters, skipped records and failure as `Event`s between
+its records. A second job then replays the events in order, up to the last record that is needed.
 """
 
 from __future__ import annotations
@@ -27,7 +28,10 @@ class Event(NamedTuple):
 
 
 class Head(Operator):
-    """Forwards a task's first n records, or fewer if earlier tasks have already produced some. Writes `Event`s only if `may_defer`."""
+    """Forwards a task's first n records, or fewer if earlier tasks have already produced some.
+
+    Writes `Event`s only if `may_defer`.
+    """
 
     label, takes_views, stops = "limit", True, True
 
@@ -36,7 +40,10 @@ class Head(Operator):
 
     def begin(self) -> None:
         told, self.task.limit = self.task.told, self
-        self.left, self.defers = self.left if told.room is None else told.room, self.may_defer and not told.is_exact
+        self.left, self.defers = (
+            self.left if told.room is None else told.room,
+            self.may_defer and not told.is_exact,
+        )
 
     def write(self, records: Records) -> None:
         self.out.write(self.taken(records))
@@ -63,7 +70,10 @@ class Head(Operator):
             yield record
 
     def settled(self, failure: Failure | None) -> list[Event]:
-        """Commits the counters and skipped records so far. If the task defers them, returns them as an `Event` instead."""
+        """Commits the counters and skipped records so far.
+
+        If the task defers them, returns them as an `Event` instead.
+        """
         tally = self.task.scope.take()
         if not self.defers:
             self.task.commit(tally)
@@ -101,7 +111,9 @@ class Replay(Operator):
             if type(value) is not Event:
                 yield value
                 continue
-            self.task.scope.add((value.tally[0], [(reason, text, None) for reason, text, _ in value.tally[1]]))
+            self.task.scope.add(
+                (value.tally[0], [(reason, text, None) for reason, text, _ in value.tally[1]])
+            )
             if value.failure:
                 raise Forwarded(value.failure)
 

@@ -1,6 +1,7 @@
 """Minimum, maximum and top n, with a fixed order for NaN.
 
-The results of Python's built-ins depend on where a NaN occurs in the input, and so would depend on task boundaries.
+The results of Python's built-ins depend on where a NaN occurs in the input, and so would depend on
+task boundaries.
 """
 
 from __future__ import annotations
@@ -13,7 +14,10 @@ SPARE = 256
 
 
 class Extreme:
-    """A stand-in for NaN in comparisons. It is either less than all other values, or greater than all of them."""
+    """A stand-in for NaN in comparisons.
+
+    It is either less than all other values, or greater than all of them.
+    """
 
     def __init__(self, is_greatest: bool) -> None:
         self.is_greatest = is_greatest
@@ -45,20 +49,31 @@ def greatest(a: Any, b: Any) -> Any:
     return b if a < b or (not b < a and comparable(a, GREATEST) < comparable(b, GREATEST)) else a
 
 
-def largest(n: int, key: Callable[[Any], Any] | None, best: list[tuple[Any, Any]], records: Iterable[Any]) -> list[tuple[Any, Any]]:
-    """Merges records into `best`, the top n (key, record) pairs. As in `sort_by`, NaN is the greatest number."""
-    bound, is_full = (comparable(best[-1][0], GREATEST), True) if best and len(best) == n else (None, False)
+def largest(
+    n: int, key: Callable[[Any], Any] | None, best: list[tuple[Any, Any]], records: Iterable[Any]
+) -> list[tuple[Any, Any]]:
+    """Merges records into `best`, the top n (key, record) pairs.
+
+    As in `sort_by`, NaN is the greatest number.
+    """
+    bound, is_full = (
+        (comparable(best[-1][0], GREATEST), True) if best and len(best) == n else (None, False)
+    )
     for record in records:
         own = key(record) if key else record
         if not (is_full and own < bound):
             best.append((own, record))
             if len(best) > 2 * n + SPARE:
                 best = first_of(n, best)
-                bound, is_full = (comparable(best[-1][0], GREATEST), True) if best else (None, False)
+                bound, is_full = (
+                    (comparable(best[-1][0], GREATEST), True) if best else (None, False)
+                )
     return first_of(n, best)
 
 
 def first_of(n: int, pairs: Sequence[tuple[Any, Any]]) -> list[tuple[Any, Any]]:
     """The n pairs with the greatest keys. Ties go to the earlier pair."""
-    ranked = sorted(((comparable(pair[0], GREATEST), pair) for pair in pairs), key=itemgetter(0), reverse=True)
+    ranked = sorted(
+        ((comparable(pair[0], GREATEST), pair) for pair in pairs), key=itemgetter(0), reverse=True
+    )
     return [pair for _, pair in ranked[:n]]

@@ -22,10 +22,17 @@ class Skipped(Each):
     def apply(self, lines: Records) -> Iterator[dict[str, Any]]:
         for line in lines:
             text = codecs.decode(line["record"], "unicode_escape").encode("latin-1")
-            # Unpickle only records that a function skipped. An unreadable record holds raw input, which must never be unpickled.
+            # Unpickle only records that a function skipped. An unreadable record holds raw input,
+            # which must never be unpickled.
             if line["reason"].startswith(BY_FUNCTION):
-                file, record = pickle.loads(zlib.decompress(base64.b64decode(text.rpartition(b"\0")[2])))
+                file, record = pickle.loads(
+                    zlib.decompress(base64.b64decode(text.rpartition(b"\0")[2]))
+                )
                 yield {"record": record, "file": file, "error": line["reason"][len(BY_FUNCTION) :]}
             else:
                 file = None if line["input"] == NO_FILE else line["input"]
-                yield {"record": text.decode("utf-8", "surrogateescape"), "file": file, "error": line["reason"]}
+                yield {
+                    "record": text.decode("utf-8", "surrogateescape"),
+                    "file": file,
+                    "error": line["reason"],
+                }

@@ -1,4 +1,7 @@
-"""Sums, minima and maxima by key. A float sum is rounded only once, so it does not depend on how the input is split into tasks."""
+"""Sums, minima and maxima by key.
+
+A float sum is rounded only once, so it does not depend on how the input is split into tasks.
+"""
 
 from __future__ import annotations
 
@@ -29,10 +32,15 @@ ADDED = NUMBERS | {Decimal, timedelta}
 
 
 def as_number(value: Any) -> Any:
-    """Converts booleans and NumPy scalars to Python numbers, because their own addition saturates, wraps or rounds."""
+    """Converts booleans and NumPy scalars to Python numbers, because their own addition saturates,
+    wraps or rounds.
+    """
     if type(value) in ADDED:
         return value
-    is_scalar = getattr(value, "shape", None) == () and getattr(getattr(value, "dtype", None), "kind", "O") in "biuf"
+    is_scalar = (
+        getattr(value, "shape", None) == ()
+        and getattr(getattr(value, "dtype", None), "kind", "O") in "biuf"
+    )
     value = simpler(value) if is_scalar else value
     return int(value) if type(value) is bool else value
 
@@ -40,12 +48,18 @@ def as_number(value: Any) -> Any:
 def check_summand(value: Any) -> None:
     """Rejects numeric text, which `+` would concatenate and Python's `sum` would refuse."""
     if isinstance(value, (str, bytes)) and is_number(value):
-        raise TypeError(f"sum_by_key would join text such as {shown(value)}; convert it first, as in map_values(float)")
+        raise TypeError(
+            f"sum_by_key would join text such as {shown(value)}; convert it first, as in map_values(float)"
+        )
 
 
 def is_numbers(value: Any) -> bool:
     """Whether a value is a tuple of numbers. Such tuples are added item by item."""
-    return isinstance(value, tuple) and len(value) > 1 and all(isinstance(as_number(item), (Number, timedelta)) for item in value)
+    return (
+        isinstance(value, tuple)
+        and len(value) > 1
+        and all(isinstance(as_number(item), (Number, timedelta)) for item in value)
+    )
 
 
 def added(a: tuple[Any, ...], b: tuple[Any, ...]) -> tuple[Any, ...]:
@@ -54,7 +68,9 @@ def added(a: tuple[Any, ...], b: tuple[Any, ...]) -> tuple[Any, ...]:
 
 def same_length(tuples: Sequence[Any]) -> Sequence[Any]:
     if len(set(map(len, tuples))) > 1:
-        raise ValueError(f"sum_by_key adds the items of tuples, but these differ in their lengths: {sorted(set(map(len, tuples)))}")
+        raise ValueError(
+            f"sum_by_key adds the items of tuples, but these differ in their lengths: {sorted(set(map(len, tuples)))}"
+        )
     return tuples
 
 
@@ -67,7 +83,9 @@ def is_number(text: str | bytes) -> bool:
 
 
 class Fold(Operator):
-    """Like `Combine` for `+`, `<` and `>`, but leaves integers, floats and tuples of these to the program (fold.rs)."""
+    """Like `Combine` for `+`, `<` and `>`, but leaves integers, floats and tuples of these to the
+    program (fold.rs).
+    """
 
     label = "combine"
 
@@ -86,7 +104,9 @@ class Numbers(Pairs):
         super().__init__(task.streams, out.is_shuffled)
         self.are_hashed, self.adds = False, sign == "+"
         self.head = bytes([ord(sign), Up.SHUFFLED if self.is_shuffled else Up.PAIRS])
-        self.others = Combine(operator.add if self.adds else least if sign == "<" else greatest).started(task, out)
+        self.others = Combine(
+            operator.add if self.adds else least if sign == "<" else greatest
+        ).started(task, out)
         self.tuples = Combine(added).started(task, out)
 
     def write(self, records: Records) -> None:
@@ -105,7 +125,9 @@ class Numbers(Pairs):
             self.others.write(zip(items[::2], values))
             items.clear()
         elif not (kinds <= NUMBERS or (self.adds and kinds == {tuple} and are_folded(values))):
-            items[:] = chain.from_iterable(self.folded(zip(items[::2], map(as_number, values) if self.adds else values)))
+            items[:] = chain.from_iterable(
+                self.folded(zip(items[::2], map(as_number, values) if self.adds else values))
+            )
         super().send()
 
     def folded(self, pairs: Records) -> list[tuple[Any, Any]]:
@@ -121,11 +143,17 @@ class Numbers(Pairs):
                 (folded if are_folded([numbers]) else tuples).append((pair[0], numbers))
             else:
                 others.append(pair)
-        joined = [value for _, value in others if isinstance(value, (str, bytes, tuple, list))] if self.adds else []
+        joined = (
+            [value for _, value in others if isinstance(value, (str, bytes, tuple, list))]
+            if self.adds
+            else []
+        )
         for value in joined:
             check_summand(value)
         for kind in set(map(type, joined)):
-            warn(f"sum_by_key joins values of type {kind.__name__}; if you mean that, write reduce_by_key(operator.add)")
+            warn(
+                f"sum_by_key joins values of type {kind.__name__}; if you mean that, write reduce_by_key(operator.add)"
+            )
         self.tuples.write(tuples)
         self.others.write(others)
         return folded
@@ -134,7 +162,9 @@ class Numbers(Pairs):
         self.streams.write(Up.NUMBERS, self.head, payload)
 
     def hold(self, length: int) -> None:
-        """Does nothing: numbers and keys are immutable, so they can stay buffered until a frame is full."""
+        """Does nothing: numbers and keys are immutable, so they can stay buffered until a frame is
+        full.
+        """
 
     def flush(self) -> None:
         self.send()
@@ -158,7 +188,8 @@ def sum_group(key: Any, values: Sequence[Any]) -> tuple[Any, Any]:
         return key, functools.reduce(operator.add, values)
     if float not in kinds:
         return key, sum(values)
-    # The tasks' partial sums are exact, so the result is the float nearest to the true sum, whatever the order of the values.
+    # The tasks' partial sums are exact, so the result is the float nearest to the true sum,
+    # whatever the order of the values.
     try:
         are_floats = int not in kinds or max(map(abs, values)) <= 2**53
         return key, math.fsum(values) if are_floats else extreme_sum(values)
@@ -167,7 +198,9 @@ def sum_group(key: Any, values: Sequence[Any]) -> tuple[Any, Any]:
 
 
 def extreme_sum(values: Sequence[Any]) -> float:
-    """Sums numbers that `math.fsum` cannot: infinities, NaN, integers that no float holds exactly, and partial sums that overflow."""
+    """Sums numbers that `math.fsum` cannot: infinities, NaN, integers that no float holds exactly,
+    and partial sums that overflow.
+    """
     special = [x for x in values if type(x) is float and not math.isfinite(x)]
     total = sum(special or map(Fraction, values))
     try:

@@ -1,8 +1,10 @@
-"""Lets operators that filter rows or change columns work on views, so that untouched columns keep their types.
+"""Lets operators that filter rows or change columns work on views, so that untouched columns keep
+their types.
 
-`with_views` puts an `Open` before each run of such operators. If the run has functions, `Open` feeds them rows, and a `Close` after them
-rebuilds a view from the rows that arrive. Records that come from no table pass through both unchanged. A run may also end in a map that
-provably reads only some columns. A `Release` then follows that map.
+`with_views` puts an `Open` before each run of such operators. If the run has functions, `Open`
+feeds them rows, and a `Close` after them rebuilds a view from the rows that arrive. Records that
+come from no table pass through both unchanged. A run may also end in a map that provably reads only
+some columns. A `Release` then follows that map.
 """
 
 from __future__ import annotations
@@ -22,7 +24,8 @@ from gristmill._task.position import Cursor
 from gristmill._task.views import Columns, Row, Source, View
 from gristmill._task.writer import Record, Records, Table
 
-# Maximum total bytes of the batches that stay open because other interpreters are still processing their rows.
+# Maximum total bytes of the batches that stay open because other interpreters are still processing
+# their rows.
 MAX_OPEN_BYTES = 64 << 20
 # Flush threshold of a view, in bytes of new cells.
 VIEW_BYTES = 2 << 20
@@ -36,18 +39,29 @@ def columns_read(run: Sequence[Operator]) -> list[str] | None:
 
 
 def with_narrow_map(chain: Sequence[Operator]) -> Sequence[Operator]:
-    """Gives a task's first map only the columns that it provably reads. For JSON, earlier operators may only filter rows."""
+    """Gives a task's first map only the columns that it provably reads.
+
+    For JSON, earlier operators may only filter rows.
+    """
     run = list(takewhile(lambda one: one.takes_views, chain[1:]))
     own = chain[1 : len(run) + 2]
-    if not (own and own[-1].maps_rows and all(one.is_proven() for one in run)) or (reads := columns_read(own)) is None:
+    if (
+        not (own and own[-1].maps_rows and all(one.is_proven() for one in run))
+        or (reads := columns_read(own)) is None
+    ):
         return chain
-    if not (chain[0].gives_tables or (chain[0].gives_json and all(type(one).arranged is Operator.arranged for one in run))):
+    if not (
+        chain[0].gives_tables
+        or (chain[0].gives_json and all(type(one).arranged is Operator.arranged for one in run))
+    ):
         return chain
     return [chain[0], Open(reads, True, False), *own, Release(), *chain[len(own) + 1 :]]
 
 
 def with_views(chain: Sequence[Operator]) -> Iterator[Operator]:
-    """Inserts `Open` and `Close` around each run of view operators that receives tables and whose successor also takes tables."""
+    """Inserts `Open` and `Close` around each run of view operators that receives tables and whose
+    successor also takes tables.
+    """
     rest = deque(chain)
     while rest:
         yield (before := rest.popleft())
@@ -55,10 +69,14 @@ def with_views(chain: Sequence[Operator]) -> Iterator[Operator]:
         taker = rest[len(run)] if len(run) < len(rest) else WithKeys(any(one.sorts for one in run))
         if not (run and taker.takes_tables):
             continue
-        # Process single rows up to the last function, or up to a later limit, because a limit must stop the function at the exact row. The
-        # remaining operators work on whole views.
+        # Process single rows up to the last function, or up to a later limit, because a limit must
+        # stop the function at the exact row. The remaining operators work on whole views.
         has_functions, is_keyed = any(one.calls for one in run), isinstance(taker, WithKeys)
-        of_rows = run[: max(n + 1 for n, one in enumerate(run) if one.calls or one.stops)] if has_functions else []
+        of_rows = (
+            run[: max(n + 1 for n, one in enumerate(run) if one.calls or one.stops)]
+            if has_functions
+            else []
+        )
         yield Open(columns_read(of_rows), has_functions or taker.keeps_rows)
         yield from of_rows
         if has_functions:
@@ -70,7 +88,9 @@ def with_views(chain: Sequence[Operator]) -> Iterator[Operator]:
 class Open(Beginning):
     takes_tables = True
 
-    def __init__(self, reads: list[str] | None, keeps_rows: bool, keeps_tables: bool = True) -> None:
+    def __init__(
+        self, reads: list[str] | None, keeps_rows: bool, keeps_tables: bool = True
+    ) -> None:
         """`reads` lists the columns that the functions need, or is None if they may need any."""
         self.reads, self.keeps_rows, self.keeps_tables = reads, keeps_rows, keeps_tables
         self.label = f"columns {', '.join(reads)}" if reads else ""
@@ -99,7 +119,11 @@ class Open(Beginning):
         cursor.source, cursor.count = source, 0
         for rows in source.lists(self.reads):
             cursor.count += len(rows)
-            cursor.left = self.task.position.through(rows) if isinstance(source.reference, int) else iter(rows)
+            cursor.left = (
+                self.task.position.through(rows)
+                if isinstance(source.reference, int)
+                else iter(rows)
+            )
             self.out.write(cursor.left)
         cursor.source = None
         if sum(one.source.size for one in self.close.opened) > MAX_OPEN_BYTES:
@@ -109,36 +133,72 @@ class Open(Beginning):
             self.close.finish_before(None)
 
     def columns_before(self, operator: object, source: Source) -> Columns:
-        """The columns of the rows that `operator` receives. Columns that functions will add are included, but are still empty."""
+        """The columns of the rows that `operator` receives.
+
+        Columns that functions will add are included, but are still empty.
+        """
         columns = View.of_all(source).columns
         for one in takewhile(lambda one: one is not operator, self.operators):
             columns = one.arranged(columns, self.reads is not None)
         return columns
 
     def oldest(self) -> int | None:
-        return next((view.source.reference for view in self.close.opened if isinstance(view.source.reference, int)), None)
+        return next(
+            (
+                view.source.reference
+                for view in self.close.opened
+                if isinstance(view.source.reference, int)
+            ),
+            None,
+        )
 
     def complete(self, error: BaseException) -> None:
         assert self.cursor
         source, number = self.cursor.place()
-        frames = [frame.f_locals for frame, _ in traceback.walk_tb(error.__traceback__) if "record" in frame.f_locals]
-        failed = next((own for own in reversed(frames) if any(own.get("self") is one for one in self.operators)), None)
-        if isinstance(source, Source) and failed and self.reads is not None and type(row := failed["record"]) is dict:
+        frames = [
+            frame.f_locals
+            for frame, _ in traceback.walk_tb(error.__traceback__)
+            if "record" in frame.f_locals
+        ]
+        failed = next(
+            (
+                own
+                for own in reversed(frames)
+                if any(own.get("self") is one for one in self.operators)
+            ),
+            None,
+        )
+        if (
+            isinstance(source, Source)
+            and failed
+            and self.reads is not None
+            and type(row := failed["record"]) is dict
+        ):
             columns = self.columns_before(failed["self"], source)
-            columns = {name: [row[name]] if name in row else column for name, column in columns.items()}
+            columns = {
+                name: [row[name]] if name in row else column for name, column in columns.items()
+            }
             streams = self.task.streams
-            whole = source.whole_rows(streams)[number] if source.is_json else View(source, [number], columns).records(streams)[0]
+            whole = (
+                source.whole_rows(streams)[number]
+                if source.is_json
+                else View(source, [number], columns).records(streams)[0]
+            )
             row.clear()
             row.update(whole)
 
 
 class Close(Operator):
     def __init__(self, are_read_only: bool, is_keyed: bool) -> None:
-        """`are_read_only` means that the functions provably only read fields. With `is_keyed`, each record is a pair (key, row)."""
+        """`are_read_only` means that the functions provably only read fields.
+
+        With `is_keyed`, each record is a pair (key, row).
+        """
         self.are_read_only, self.is_keyed = are_read_only, is_keyed
         # Tables whose rows may still arrive, each with the columns expected in those rows.
         self.opened: deque[View] = deque()
-        # Buffered records of the first open table, their row numbers in it, and the bytes of their new cells.
+        # Buffered records of the first open table, their row numbers in it, and the bytes of their
+        # new cells.
         self.records: list[Record] = []
         self.numbers: list[int] = []
         self.bytes = 0
@@ -146,8 +206,8 @@ class Close(Operator):
 
     def begin(self) -> None:
         self.cursor = self.task.cursor = Cursor(self)
-        # If the task streams its output, the maximum rows of the next view; otherwise 0. A timer is not used, because the inferred types
-        # would then depend on timing.
+        # If the task streams its output, the maximum rows of the next view; otherwise 0. A timer is
+        # not used, because the inferred types would then depend on timing.
         self.most = int(self.task.told.delivers)
 
     def write(self, records: Records) -> None:
@@ -190,7 +250,9 @@ class Close(Operator):
             if not self.has_sent:
                 # Write an empty view, so that an output without rows still has its columns.
                 self.has_sent = True
-                self.out.write_view(View(view.source, (), view.columns, [] if self.is_keyed else None))
+                self.out.write_view(
+                    View(view.source, (), view.columns, [] if self.is_keyed else None)
+                )
 
     def send(self) -> None:
         if not self.records:
@@ -204,20 +266,35 @@ class Close(Operator):
         self.out.write_view(View(view.source, numbers, columns, keys))
 
     def columns_of(self, rows: list[Row], numbers: list[int], view: View) -> Columns | None:
-        """Rebuilds the columns from rows that a function may have mutated. A source column is reused only if none of its cells changed."""
+        """Rebuilds the columns from rows that a function may have mutated.
+
+        A source column is reused only if none of its cells changed.
+        """
         names = list(rows[0])
-        if not self.are_read_only and not (set(map(type, names)) <= {str} and set(map(tuple, rows)) == {tuple(names)}):
+        if not self.are_read_only and not (
+            set(map(type, names)) <= {str} and set(map(tuple, rows)) == {tuple(names)}
+        ):
             return None
-        columns: Columns = dict(view.columns) if self.are_read_only else {name: view.columns.get(name, []) for name in names}
+        columns: Columns = (
+            dict(view.columns)
+            if self.are_read_only
+            else {name: view.columns.get(name, []) for name in names}
+        )
         for name, cells in zip(names, zip(*map(dict.values, rows))):
-            if not isinstance(column := columns[name], int) or self.has_changed(cells, view.source, column, numbers):
+            if not isinstance(column := columns[name], int) or self.has_changed(
+                cells, view.source, column, numbers
+            ):
                 columns[name] = list(cells)
         return columns
 
-    def has_changed(self, cells: Sequence[Any], source: Source, column: int, numbers: list[int]) -> bool:
+    def has_changed(
+        self, cells: Sequence[Any], source: Source, column: int, numbers: list[int]
+    ) -> bool:
         if self.are_read_only and IMMUTABLE.issuperset(map(type, cells)):
             return False
-        return not are_same(cells, list(map(source.originals[source.names[column]].__getitem__, numbers)))
+        return not are_same(
+            cells, list(map(source.originals[source.names[column]].__getitem__, numbers))
+        )
 
     def flush(self) -> None:
         self.finish_before(None)
@@ -225,7 +302,10 @@ class Close(Operator):
 
 
 class Release(Close):
-    """Forwards the results of a map. The input tables stay open only so that an error can report the whole row."""
+    """Forwards the results of a map.
+
+    The input tables stay open only so that an error can report the whole row.
+    """
 
     def __init__(self) -> None:
         super().__init__(True, False)

@@ -1,4 +1,6 @@
-"""Runs the jobs of one action: first the jobs that fill the caches that the action reads, then the action's own job."""
+"""Runs the jobs of one action: first the jobs that fill the caches that the action reads, then the
+action's own job.
+"""
 
 from __future__ import annotations
 
@@ -40,9 +42,11 @@ class Action:
     place: Place
     # The function passed to the action itself, as in `reduce(f)`.
     given: Given | None = None
-    # The reports of all jobs that contributed to the last result, keyed by `id`. Only reports with counters or skipped records are kept.
+    # The reports of all jobs that contributed to the last result, keyed by `id`. Only reports with
+    # counters or skipped records are kept.
     reports: dict[int, Report] = field(default_factory=dict)
-    # Whether to store flows that have several readers, so that they are computed once. `has_shared` says whether any was stored.
+    # Whether to store flows that have several readers, so that they are computed once. `has_shared`
+    # says whether any was stored.
     shares: bool = True
     has_shared: bool = False
     # Whether one task may read several small files.
@@ -56,7 +60,8 @@ class Action:
     job: str | None = None
     # Whether the last job streams its records while it runs, if the place supports that.
     streams: bool = False
-    # The sources for which the last job reads only the files that have not been added to its output table yet.
+    # The sources for which the last job reads only the files that have not been added to its output
+    # table yet.
     only_new: list[Files] = field(default_factory=list)
     # Whether this program commits a sink after the last job.
     feeds_sink: bool = False
@@ -71,7 +76,13 @@ class Action:
         """The files that list bad records, each with the object that keeps it from being deleted."""
         return [report["list"] for report in self.reports.values() if report["bad_records"]]
 
-    def run(self, last: Flow, sink: tuple[Operator, ...], output: list[str] | None = None, take: int | None = None) -> Stored:
+    def run(
+        self,
+        last: Flow,
+        sink: tuple[Operator, ...],
+        output: list[str] | None = None,
+        take: int | None = None,
+    ) -> Stored:
         """Runs a flow through `sink`, which emits pairs.
 
         They go to the destination in the `output` flags, or else to the returned `Stored`.
@@ -89,8 +100,11 @@ class Action:
                     else:
                         raise
 
-    def run_all(self, last: Flow, sink: tuple[Operator, ...], output: list[str] | None, take: int | None) -> Stored:
-        # The flows that are stored only for this action. Each has its original attributes, which are restored at the end.
+    def run_all(
+        self, last: Flow, sink: tuple[Operator, ...], output: list[str] | None, take: int | None
+    ) -> Stored:
+        # The flows that are stored only for this action. Each has its original attributes, which
+        # are restored at the end.
         borrowed: list[tuple[Flow, dict[str, Any]]] = []
         waiting = jobs_before(last, self.shares)[::-1]
         try:
@@ -99,60 +113,107 @@ class Action:
                 if not flow.is_cached:
                     self.has_shared |= flow.take is None
                     borrowed.append((flow, dict(vars(flow))))
-                flow.replace_by(self.run_job(flow, (STORED,), None, None) if flow.take is None else self.first(flow, (STORED,), flow.take))
-            return self.run_job(last, sink, output, None, self.streams) if take is None else self.first(last, sink, take)
+                flow.replace_by(
+                    self.run_job(flow, (STORED,), None, None)
+                    if flow.take is None
+                    else self.first(flow, (STORED,), flow.take)
+                )
+            return (
+                self.run_job(last, sink, output, None, self.streams)
+                if take is None
+                else self.first(last, sink, take)
+            )
         finally:
             for flow, before in borrowed:
                 vars(flow).update(before)
 
     def first(self, flow: Flow, sink: tuple[Operator, ...], take: int) -> Stored:
-        """Runs a job that needs only its first `take` records. Later records cause no failures, counter updates or skips."""
-        is_here = not (self.place._cluster or self.place._is_attached or "--threads=1" in self.place._flags)
-        # Unreadable records and crashes are seen only by the program, which reports them for every task that it starts, even beyond the
-        # limit. So run tasks one at a time if bad records may be skipped.
-        self.is_serial |= is_here and any(word.startswith("--skip-bad-records=") for word in self.place._flags)
+        """Runs a job that needs only its first `take` records.
+
+        Later records cause no failures, counter updates or skips.
+        """
+        is_here = not (
+            self.place._cluster or self.place._is_attached or "--threads=1" in self.place._flags
+        )
+        # Unreadable records and crashes are seen only by the program, which reports them for every
+        # task that it starts, even beyond the limit. So run tasks one at a time if bad records may
+        # be skipped.
+        self.is_serial |= is_here and any(
+            word.startswith("--skip-bad-records=") for word in self.place._flags
+        )
         try:
             stored = self.run_job(flow, sink, None, take)
         except (DataError, TaskError) as error:
             if self.is_serial or not is_here or error._caused_by or error.__cause__:
                 raise
-            print(f"gristmill: repeats the job with one thread, because its error may lie beyond {take} records: {error}", file=sys.stderr)
+            print(
+                f"gristmill: repeats the job with one thread, because its error may lie beyond {take} records: {error}",
+                file=sys.stderr,
+            )
             self.is_serial = True
             stored = self.run_job(flow, sink, None, take)
         if not stored.has_events:
             return stored
         parts = Flow(stored, (VALUES, ends.Store("rows")))
         return self.run_job(
-            Flow(Step("repartition", (parts,), parts=1), (VALUES, limits.Replay(), limits.Head(take))), sink[-1:], None, take
+            Flow(
+                Step("repartition", (parts,), parts=1), (VALUES, limits.Replay(), limits.Head(take))
+            ),
+            sink[-1:],
+            None,
+            take,
         )
 
-    def run_job(self, flow: Flow, sink: tuple[Operator, ...], output: list[str] | None, take: int | None, streams: bool = False) -> Stored:
+    def run_job(
+        self,
+        flow: Flow,
+        sink: tuple[Operator, ...],
+        output: list[str] | None,
+        take: int | None,
+        streams: bool = False,
+    ) -> Stored:
         cluster = self.place._checked()
         planner = Planner(flow, sink, self.shares, not self.place._checkpoint)
         self.has_shared |= planner.has_shared
         folder = None if output else (cluster or shared()).path("result")
         arguments, self.reports = output or ["--pairs", f"--output={folder}"], {}
-        can_stream = streams and not self.place._is_attached and (cluster is None or cluster.can_stream())
+        can_stream = (
+            streams and not self.place._is_attached and (cluster is None or cluster.can_stream())
+        )
         stream = Stream(planner.inputs) if can_stream else None
         with meeting_classes() as met:
             for name, source in planner.inputs.items():
                 if isinstance(source, Files):
-                    paths = source.paths if cluster else [located(path, source.folder) for path in source.paths]
+                    paths = (
+                        source.paths
+                        if cluster
+                        else [located(path, source.folder) for path in source.paths]
+                    )
                 else:
                     paths = [source.on(cluster) + "/"]
                     met.update(source.classes)
                     self.reports.update(source.reports)
-                arguments = [*arguments, *(f"--input={name}={path}" for path in paths), *flags(only_new=source in self.only_new and name)]
+                arguments = [
+                    *arguments,
+                    *(f"--input={name}={path}" for path in paths),
+                    *flags(only_new=source in self.only_new and name),
+                ]
             detaches = bool(output) and self.place._detaches
             if cluster and detaches:
-                cluster.keep([source for source in planner.inputs.values() if isinstance(source, Stored)])
+                cluster.keep(
+                    [source for source in planner.inputs.values() if isinstance(source, Stored)]
+                )
             shows_parts = bool(output) or sink[-1] is STORED
-            report, saving = self.run_plan(planner, take, shows_parts, met, [*arguments, *flags(detach=detaches)], stream)
+            report, saving = self.run_plan(
+                planner, take, shows_parts, met, [*arguments, *flags(detach=detaches)], stream
+            )
         self.job = report.get("job")
         for given in planner.repeated:
             why = "a sample reads its records" if self.shares else "its records cannot be stored"
             advice = (
-                "call cache() on that Dataset" if self.shares else "let it return values that can be pickled, and call input_file in it"
+                "call cache() on that Dataset"
+                if self.shares
+                else "let it return values that can be pickled, and call input_file in it"
             )
             user_warnings.warn(
                 f"{given.name} runs twice for each record, because its Dataset is used twice and {why}; to run it once, {advice}"
@@ -160,11 +221,27 @@ class Action:
         if stream:
             stream.complete = functools.partial(self.complete, saving, arguments, folder)
             return stream
-        self.complete(saving, arguments, folder, stored := Stored(met, self.reports), None if detaches else report)
+        self.complete(
+            saving,
+            arguments,
+            folder,
+            stored := Stored(met, self.reports),
+            None if detaches else report,
+        )
         return stored
 
-    def complete(self, saving: Saving | None, arguments: list[str], folder: str | None, stored: Stored, report: Report | None) -> None:
-        """Processes a job's report, and registers the result `folder` with `stored`. A detached job has no report."""
+    def complete(
+        self,
+        saving: Saving | None,
+        arguments: list[str],
+        folder: str | None,
+        stored: Stored,
+        report: Report | None,
+    ) -> None:
+        """Processes a job's report, and registers the result `folder` with `stored`.
+
+        A detached job has no report.
+        """
         cluster = self.place._cluster
         if saving:
             checkpoints.completed.add(saving.folder)
@@ -173,13 +250,24 @@ class Action:
             return
         self.job = report.get("job")
         self.profile._add(report)
-        stored.origin, stored.has_events = saving.identity if saving else "", bool(report["counters"].pop(limits.HAS_EVENTS, 0))
+        stored.origin, stored.has_events = (
+            saving.identity if saving else "",
+            bool(report["counters"].pop(limits.HAS_EVENTS, 0)),
+        )
         self.untold.append(report)
         if report["counters"] or report["bad_records"]:
-            written = next(word for word in arguments if word.startswith("--output="))[len("--output=") :]
-            written = (written if cluster or "://" in written else os.path.abspath(written)).rstrip("/")
+            written = next(word for word in arguments if word.startswith("--output="))[
+                len("--output=") :
+            ]
+            written = (written if cluster or "://" in written else os.path.abspath(written)).rstrip(
+                "/"
+            )
             kept = (f"{written}/{report['bad_list']}", stored) if report["bad_records"] else None
-            report = {"counters": report["counters"], "bad_records": report["bad_records"], "list": kept}
+            report = {
+                "counters": report["counters"],
+                "bad_records": report["bad_records"],
+                "list": kept,
+            }
             self.reports[id(report)] = report
         if folder:
             stored.add(cluster, folder)
@@ -188,25 +276,50 @@ class Action:
             self.untold = []
 
     def run_plan(
-        self, planner: Planner, take: int | None, shows_parts: bool, needed: dict[str, type], arguments: list[str], stream: Stream | None
+        self,
+        planner: Planner,
+        take: int | None,
+        shows_parts: bool,
+        needed: dict[str, type],
+        arguments: list[str],
+        stream: Stream | None,
     ) -> tuple[Report, Saving | None]:
         place, paid = self.place, planner.paid()
         for given in planner.functions:
             given.check()
-        references = References(given.function for given in [*planner.functions, *filter(None, [self.given])])
-        seeds, needs = references.seeds(), needs_of(planner, place._cluster) if place._cluster else Needs()
+        references = References(
+            given.function for given in [*planner.functions, *filter(None, [self.given])]
+        )
+        seeds, needs = (
+            references.seeds(),
+            needs_of(planner, place._cluster) if place._cluster else Needs(),
+        )
         kept = place._checkpoint
-        saving = saving_of(planner, kept, seeds, bool(references.generators), place._is_attached) if kept else None
+        saving = (
+            saving_of(planner, kept, seeds, bool(references.generators), place._is_attached)
+            if kept
+            else None
+        )
         keys = saving.keys if saving else {}
-        fields = dict(chains=planner.chains, seeds=seeds, functions=paid, keys=keys, most_tasks=needs.tasks, instances=planner.instances)
-        here, shows_tasks = None if place._cluster else saving, bool(seeds) or planner.shows_tasks(shows_parts)
+        fields = dict(
+            chains=planner.chains,
+            seeds=seeds,
+            functions=paid,
+            keys=keys,
+            most_tasks=needs.tasks,
+            instances=planner.instances,
+        )
+        here, shows_tasks = (
+            None if place._cluster else saving,
+            bool(seeds) or planner.shows_tasks(shows_parts),
+        )
         is_strict = any(one.skips for one in planner.operators()) and not any(
             word.startswith("--skip-bad-records=") for word in place._flags
         )
         description = {
             **planner.description(),
-            # A local checkpoint also saves whole tasks, so give each file its own task. Do not do so if the result depends on task
-            # boundaries, or if individual calls are saved.
+            # A local checkpoint also saves whole tasks, so give each file its own task. Do not do
+            # so if the result depends on task boundaries, or if individual calls are saved.
             "joins_files": self.joins_files and (not here or bool(paid) or shows_tasks),
             "shows_tasks": shows_tasks,
             "is_strict": is_strict,
@@ -228,10 +341,17 @@ class Action:
             step_concurrency=needs.concurrency,
         )
         try:
-            return self.ship(fields, references, needed, [*own, *arguments], self.is_serial and take is not None, stream), saving
+            return self.ship(
+                fields,
+                references,
+                needed,
+                [*own, *arguments],
+                self.is_serial and take is not None,
+                stream,
+            ), saving
         finally:
-            # With `in_process`, the functions may have changed their own captured variables. Record the new values, to avoid a false
-            # warning.
+            # With `in_process`, the functions may have changed their own captured variables. Record
+            # the new values, to avoid a false warning.
             for given in planner.functions if place._is_attached else ():
                 given.remember()
 
@@ -248,29 +368,59 @@ class Action:
         # Imported lazily: a job's interpreter may import this module, and lacks cloudpickle.
         from gristmill._plan import shipping
 
-        # Writing a plan deletes other plans' large values from the same folder. So use the folder of a session that has no running stream.
-        place, path = self.place, session_for([] if self.place._cluster else arguments).path("job") + ".plan"
+        # Writing a plan deletes other plans' large values from the same folder. So use the folder
+        # of a session that has no running stream.
+        place, path = (
+            self.place,
+            session_for([] if self.place._cluster else arguments).path("job") + ".plan",
+        )
         with contextlib.ExitStack() as cleanups:
             (stream.cleanups if stream else cleanups).callback(discard, path)
             if place._is_attached:
                 open(path, "wb").close()
-                return place._run([*arguments, path], attached.of_plan(plan.Plan(**fields, here={})))
-            process = None if place._cluster else (os.getcwd(), list(map(os.path.abspath, sys.path)), dict(os.environ))
-            # Command-line arguments may hold secrets, so a cluster gets them only if the functions mention `argv`.
+                return place._run(
+                    [*arguments, path], attached.of_plan(plan.Plan(**fields, here={}))
+                )
+            process = (
+                None
+                if place._cluster
+                else (os.getcwd(), list(map(os.path.abspath, sys.path)), dict(os.environ))
+            )
+            # Command-line arguments may hold secrets, so a cluster gets them only if the functions
+            # mention `argv`.
             argv = sys.argv if process or "argv" in references.names else [""]
             limit = sys.getrecursionlimit()
-            caller = plan.Caller(process, argv, settings.changed(), user_warnings.filters(), limit, references.checksums(), logs.levels())
+            caller = plan.Caller(
+                process,
+                argv,
+                settings.changed(),
+                user_warnings.filters(),
+                limit,
+                references.checksums(),
+                logs.levels(),
+            )
             has_shares = any(word.startswith("--step-concurrency=") for word in arguments)
-            large = shipping.write(path, plan.version_for(fields["chains"], has_shares), caller, fields, needed)
+            large = shipping.write(
+                path, plan.version_for(fields["chains"], has_shares), caller, fields, needed
+            )
             if not place._cluster:
                 # Use no sandbox: this is the caller's own code, which already runs without one.
                 own = flags(sandbox="off", attempts=1, timeout=0, resident=True)
-                return place._run([*own, *arguments, path], state=(process, caller.settings), is_serial=is_serial, stream=stream)
+                return place._run(
+                    [*own, *arguments, path],
+                    state=(process, caller.settings),
+                    is_serial=is_serial,
+                    stream=stream,
+                )
             modules = shared().path("modules")
             cleanups.callback(shutil.rmtree, modules, ignore_errors=True)
             shipping.link_modules(modules)
-            state = hashlib.sha1(shipping.pickled((place._cluster.folder, caller.settings))).hexdigest()
-            return place._run([*flags(file=large, modules=modules, warm=state), *arguments, path], stream=stream)
+            state = hashlib.sha1(
+                shipping.pickled((place._cluster.folder, caller.settings))
+            ).hexdigest()
+            return place._run(
+                [*flags(file=large, modules=modules, warm=state), *arguments, path], stream=stream
+            )
 
 
 def sums_of(reports: Iterable[Report]) -> dict[str, int]:
@@ -281,11 +431,17 @@ def sums_of(reports: Iterable[Report]) -> dict[str, int]:
 
 
 def tell(reports: list[Report], has_no_result: bool) -> None:
-    """Prints the number of skipped records. Also prints the counters if the action returns no `Result`."""
+    """Prints the number of skipped records.
+
+    Also prints the counters if the action returns no `Result`.
+    """
     if skipped := sum(report["bad_records"] for report in reports):
         print(
             f"gristmill: skipped {skipped} bad record{'s' * (skipped > 1)}; .skipped of the {'Dataset' if has_no_result else 'Result'} has them",
             file=sys.stderr,
         )
     if (counters := sums_of(reports)) and has_no_result:
-        print("gristmill: " + ", ".join(f"{name} {n}" for name, n in counters.items()), file=sys.stderr)
+        print(
+            "gristmill: " + ", ".join(f"{name} {n}" for name, n in counters.items()),
+            file=sys.stderr,
+        )

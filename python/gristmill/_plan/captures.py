@@ -1,4 +1,6 @@
-"""Finds what the user's functions refer to: captured variables, variables of the user's modules, and random generators."""
+"""Finds what the user's functions refer to: captured variables, variables of the user's modules,
+and random generators.
+"""
 
 from __future__ import annotations
 
@@ -29,11 +31,15 @@ SEEDS = re.compile(r"(\w+_)?seed|seed_\w+")
 def is_imported_anew(module: types.ModuleType) -> bool:
     cloudpickle: Any = sys.modules.get("cloudpickle")
     copied = cloudpickle.list_registry_pickle_by_value() if cloudpickle else ()
-    return is_imported(vars(module)) and not any(f"{module.__name__}.".startswith(f"{name}.") for name in copied)
+    return is_imported(vars(module)) and not any(
+        f"{module.__name__}.".startswith(f"{name}.") for name in copied
+    )
 
 
 def is_by_name(value: Any) -> bool:
-    """Whether other interpreters import this function or class by name, instead of receiving a pickled copy."""
+    """Whether other interpreters import this function or class by name, instead of receiving a
+    pickled copy.
+    """
     found: Any = sys.modules.get(getattr(value, "__module__", None) or "")
     if not found or not is_imported_anew(found):
         return False
@@ -44,7 +50,8 @@ def is_by_name(value: Any) -> bool:
 
 class References:
     def __init__(self, functions: Iterable[Any]) -> None:
-        # The variables that are pickled with the functions. Each entry is a name and a function that returns the current value.
+        # The variables that are pickled with the functions. Each entry is a name and a function
+        # that returns the current value.
         self.captured: list[tuple[str, Callable[[], Any]]] = []
         # The variables of the user's modules that the functions read, and those that they assign.
         self.read: dict[tuple[str, str], types.ModuleType] = {}
@@ -53,7 +60,8 @@ class References:
         self.generators: set[str] = set()
         # All names in the code of the functions.
         self.names: set[str] = set()
-        # The values still to visit, each with a flag that says whether other interpreters import it by name.
+        # The values still to visit, each with a flag that says whether other interpreters import it
+        # by name.
         self.waiting = [(function, False) for function in functions]
         seen: dict[int, Any] = {}
         while self.waiting:
@@ -68,7 +76,9 @@ class References:
         parts: Iterable[Any] = ()
         if isinstance(value, types.FunctionType):
             self.add_function(value, is_named)
-        elif isinstance(value, (types.MethodType, types.BuiltinMethodType, staticmethod, classmethod)):
+        elif isinstance(
+            value, (types.MethodType, types.BuiltinMethodType, staticmethod, classmethod)
+        ):
             parts = getattr(value, "__func__", None), getattr(value, "__self__", None)
         elif isinstance(value, functools.partial):
             parts = value.func, *value.args, *value.keywords.values()
@@ -77,35 +87,60 @@ class References:
         elif isinstance(value, types.ModuleType):
             self.generators.update({value.__name__}.intersection(generators.SHARED))
         elif isinstance(value, COLLECTIONS):
-            parts = () if len(value) > MAX_ITEMS else value.values() if isinstance(value, dict) else value
+            parts = (
+                ()
+                if len(value) > MAX_ITEMS
+                else value.values()
+                if isinstance(value, dict)
+                else value
+            )
         elif name := generators.name_of(value):
             self.generators.add(name)
         elif not is_installed((value if isinstance(value, type) else type(value)).__module__):
             attributes = list(getattr(value, "__dict__", {}).values())
-            parts = (*value.__bases__, *attributes) if isinstance(value, type) else (type(value), *attributes[:MAX_ITEMS])
+            parts = (
+                (*value.__bases__, *attributes)
+                if isinstance(value, type)
+                else (type(value), *attributes[:MAX_ITEMS])
+            )
         elif callable(value):
             parts = (getattr(value, "__wrapped__", None),)
         self.waiting += [(part, is_named) for part in parts]
 
     def add_function(self, function: types.FunctionType, is_named: bool) -> None:
-        code, namespace, module = function.__code__, function.__globals__, function.__globals__.get("__name__", "")
+        code, namespace, module = (
+            function.__code__,
+            function.__globals__,
+            function.__globals__.get("__name__", ""),
+        )
         cells = list(cells_of(function))
         values = [cell.cell_contents for _, cell in cells]
         if not is_installed(module):
-            names = [name for name in operands(code, "LOAD_GLOBAL", "LOAD_NAME") if name in namespace]
+            names = [
+                name for name in operands(code, "LOAD_GLOBAL", "LOAD_NAME") if name in namespace
+            ]
             self.assigned.update((module, name) for name in operands(code, "STORE_GLOBAL"))
             if is_named and module in sys.modules:
                 self.read.update(((module, name), sys.modules[module]) for name in names)
             else:
-                self.captured += [(name, functools.partial(getattr, cell, "cell_contents", None)) for name, cell in cells]
+                self.captured += [
+                    (name, functools.partial(getattr, cell, "cell_contents", None))
+                    for name, cell in cells
+                ]
                 self.captured += [(name, functools.partial(namespace.get, name)) for name in names]
-            values += [*(namespace[name] for name in names), *map(sys.modules.get, operands(code, "IMPORT_NAME"))]
+            values += [
+                *(namespace[name] for name in names),
+                *map(sys.modules.get, operands(code, "IMPORT_NAME")),
+            ]
             self.names |= (own := {name for inner in all_code(code) for name in inner.co_names})
             values += self.attributes(values, own)
         self.waiting += [(value, is_named) for value in (*values, *(function.__defaults__ or ()))]
 
     def attributes(self, values: list[Any], names: set[str]) -> Iterator[Any]:
-        """Returns the modules in `values`, and the submodules reachable through `names`. Records the variables read from user modules."""
+        """Returns the modules in `values`, and the submodules reachable through `names`.
+
+        Records the variables read from user modules.
+        """
         modules = {value for value in values if isinstance(value, types.ModuleType)}
         waiting = list(modules)
         while waiting:
@@ -122,16 +157,29 @@ class References:
         return iter(modules)
 
     def checksums(self) -> dict[tuple[str, str], int]:
-        """Checksums of the module variables that the functions read. Variables that they assign, such as a loaded model, are excluded."""
-        keys = [key for key in self.read if key not in self.assigned and not key[1].startswith("__")]
+        """Checksums of the module variables that the functions read.
+
+        Variables that they assign, such as a loaded model, are excluded.
+        """
+        keys = [
+            key for key in self.read if key not in self.assigned and not key[1].startswith("__")
+        ]
         has_code = (types.FunctionType, types.ModuleType)
-        return {key: checksum(self.read[key], key[1]) for key in keys if type(vars(self.read[key]).get(key[1])) not in has_code}
+        return {
+            key: checksum(self.read[key], key[1])
+            for key in keys
+            if type(vars(self.read[key]).get(key[1])) not in has_code
+        }
 
     def seeds(self) -> dict[str, int]:
-        """Draws a seed from each global random generator that the functions use, if the user's script may have seeded it."""
+        """Draws a seed from each global random generator that the functions use, if the user's
+        script may have seeded it.
+        """
         if not (self.generators and may_have_seeded()):
             return {}
-        return {name: int(generators.shared(name).random() * 2**53) for name in sorted(self.generators)}
+        return {
+            name: int(generators.shared(name).random() * 2**53) for name in sorted(self.generators)
+        }
 
 
 def may_have_seeded() -> bool:
@@ -140,7 +188,9 @@ def may_have_seeded() -> bool:
     It searches the code on the call stack, and a notebook's cells, for a call such as `seed`.
     """
     cells = getattr(sys.modules.get("__main__"), "In", None)
-    names = set(re.findall(r"(\w+)\(", " ".join(map(str, cells)))) if isinstance(cells, list) else set()
+    names = (
+        set(re.findall(r"(\w+)\(", " ".join(map(str, cells)))) if isinstance(cells, list) else set()
+    )
     frame: types.FrameType | None = sys._getframe()
     while frame:
         if not is_installed(frame.f_globals.get("__name__")):
@@ -150,14 +200,19 @@ def may_have_seeded() -> bool:
 
 
 class Given:
-    """A function passed to a Dataset method, with the values that its captured variables had at that moment."""
+    """A function passed to a Dataset method, with the values that its captured variables had at
+    that moment.
+    """
 
     def __init__(self, function: Any, method: str, may_await: bool = False) -> None:
         if not callable(function):
             raise TypeError(f"expected a function, not {function!r}")
         if is_async(function) and not may_await:
             raise TypeError(f"{method} cannot take an async function: {AWAIT}")
-        self.method, self.label = method, f"{method} {function.__name__ if isinstance(function, type) else profile.name_of(function)}"
+        self.method, self.label = (
+            method,
+            f"{method} {function.__name__ if isinstance(function, type) else profile.name_of(function)}",
+        )
         frame = sys._getframe()
         while frame.f_back and frame.f_globals.get("__name__", "").startswith("gristmill."):
             frame = frame.f_back
@@ -168,10 +223,15 @@ class Given:
         self.remember()
 
     def remember(self) -> None:
-        self.values = [(name, read, identity(read()), outline(read())) for name, read in References([self.function]).captured]
+        self.values = [
+            (name, read, identity(read()), outline(read()))
+            for name, read in References([self.function]).captured
+        ]
 
     def check(self) -> None:
-        """Warns if a captured variable, such as a loop variable, has changed since the function was passed to its method."""
+        """Warns if a captured variable, such as a loop variable, has changed since the function was
+        passed to its method.
+        """
         for name, read, before, outlined in self.values:
             if identity(read()) is not before or outline(read()) != outlined:
                 return warn(
@@ -181,10 +241,15 @@ class Given:
 
 
 def identity(value: Any) -> Any:
-    """The object whose identity is compared. None for plain values and collections, for which comparing `outline` is enough."""
+    """The object whose identity is compared.
+
+    None for plain values and collections, for which comparing `outline` is enough.
+    """
     return None if type(value) in PLAIN or type(value) in COLLECTIONS else value
 
 
 def is_async(function: Any) -> bool:
     forms = (function, type(function).__call__)
-    return any(inspect.iscoroutinefunction(form) or inspect.isasyncgenfunction(form) for form in forms)
+    return any(
+        inspect.iscoroutinefunction(form) or inspect.isasyncgenfunction(form) for form in forms
+    )

@@ -22,12 +22,18 @@ def explained(last: Flow) -> str:
     finally:
         for flow, before in earlier:
             vars(flow).update(before)
-    return "\n".join(line for n, job in enumerate(jobs, 1) for line in [*[f"job {n}:"][: len(jobs) - 1], *job])
+    return "\n".join(
+        line for n, job in enumerate(jobs, 1) for line in [*[f"job {n}:"][: len(jobs) - 1], *job]
+    )
 
 
 def lines(last: Flow) -> Iterator[str]:
     planner = Planner(last, (STORED,), True)
-    labels = {id(flow.operators[-1]): flow.given.label for flow in flows_of(last) if flow.given and flow.operators}
+    labels = {
+        id(flow.operators[-1]): flow.given.label
+        for flow in flows_of(last)
+        if flow.given and flow.operators
+    }
 
     def described(first: str, chain: Sequence[Operator]) -> str:
         words, notes = [first], ""
@@ -42,12 +48,22 @@ def lines(last: Flow) -> Iterator[str]:
         yield f"step {told['name']}" + f", on workers with {', '.join(words)}" * bool(words)
         for source, name in enumerate(source["name"] for source in told["sources"]):
             origin = planner.inputs.get(name)
-            read = f"read_{origin.name.rpartition('-')[2]} {', '.join(origin.paths)}" if isinstance(origin, Files) else "stored records"
+            read = (
+                f"read_{origin.name.rpartition('-')[2]} {', '.join(origin.paths)}"
+                if isinstance(origin, Files)
+                else "stored records"
+            )
             yield described(read if origin else f"step {name}", planner.chains[f"{n}/{source}"])
         if told["reduces"]:
-            yield described(f"shuffle -> {told['name'].partition('-')[2]}", planner.chains[f"{n}/reduce"])
+            yield described(
+                f"shuffle -> {told['name'].partition('-')[2]}", planner.chains[f"{n}/reduce"]
+            )
 
 
 def in_actors(called: Function) -> str:
-    count = {None: "interpreters", 1: "1 interpreter"}.get(called.interpreters, f"{called.interpreters} interpreters")
-    return f" in {count} of its own" + (f", {called.concurrency} calls at once" if called.concurrency else "")
+    count = {None: "interpreters", 1: "1 interpreter"}.get(
+        called.interpreters, f"{called.interpreters} interpreters"
+    )
+    return f" in {count} of its own" + (
+        f", {called.concurrency} calls at once" if called.concurrency else ""
+    )

@@ -1,4 +1,7 @@
-"""The graph of a Dataset: flows of records from files, shuffles and other flows. All nodes compare by identity."""
+"""The graph of a Dataset: flows of records from files, shuffles and other flows.
+
+All nodes compare by identity.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,10 @@ class Files:
 
 @dataclass(eq=False)
 class Step:
-    """Shuffles the pairs of its parents. If neither `reduce` nor `descends` is set, it just concatenates them."""
+    """Shuffles the pairs of its parents.
+
+    If neither `reduce` nor `descends` is set, it just concatenates them.
+    """
 
     name: str
     parents: tuple[Flow, ...]
@@ -78,19 +84,40 @@ class Flow:
     def __post_init__(self) -> None:
         if self.parents() and not (isinstance(self.source, Step) and self.source.reduce):
             are_kept = all(one.takes_views or one.is_beginning or one.end for one in self.operators)
-            self.is_table = any(parent.is_table for parent in self.parents()) if are_kept else self.operators[0].takes_tables
+            self.is_table = (
+                any(parent.is_table for parent in self.parents())
+                if are_kept
+                else self.operators[0].takes_tables
+            )
 
     def parents(self) -> tuple[Flow, ...]:
-        return (self.source,) if isinstance(self.source, Flow) else getattr(self.source, "parents", ())
+        return (
+            (self.source,) if isinstance(self.source, Flow) else getattr(self.source, "parents", ())
+        )
 
     def replace_by(self, stored: Stored) -> None:
-        """Makes the flow read `stored`. This frees its parents and their files, unless the user still references them."""
-        self.hides_files = any(isinstance(flow.source, Files) or flow.hides_files for flow in flows_of(self))
-        self.source, self.operators, self.given, self.is_cached, self.take, self.requires = stored, (VALUES,), None, False, None, ()
+        """Makes the flow read `stored`.
+
+        This frees its parents and their files, unless the user still references them.
+        """
+        self.hides_files = any(
+            isinstance(flow.source, Files) or flow.hides_files for flow in flows_of(self)
+        )
+        self.source, self.operators, self.given, self.is_cached, self.take, self.requires = (
+            stored,
+            (VALUES,),
+            None,
+            False,
+            None,
+            (),
+        )
 
 
 def flows_of(last: Flow) -> Iterator[Flow]:
-    """Yields `last` and its ancestors once each, parents first. Iterative, because a user's loop may have chained thousands of flows."""
+    """Yields `last` and its ancestors once each, parents first.
+
+    Iterative, because a user's loop may have chained thousands of flows.
+    """
     seen: set[Flow] = set()
     stack = [(last, False)]
     while stack:
@@ -119,14 +146,20 @@ def sampled_from(flows: list[Flow]) -> set[Flow]:
 
 
 def jobs_before(last: Flow, shares: bool) -> list[Flow]:
-    """The flows that must be stored before `last` runs: cached flows, limits, and with `shares`, flows that several jobs need."""
+    """The flows that must be stored before `last` runs: cached flows, limits, and with `shares`,
+    flows that several jobs need.
+    """
     flows = list(flows_of(last))
     sampled, jobs = sampled_from(flows), []
     readers: dict[Flow, set[Flow | None]] = {last: {None}}
     for flow in reversed(flows):
         own = readers.pop(flow)
         is_computed = flow.given or isinstance(flow.source, Step)
-        if flow.is_cached or flow.take is not None or (shares and len(own) > 1 and is_computed and flow not in sampled):
+        if (
+            flow.is_cached
+            or flow.take is not None
+            or (shares and len(own) > 1 and is_computed and flow not in sampled)
+        ):
             jobs.append(flow)
             own = {flow}
         for parent in flow.parents():

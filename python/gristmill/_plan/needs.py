@@ -1,4 +1,6 @@
-"""Computes what a job's steps require from a cluster: worker capabilities, and shares of a `concurrency`."""
+"""Computes what a job's steps require from a cluster: worker capabilities, and shares of a
+`concurrency`.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +11,8 @@ from gristmill._client.cluster import Cluster
 from gristmill._client.errors import ClusterError
 from gristmill._plan.planner import Planner
 
-# The cluster feature level that supports per-step requirements. Matches cluster/src/control/limits.rs.
+# The cluster feature level that supports per-step requirements. Matches
+# cluster/src/control/limits.rs.
 NEEDS_LEVEL = 8
 # On a cluster below `NEEDS_LEVEL`, plan for at least this many slots, since the cluster may grow.
 MIN_SLOTS = 4
@@ -19,26 +22,44 @@ class Needs(NamedTuple):
     # The values of `--step-require` and `--step-concurrency`, each as STEP=VALUE.
     capabilities: list[str] = []
     concurrency: list[str] = []
-    # For a cluster below `NEEDS_LEVEL`: how many tasks may run at a time, or 0 for no limit. Each task gets an equal share of every
-    # function's concurrency.
+    # For a cluster below `NEEDS_LEVEL`: how many tasks may run at a time, or 0 for no limit. Each
+    # task gets an equal share of every function's concurrency.
     tasks: int = 0
 
 
 def units_of(functions: Iterable[Function]) -> int:
-    """The number of shares into which the concurrency of these functions can be divided, or 0 if none has a `concurrency`.
+    """The number of shares into which the concurrency of these functions can be divided, or 0 if
+    none has a `concurrency`.
 
     Each share must allow at least one call per interpreter.
     """
-    return min((one.concurrency // (one.interpreters or 1) for one in functions if one.is_bounded and one.concurrency), default=0)
+    return min(
+        (
+            one.concurrency // (one.interpreters or 1)
+            for one in functions
+            if one.is_bounded and one.concurrency
+        ),
+        default=0,
+    )
 
 
 def needs_of(planner: Planner, cluster: Cluster) -> Needs:
     steps = {told["name"]: planner.paid(number) for number, told in enumerate(planner.described)}
-    capabilities = [f"{name}={word}" for name, functions in steps.items() for word in planner.capabilities_of(functions)]
-    concurrency = [f"{name}={units}" for name, functions in steps.items() if (units := units_of(functions))]
+    capabilities = [
+        f"{name}={word}"
+        for name, functions in steps.items()
+        for word in planner.capabilities_of(functions)
+    ]
+    concurrency = [
+        f"{name}={units}" for name, functions in steps.items() if (units := units_of(functions))
+    ]
     has_level = bool(capabilities or concurrency) and cluster.has_level(NEEDS_LEVEL)
     if capabilities and has_level is False:
-        raise ClusterError("this cluster cannot give a function its own workers; upgrade it, or pass pool or require to gm.connect")
+        raise ClusterError(
+            "this cluster cannot give a function its own workers; upgrade it, or pass pool or require to gm.connect"
+        )
     if concurrency and not has_level:
-        return Needs(capabilities, [], min(units_of(planner.paid()), max(cluster.slots(), MIN_SLOTS)))
+        return Needs(
+            capabilities, [], min(units_of(planner.paid()), max(cluster.slots(), MIN_SLOTS))
+        )
     return Needs(capabilities, concurrency)

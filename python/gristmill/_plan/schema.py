@@ -13,16 +13,26 @@ from gristmill._plan.graph import Files, Flow, Step, flows_of
 def only_chooses(operator: Operator) -> bool:
     """Whether an operator provably neither adds a column nor mutates its rows."""
     adds_column = isinstance(operator, WithColumn) or bool(operator.paid and operator.paid.column)
-    return operator.is_beginning or bool(operator.end) or (operator.takes_views and operator.is_proven() and not adds_column)
+    return (
+        operator.is_beginning
+        or bool(operator.end)
+        or (operator.takes_views and operator.is_proven() and not adds_column)
+    )
 
 
 def without_rows(last: Flow) -> Flow | None:
-    """Returns a flow with the same columns but no rows, or None unless all its columns come from Parquet files."""
+    """Returns a flow with the same columns but no rows, or None unless all its columns come from
+    Parquet files.
+    """
     made: dict[Flow, Flow] = {}
     for flow in flows_of(last):
         source, parents = flow.source, tuple(made[parent] for parent in flow.parents())
         if isinstance(source, Files) and flow.is_table:
-            made[flow] = Flow(replace(source, settings={**source.settings, "has_no_rows": True}), flow.operators, is_table=True)
+            made[flow] = Flow(
+                replace(source, settings={**source.settings, "has_no_rows": True}),
+                flow.operators,
+                is_table=True,
+            )
         elif not (parents and all(map(only_chooses, flow.operators))):
             return None
         elif isinstance(source, Step) and source.reduce and not isinstance(source.reduce, JoinRows):
@@ -32,7 +42,11 @@ def without_rows(last: Flow) -> Flow | None:
         else:
             made[flow] = (
                 Flow(parents[0], kept)
-                if (kept := tuple(one for one in flow.operators if isinstance(one, (Projection, Side))))
+                if (
+                    kept := tuple(
+                        one for one in flow.operators if isinstance(one, (Projection, Side))
+                    )
+                )
                 else parents[0]
             )
     return made[last]

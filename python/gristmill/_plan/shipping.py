@@ -1,4 +1,6 @@
-"""Writes the file of a plan (`_worker/plan.py`), and gathers the modules that a cluster needs for it."""
+"""Writes the file of a plan (`_worker/plan.py`), and gathers the modules that a cluster needs for
+it.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +23,8 @@ from gristmill._program import generators
 from gristmill._program.modules import own_modules
 from gristmill._worker import names, plan
 
-# A value is pickled to a separate file if it is a collection with this many items, or a string or array with this many bytes.
+# A value is pickled to a separate file if it is a collection with this many items, or a string or
+# array with this many bytes.
 LARGE_ITEMS, LARGE_BYTES = 10_000, 256 << 10
 # Maximum number of such files for a plan. Further values stay in the plan's file.
 MAX_LARGE = 64
@@ -35,19 +38,31 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc, unused-ignore]
         if isinstance(value, type):
             classes.token_of(value)
         if value is os.environ:
-            # Pickle a reference: a copy would upload all secrets in the environment to the cluster's store.
+            # Pickle a reference: a copy would upload all secrets in the environment to the
+            # cluster's store.
             return getattr, (os, "environ")
         if name := generators.name_of(value):
             return generators.shared, (name,)
         if isinstance(value, types.CodeType):
             # cloudpickle's own `_code_reduce` drops the name of the file, which tracebacks need.
             return marshal.loads, (marshal.dumps(value),)
-        if type(value) is CACHED and (value.__module__ == "__main__" or "<locals>" in value.__qualname__):
-            # Pickle would store this `lru_cache` function by name, but other interpreters cannot import it. Rebuild it in two steps, first
-            # empty and then filled, because it may be recursive.
-            settings = value.cache_parameters() if hasattr(value, "cache_parameters") else {"maxsize": value.cache_info().maxsize}
+        if type(value) is CACHED and (
+            value.__module__ == "__main__" or "<locals>" in value.__qualname__
+        ):
+            # Pickle would store this `lru_cache` function by name, but other interpreters cannot
+            # import it. Rebuild it in two steps, first empty and then filled, because it may be
+            # recursive.
+            settings = (
+                value.cache_parameters()
+                if hasattr(value, "cache_parameters")
+                else {"maxsize": value.cache_info().maxsize}
+            )
             return names.empty_cache, (settings,), value.__wrapped__, None, None, names.fill_cache
-        if sys.version_info >= (3, 14) and isinstance(value, types.FunctionType) and value.__annotate__:
+        if (
+            sys.version_info >= (3, 14)
+            and isinstance(value, types.FunctionType)
+            and value.__annotate__
+        ):
             return super().reducer_override(value if is_by_name(value) else with_annotations(value))
         return super().reducer_override(value)
 
@@ -55,13 +70,16 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc, unused-ignore]
 def with_annotations(function: Any) -> Any:
     """Replaces a function's annotations with strings if they cannot be evaluated.
 
-    Since Python 3.14, annotations are evaluated lazily, and so could raise when cloudpickle reads them.
+    Since Python 3.14, annotations are evaluated lazily, and so could raise when cloudpickle reads
+    them.
     """
     try:
         function.__annotations__  # noqa: B018
     except Exception:
         annotationlib = importlib.import_module("annotationlib")
-        function.__annotations__ = annotationlib.get_annotations(function, format=annotationlib.Format.STRING)
+        function.__annotations__ = annotationlib.get_annotations(
+            function, format=annotationlib.Format.STRING
+        )
     return function
 
 
@@ -91,18 +109,25 @@ class LargePickler(Pickler):
 
 
 class PlanPickler(Pickler):
-    """Pickles large values to separate files, so that a worker that already has one does not fetch it again."""
+    """Pickles large values to separate files, so that a worker that already has one does not fetch
+    it again.
+    """
 
     def __init__(self, file: IO[bytes], folder: str) -> None:
         super().__init__(file)
         self.folder = folder
-        # The file name and value of each large value, by `id`. A value with an empty name stays in the plan.
+        # The file name and value of each large value, by `id`. A value with an empty name stays in
+        # the plan.
         self.large: dict[int, tuple[str, object]] = {}
         # The random generators that are pickled with the plan, by `id`.
         self.generators: dict[int, Any] = {}
 
     def reducer_override(self, value: Any) -> Any:
-        if len(self.generators) < MAX_GENERATORS and generators.is_generator(value) and not generators.name_of(value):
+        if (
+            len(self.generators) < MAX_GENERATORS
+            and generators.is_generator(value)
+            and not generators.name_of(value)
+        ):
             self.generators[id(value)] = value
         return super().reducer_override(value)
 
@@ -135,19 +160,27 @@ def is_large(value: Any) -> bool:
     return type(value).__module__ == "numpy" and getattr(value, "nbytes", 0) >= LARGE_BYTES
 
 
-def write(path: str, version: int, caller: plan.Caller, fields: dict[str, object], needed: dict[str, type]) -> list[str]:
-    """Writes a plan, and adds its classes to `needed`. Returns the paths of its large values, and deletes those of earlier plans."""
+def write(
+    path: str, version: int, caller: plan.Caller, fields: dict[str, object], needed: dict[str, type]
+) -> list[str]:
+    """Writes a plan, and adds its classes to `needed`.
+
+    Returns the paths of its large values, and deletes those of earlier plans.
+    """
     folder = os.path.dirname(path)
     with open(path, "wb") as file:
         pickle.dump((plan.versions(version), None), file)
         pickle.dump(tuple(caller), file)
         pickler = PlanPickler(file, folder)
         try:
-            # Pickling `fields` adds entries to both dictionaries. `Copy` delays reading them until that is done.
+            # Pickling `fields` adds entries to both dictionaries. `Copy` delays reading them until
+            # that is done.
             pickler.dump((fields, Copy(needed), Copy(pickler.generators)))
         except (TypeError, pickle.PicklingError) as error:
             advice = "create it within the function, or in a module that the function imports"
-            raise TypeError(f"a function refers to a value that cannot be sent to other interpreters: {error}; {advice}") from error
+            raise TypeError(
+                f"a function refers to a value that cannot be sent to other interpreters: {error}; {advice}"
+            ) from error
     files = {name for name, _ in pickler.large.values() if name}
     for name in os.listdir(folder):
         if name.startswith("value-") and name not in files:

@@ -19,9 +19,20 @@ def ordered(pairs: Flow, descends: bool | list[bool] = False) -> Flow:
 
 
 def in_parts(flow: Flow, parts: int, keeps_rows: bool = True) -> Flow:
-    return Flow(Step("repartition", (Flow(flow, (ends.Store("rows", (), (), True, keeps_rows),)),), parts=parts), (VALUES,))
+    return Flow(
+        Step(
+            "repartition",
+            (Flow(flow, (ends.Store("rows", (), (), True, keeps_rows),)),),
+            parts=parts,
+        ),
+        (VALUES,),
+    )
 
 
 def joined(name: str, sides: tuple[Flow, Flow], join: joins.JoinRows) -> Flow:
     parents = tuple(Flow(flow, (joins.Side(keys),)) for flow, keys in zip(sides, join.keys))
-    return Flow(Step(name, parents, join, join.how), (VALUES,), is_table=any(flow.is_table for flow in sides))
+    return Flow(
+        Step(name, parents, join, join.how),
+        (VALUES,),
+        is_table=any(flow.is_table for flow in sides),
+    )

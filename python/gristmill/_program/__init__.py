@@ -1,1 +1,3 @@
-"""The state of a Python program that its functions see or change: variables, settings, warnings, logs and counters."""
+"""The state of a Python program that its functions see or change: variables, settings, warnings,
+logs and counters.
+"""

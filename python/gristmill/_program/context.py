@@ -37,24 +37,30 @@ class Params(Dict[str, str]):
 params: dict[str, str] = Params()
 
 
-# A skipped record: the reason, its text, and its offset in the task's input, or None for the current record.
+# A skipped record: the reason, its text, and its offset in the task's input, or None for the
+# current record.
 Skip = Tuple[str, str, Optional[int]]
 # Counters and skipped records.
 Tally = Tuple[Dict[str, int], List[Skip]]
 
 
 class Scope:
-    """The state that `counter`, `status` and `input_file` act on. A scope belongs to a task, or to one call in an actor."""
+    """The state that `counter`, `status` and `input_file` act on.
 
-    # These callbacks are set only for a task. `show` publishes its status. If `report` is set, it receives skipped records instead of
-    # `skips`.
+    A scope belongs to a task, or to one call in an actor.
+    """
+
+    # These callbacks are set only for a task. `show` publishes its status. If `report` is set, it
+    # receives skipped records instead of `skips`.
     show: Callable[[str], None] | None = None
     report: Callable[[Skip], None] | None = None
-    # Whether the task calls a function with options in its own interpreter, and so may have to restart with actors.
+    # Whether the task calls a function with options in its own interpreter, and so may have to
+    # restart with actors.
     may_need_actors = False
 
     def __init__(self, file: str | None) -> None:
-        # The file of the current record: None if there is none, and empty for a batch from several files.
+        # The file of the current record: None if there is none, and empty for a batch from several
+        # files.
         self.file = file
         self.counts: dict[str, int] = {}
         self.skips: list[Skip] = []
@@ -80,7 +86,8 @@ class Scope:
         self.counts.update(counts or ())
 
 
-# The current scope of this interpreter, which threads started by a function also see. Concurrent calls override it through `CALL`.
+# The current scope of this interpreter, which threads started by a function also see. Concurrent
+# calls override it through `CALL`.
 running: Scope | None = None
 CALL: ContextVar[Scope | None] = ContextVar("call", default=None)
 # Collects counters from a job file's top-level statements. They are added to the first task.
@@ -110,9 +117,11 @@ own = Interpreter(0, 1, os.cpu_count() or 1)
 
 
 def interpreter() -> Interpreter:
-    """Tells a class or a function with options which of its interpreters runs it, so that it can choose a GPU and its threads.
+    """Tells a class or a function with options which of its interpreters runs it, so that it can
+    choose a GPU and its threads.
 
-    The result has its `number`, from 0 on each machine, the maximum number of `interpreters` there, and its share of `threads`.
+    The result has its `number`, from 0 on each machine, the maximum number of `interpreters` there,
+    and its share of `threads`.
 
     Examples:
         >>> gm.from_list([1]).map(lambda _: gm.interpreter().number, interpreters=1).collect()
@@ -120,8 +129,12 @@ def interpreter() -> Interpreter:
     """
     if process.is_supervised and running and running.show:
         if running.may_need_actors:
-            raise Restart("actors", "a function has called interpreter(); add interpreters=... to its method")
-        raise RuntimeError("only a class or a function with options has interpreters of its own; add interpreters=... to its method")
+            raise Restart(
+                "actors", "a function has called interpreter(); add interpreters=... to its method"
+            )
+        raise RuntimeError(
+            "only a class or a function with options has interpreters of its own; add interpreters=... to its method"
+        )
     return own
 
 
@@ -131,7 +144,8 @@ def add(counts: dict[str, int], name: str, amount: int) -> None:
 
 
 def counter(group: object, name: object, amount: int = 1) -> None:
-    """Adds to a counter of the job. Only successful tasks contribute. The sums are in `counters`, keyed by "GROUP:NAME".
+    """Adds to a counter of the job. Only successful tasks contribute. The sums are in `counters`,
+    keyed by "GROUP:NAME".
 
     Args:
         group: The first part of its name.
@@ -171,7 +185,8 @@ def status(text: object) -> None:
 
 
 def input_file() -> str:
-    """The name of the file that the current record comes from. It works only before a shuffle or a cache.
+    """The name of the file that the current record comes from. It works only before a shuffle or a
+    cache.
 
     Examples:
         >>> gm.read_text("examples/books").map(lambda line: gm.input_file()).first()
@@ -180,7 +195,9 @@ def input_file() -> str:
     if not (scope := CALL.get() or running):
         raise RuntimeError("input_file works only in a function that a job has called")
     if scope.file is None:
-        raise Unstorable("input_file works only before a shuffle or a cache; there, write .map(lambda record: (input_file(), record))")
+        raise Unstorable(
+            "input_file works only before a shuffle or a cache; there, write .map(lambda record: (input_file(), record))"
+        )
     if not scope.file:
         raise Joined("input_file is unknown for a batch with the records of several files")
     return scope.file

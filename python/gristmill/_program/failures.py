@@ -8,9 +8,11 @@ from typing import Literal, TypedDict
 class Wrong(Exception):
     """The job's code has returned an invalid value."""
 
-    # Whether the invalid value is known to come from the current record. If false, it may come from any record of a batch.
+    # Whether the invalid value is known to come from the current record. If false, it may come from
+    # any record of a batch.
     has_record = True
-    # The `Action` attribute that caused the failure, or "". The action retries with that attribute turned off.
+    # The `Action` attribute that caused the failure, or "". The action retries with that attribute
+    # turned off.
     caused_by = ""
 
 
@@ -27,7 +29,10 @@ class Joined(Wrong):
 
 
 class BoundToTask(TypeError):
-    """A value cannot be pickled, because it works only inside its task, like an open file. It can still be deep-copied there."""
+    """A value cannot be pickled, because it works only inside its task, like an open file.
+
+    It can still be deep-copied there.
+    """
 
 
 class Failure(TypedDict, total=False):
@@ -49,7 +54,10 @@ class Forwarded(Exception):
 
 
 class Restart(BaseException):
-    """Ends a task so that it starts again with a precaution. A function's own `except Exception` does not catch it."""
+    """Ends a task so that it starts again with a precaution.
+
+    A function's own `except Exception` does not catch it.
+    """
 
     def __init__(self, precaution: Literal["no_helpers", "actors"], reason: str) -> None:
         super().__init__(reason)

@@ -1,4 +1,7 @@
-"""Seeds random generators, and detects the use of copied ones. Copies of a generator draw the same numbers in every interpreter."""
+"""Seeds random generators, and detects the use of copied ones.
+
+Copies of a generator draw the same numbers in every interpreter.
+"""
 
 from __future__ import annotations
 
@@ -21,8 +24,18 @@ def shared(name: str) -> Any:
 
 
 def name_of(value: object) -> str | None:
-    """If `value` is a module's global generator, returns that module's name. Otherwise returns None."""
-    return next((name for name, (module, own) in SHARED.items() if value is getattr(sys.modules.get(module), own, name)), None)
+    """If `value` is a module's global generator, returns that module's name.
+
+    Otherwise returns None.
+    """
+    return next(
+        (
+            name
+            for name, (module, own) in SHARED.items()
+            if value is getattr(sys.modules.get(module), own, name)
+        ),
+        None,
+    )
 
 
 def is_generator(value: object) -> bool:
@@ -44,7 +57,11 @@ def restored(names: Iterable[str]) -> Iterator[None]:
     """Restores the state of these modules' shared generators on exit."""
     with contextlib.ExitStack() as stack:
         for own in map(shared, names):
-            get, set_ = (own.getstate, own.setstate) if hasattr(own, "getstate") else (own.get_state, own.set_state)
+            get, set_ = (
+                (own.getstate, own.setstate)
+                if hasattr(own, "getstate")
+                else (own.get_state, own.set_state)
+            )
             stack.callback(set_, get())
         yield
 

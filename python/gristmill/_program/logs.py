@@ -1,4 +1,6 @@
-"""Forwards `logging` records from an interpreter to the handlers of the program that started the job."""
+"""Forwards `logging` records from an interpreter to the handlers of the program that started the
+job.
+"""
 
 from __future__ import annotations
 
@@ -17,16 +19,23 @@ MAX_RECORDS, MAX_TEXT = 10_000, 16_000
 def levels() -> dict[str, int]:
     """The levels of this process's loggers, to be passed to `forward` in a job's interpreter."""
     loggers = list(logging.root.manager.loggerDict.items())
-    return {name: logger.level for name, logger in loggers if isinstance(logger, logging.Logger) and logger.level}
+    return {
+        name: logger.level
+        for name, logger in loggers
+        if isinstance(logger, logging.Logger) and logger.level
+    }
 
 
 def is_handled(name: str) -> bool:
     """Whether this logger, or an ancestor other than the root, has a handler.
 
-    Such a handler has already handled the record in the job's interpreter, so the caller's copy of it must not handle it again.
+    Such a handler has already handled the record in the job's interpreter, so the caller's copy of
+    it must not handle it again.
     """
     logger = logging.getLogger(name)
-    while logger.parent and all(type(handler) is logging.NullHandler for handler in logger.handlers):
+    while logger.parent and all(
+        type(handler) is logging.NullHandler for handler in logger.handlers
+    ):
         logger = logger.parent
     return bool(logger.parent)
 
@@ -42,25 +51,44 @@ class Forwarder(logging.Handler):
             return logging.StreamHandler().emit(record)
         self.sent += 1
         if self.sent == MAX_RECORDS + 1:
-            user_warnings.warn(f"an interpreter has logged more than {MAX_RECORDS:,} records; the others are left out")
+            user_warnings.warn(
+                f"an interpreter has logged more than {MAX_RECORDS:,} records; the others are left out"
+            )
         if self.sent > MAX_RECORDS:
             return
         try:
             self.format(record)
         except Exception:
             return self.handleError(record)
-        fields = {name: value for name, value in vars(record).items() if name not in ("args", "exc_info", "msg", "message")}
         fields = {
-            name: value if type(value) in (int, float, bool, type(None)) else truncated(str(value), MAX_TEXT)
+            name: value
+            for name, value in vars(record).items()
+            if name not in ("args", "exc_info", "msg", "message")
+        }
+        fields = {
+            name: value
+            if type(value) in (int, float, bool, type(None))
+            else truncated(str(value), MAX_TEXT)
             for name, value in fields.items()
         }
         message = truncated(record.message, MAX_TEXT)
-        data = json.dumps({"log": {**fields, "msg": message}, "n": self.sent, "is_handled": is_handled(record.name)})
-        user_warnings.unsent.append(f"{record.levelname}: {' '.join(message.split())}\n{data}".encode("utf-8", "replace"))
+        data = json.dumps(
+            {
+                "log": {**fields, "msg": message},
+                "n": self.sent,
+                "is_handled": is_handled(record.name),
+            }
+        )
+        user_warnings.unsent.append(
+            f"{record.levelname}: {' '.join(message.split())}\n{data}".encode("utf-8", "replace")
+        )
 
 
 def forward(given: Mapping[str, int]) -> None:
-    logging.root.handlers[:] = [*(one for one in logging.root.handlers if type(one) is not Forwarder), Forwarder()]
+    logging.root.handlers[:] = [
+        *(one for one in logging.root.handlers if type(one) is not Forwarder),
+        Forwarder(),
+    ]
     for name, level in given.items():
         logging.getLogger(name).setLevel(level)
 

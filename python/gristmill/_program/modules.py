@@ -13,7 +13,9 @@ OURS = os.path.dirname(os.path.dirname(__file__)) + os.sep
 
 @functools.lru_cache(maxsize=None)
 def is_own(path: str) -> bool:
-    is_foreign = path.startswith((STANDARD, OURS)) or any(f"/{name}/" in path for name in ("site-packages", "dist-packages", ".harness"))
+    is_foreign = path.startswith((STANDARD, OURS)) or any(
+        f"/{name}/" in path for name in ("site-packages", "dist-packages", ".harness")
+    )
     return not is_foreign and os.path.isabs(path)
 
 
@@ -31,5 +33,10 @@ def own_modules() -> Iterator[tuple[str, str]]:
         # Bypass normal attribute access, which would load a lazy module.
         names = object.__getattribute__(module, "__dict__") if isinstance(module, type(sys)) else {}
         path = names.get("__file__")
-        if isinstance(path, str) and is_own(path) and names.get("__spec__") and name not in ("__main__", "__mp_main__"):
+        if (
+            isinstance(path, str)
+            and is_own(path)
+            and names.get("__spec__")
+            and name not in ("__main__", "__mp_main__")
+        ):
             yield name, path

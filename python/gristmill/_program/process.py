@@ -5,7 +5,8 @@ from __future__ import annotations
 import os
 import sys
 
-# Whether the program started this interpreter under a supervisor. Otherwise it has a terminal, or is the user's own interpreter.
+# Whether the program started this interpreter under a supervisor. Otherwise it has a terminal, or
+# is the user's own interpreter.
 is_supervised = False
 # The folder for values that do not fit in memory.
 temporary = os.path.abspath(os.environ.get("TMPDIR", "."))

@@ -26,17 +26,27 @@ def decimal_context(context: Any) -> dict[str, Any]:
 
 
 def set_decimal(decimal: ModuleType, context: dict[str, Any]) -> None:
-    decimal.setcontext(decimal.Context(**{**context, "traps": [getattr(decimal, name) for name in context["traps"]]}))
+    decimal.setcontext(
+        decimal.Context(
+            **{**context, "traps": [getattr(decimal, name) for name in context["traps"]]}
+        )
+    )
 
 
 def pandas_options(pandas: ModuleType) -> dict[str, Any]:
-    """The pandas options that differ from their defaults. pandas exposes the defaults only in a private table."""
+    """The pandas options that differ from their defaults. pandas exposes the defaults only in a
+    private table.
+    """
     config, changed = sys.modules.get("pandas._config.config"), {}
     for name, option in getattr(config, "_registered_options", {}).items():
         value = getattr(config, "_global_config", {})
         for part in name.split("."):
             value = value[part]
-        if isinstance(value, (int, float, str, type(None))) and value != option.defval and not name.startswith("display."):
+        if (
+            isinstance(value, (int, float, str, type(None)))
+            and value != option.defval
+            and not name.startswith("display.")
+        ):
             changed[name] = value
     return changed
 
@@ -49,38 +59,71 @@ def set_zone(_: ModuleType, zone: str) -> None:
 SETTINGS = {
     "the time zone": Setting("os", lambda os: os.environ.get("TZ"), set_zone, None),
     "the limit of digits": Setting(
-        "sys", lambda sys: getattr(sys, "get_int_max_str_digits", lambda: 4300)(), lambda sys, n: sys.set_int_max_str_digits(n), 4300
+        "sys",
+        lambda sys: getattr(sys, "get_int_max_str_digits", lambda: 4300)(),
+        lambda sys, n: sys.set_int_max_str_digits(n),
+        4300,
     ),
     "the locale": Setting(
         "locale",
-        lambda locale: {name: value for name in LOCALE if (value := locale.setlocale(getattr(locale, name))) != "C"},
-        lambda locale, values: [locale.setlocale(getattr(locale, name), value) for name, value in values.items()],
+        lambda locale: {
+            name: value
+            for name in LOCALE
+            if (value := locale.setlocale(getattr(locale, name))) != "C"
+        },
+        lambda locale, values: [
+            locale.setlocale(getattr(locale, name), value) for name, value in values.items()
+        ],
         {},
     ),
     "the context of decimal": Setting(
         "decimal",
         lambda decimal: decimal_context(decimal.getcontext()),
         set_decimal,
-        {"traps": ["DivisionByZero", "InvalidOperation", "Overflow"], **dict(zip(DECIMAL, (28, "ROUND_HALF_EVEN", -999999, 999999, 1, 0)))},
+        {
+            "traps": ["DivisionByZero", "InvalidOperation", "Overflow"],
+            **dict(zip(DECIMAL, (28, "ROUND_HALF_EVEN", -999999, 999999, 1, 0))),
+        },
     ),
-    "the field limit of csv": Setting("csv", lambda csv: csv.field_size_limit(), lambda csv, n: csv.field_size_limit(n), 131072),
+    "the field limit of csv": Setting(
+        "csv", lambda csv: csv.field_size_limit(), lambda csv, n: csv.field_size_limit(n), 131072
+    ),
     "the timeout of sockets": Setting(
-        "socket", lambda socket: socket.getdefaulttimeout(), lambda socket, s: socket.setdefaulttimeout(s), None
+        "socket",
+        lambda socket: socket.getdefaulttimeout(),
+        lambda socket, s: socket.setdefaulttimeout(s),
+        None,
     ),
-    "the level of logging": Setting("logging", lambda logging: logging.root.level, lambda logging, n: logging.root.setLevel(n), 30),
+    "the level of logging": Setting(
+        "logging",
+        lambda logging: logging.root.level,
+        lambda logging, n: logging.root.setLevel(n),
+        30,
+    ),
     "the error handling of NumPy": Setting(
         "numpy",
-        lambda numpy: {kind: action for kind, action in numpy.geterr().items() if action not in ("call", "log")},
+        lambda numpy: {
+            kind: action for kind, action in numpy.geterr().items() if action not in ("call", "log")
+        },
         lambda numpy, actions: numpy.seterr(**actions),
         {"divide": "warn", "over": "warn", "under": "ignore", "invalid": "warn"},
     ),
-    "the options of pandas": Setting("pandas", pandas_options, lambda pandas, all_: [pandas.set_option(*one) for one in all_.items()], {}),
+    "the options of pandas": Setting(
+        "pandas",
+        pandas_options,
+        lambda pandas, all_: [pandas.set_option(*one) for one in all_.items()],
+        {},
+    ),
 }
 
 
 def changed() -> dict[str, Any]:
     """The settings of this interpreter that differ from their defaults."""
-    values = {name: setting.get(sys.modules[setting.module]) for name, setting in SETTINGS.items() if is_imported(setting.module)}
+    values = {
+        name: setting.get(sys.modules[setting.module])
+        for name, setting in SETTINGS.items()
+        if is_imported(setting.module)
+    }
     return {name: value for name, value in values.items() if value != SETTINGS[name].default}
 
 
@@ -91,7 +134,10 @@ def is_imported(name: str) -> bool:
 
 
 def apply(values: dict[str, Any]) -> None:
-    """Applies settings that `changed` returned in another interpreter. Skips packages that are missing here."""
+    """Applies settings that `changed` returned in another interpreter.
+
+    Skips packages that are missing here.
+    """
     for name, value in values.items():
         try:
             module = importlib.import_module(SETTINGS[name].module)

@@ -1,8 +1,9 @@
-"""Detects functions that keep state between calls, which would give different results in another interpreter.
+"""Detects functions that keep state between calls, which would give different results in another
+interpreter.
 
-A *summary* holds the plain values that a function can reach and mutate. A function has state if a value differs between two summaries. Two
-common patterns are not treated as state: a cache that only gains keys, and a model that is loaded once. Objects of installed packages are
-not examined.
+A *summary* holds the plain values that a function can reach and mutate. A function has state if a
+value differs between two summaries. Two common patterns are not treated as state: a cache that only
+gains keys, and a model that is loaded once. Objects of installed packages are not examined.
 """
 
 from __future__ import annotations
@@ -18,8 +19,8 @@ from gristmill._program.bytecode import all_code, cells_of, operands
 from gristmill._program.modules import is_installed
 from gristmill._program.values import IMMUTABLE, shown
 
-# The text of each value, keyed by its path. A path consists of the function that refers to the value, a space, and an expression such as
-# `self.counts[0]`.
+# The text of each value, keyed by its path. A path consists of the function that refers to the
+# value, a space, and an expression such as `self.counts[0]`.
 Summary = Dict[str, str]
 # Maximum values of a summary, and maximum items of each collection in it.
 MAX_VALUES, MAX_ITEMS = 400, 32
@@ -32,10 +33,13 @@ loaded: Summary = {}
 class Walk:
     def __init__(self, functions: Iterable[object]) -> None:
         self.values: Summary = {}
-        # The names of the variables that the functions assign, and the paths of all variables with plain values.
+        # The names of the variables that the functions assign, and the paths of all variables with
+        # plain values.
         self.assigned: set[str] = set()
         self.variables: dict[str, str] = {}
-        self.waiting: deque[tuple[str, object]] = deque((f"{n} self", function) for n, function in enumerate(functions))
+        self.waiting: deque[tuple[str, object]] = deque(
+            (f"{n} self", function) for n, function in enumerate(functions)
+        )
         seen: dict[int, object] = {}
         while self.waiting and len(self.values) + len(seen) < MAX_VALUES:
             path, value = self.waiting.popleft()
@@ -43,7 +47,8 @@ class Walk:
                 self.values[path] = shown(value[:200] if isinstance(value, (str, bytes)) else value)
             elif id(value) not in seen:
                 seen[id(value)] = value
-                # A proxy object may raise on any attribute access, and another thread may mutate a collection.
+                # A proxy object may raise on any attribute access, and another thread may mutate a
+                # collection.
                 with contextlib.suppress(Exception):
                     self.add(path, value)
 
@@ -51,21 +56,35 @@ class Walk:
         parts: Iterable[tuple[str, object]] = ()
         if isinstance(value, types.FunctionType):
             self.add_function(value)
-        elif isinstance(value, (types.MethodType, types.BuiltinMethodType, staticmethod, classmethod)):
+        elif isinstance(
+            value, (types.MethodType, types.BuiltinMethodType, staticmethod, classmethod)
+        ):
             parts = ("", getattr(value, "__self__", ())), ("", getattr(value, "__func__", ()))
         elif isinstance(value, functools.partial):
             parts = ("", value.func), (".args", value.args), (".keywords", value.keywords)
         elif isinstance(value, dict):
-            parts = ((f"[{shown(key)}]", item) for key, item in value.items() if type(key) in IMMUTABLE)
+            parts = (
+                (f"[{shown(key)}]", item) for key, item in value.items() if type(key) in IMMUTABLE
+            )
         elif isinstance(value, (list, tuple, set, deque, bytearray)):
             self.values.update({} if isinstance(value, tuple) else {path: f"{len(value)} items"})
-            parts = ((f"[{n}]", item) for n, item in enumerate(() if isinstance(value, (set, bytearray)) else value))
-        elif (cls := value if isinstance(value, type) else type(value)).__name__ in ("SimpleNamespace", "count"):
+            parts = (
+                (f"[{n}]", item)
+                for n, item in enumerate(() if isinstance(value, (set, bytearray)) else value)
+            )
+        elif (cls := value if isinstance(value, type) else type(value)).__name__ in (
+            "SimpleNamespace",
+            "count",
+        ):
             parts = (("", vars(value) if hasattr(value, "__dict__") else repr(value)),)
         elif not is_installed(cls.__module__):
             slots = {name: getattr(value, name, None) for name in getattr(cls, "__slots__", ())}
             own = {**getattr(value, "__dict__", slots), "__class__": cls}
-            parts = ((f".{name}", item) for name, item in own.items() if name in ("__call__", "__class__") or not name.startswith("__"))
+            parts = (
+                (f".{name}", item)
+                for name, item in own.items()
+                if name in ("__call__", "__class__") or not name.startswith("__")
+            )
         elif callable(value):
             parts = (("", getattr(value, "__wrapped__", ())),)
         self.waiting += [(path + name, part) for name, part in islice(parts, MAX_ITEMS)]
@@ -75,11 +94,29 @@ class Walk:
         found = {name: cell.cell_contents for name, cell in cells_of(function)}
         if not is_installed(namespace.get("__name__")):
             self.assigned.update(operands(code, "STORE_GLOBAL", "STORE_DEREF", "STORE_ATTR"))
-            found.update((name, namespace[name]) for name in operands(code, "LOAD_GLOBAL", "LOAD_NAME") if name in namespace)
-            found.update(zip(reversed(code.co_varnames[: code.co_argcount]), reversed(function.__defaults__ or ())))
+            found.update(
+                (name, namespace[name])
+                for name in operands(code, "LOAD_GLOBAL", "LOAD_NAME")
+                if name in namespace
+            )
+            found.update(
+                zip(
+                    reversed(code.co_varnames[: code.co_argcount]),
+                    reversed(function.__defaults__ or ()),
+                )
+            )
             found.update({**vars(function), **(function.__kwdefaults__ or {})})
-            for module in [value for value in found.values() if isinstance(value, types.ModuleType) and not is_installed(value.__name__)]:
-                found.update((name, vars(module)[name]) for inner in all_code(code) for name in inner.co_names if name in vars(module))
+            for module in [
+                value
+                for value in found.values()
+                if isinstance(value, types.ModuleType) and not is_installed(value.__name__)
+            ]:
+                found.update(
+                    (name, vars(module)[name])
+                    for inner in all_code(code)
+                    for name in inner.co_names
+                    if name in vars(module)
+                )
         for name, value in found.items():
             path = f"{code.co_name}:{code.co_firstlineno} {name}"
             self.variables.update({path: name} if type(value) in IMMUTABLE else {})
@@ -87,31 +124,56 @@ class Walk:
 
 
 class Watch:
-    """Watches the state of some functions. `others` are all functions of the task, which may assign the same variables."""
+    """Watches the state of some functions.
+
+    `others` are all functions of the task, which may assign the same variables.
+    """
 
     def __init__(self, functions: Sequence[object], others: Sequence[object]) -> None:
         self.functions, self.assigned = functions, Walk(others).assigned
 
     def summary(self) -> Summary:
         walk = Walk(self.functions)
-        # Ignore variables that no function assigns. They are not state, but may still differ between interpreters, like the path of a
-        # temporary folder.
-        constants = {path for path, name in walk.variables.items() if name not in self.assigned and name not in walk.assigned}
+        # Ignore variables that no function assigns. They are not state, but may still differ
+        # between interpreters, like the path of a temporary folder.
+        constants = {
+            path
+            for path, name in walk.variables.items()
+            if name not in self.assigned and name not in walk.assigned
+        }
         return {path: text for path, text in walk.values.items() if path not in constants}
 
     def learn(self, before: Summary, record: object) -> Summary:
         """Returns the summary after a call.
 
-        A variable that the call has set for the first time is added to `loaded`, like a lazily loaded model. The exception is a string that
-        occurs in the record, such as a remembered header line, which is treated as state.
+        A variable that the call has set for the first time is added to `loaded`, like a lazily
+        loaded model. The exception is a string that occurs in the record, such as a remembered
+        header line, which is treated as state.
         """
         now = self.summary()
-        new = {path: text for path, text in now.items() if before.get(path, "None") in UNSET and text != before.get(path)}
+        new = {
+            path: text
+            for path, text in now.items()
+            if before.get(path, "None") in UNSET and text != before.get(path)
+        }
         whole = shown(record, 10_000) if new else ""
-        loaded.update((path, text) for path, text in new.items() if not (text[-1:] in "'\"" and text.lstrip("b")[1:-1] in whole))
+        loaded.update(
+            (path, text)
+            for path, text in new.items()
+            if not (text[-1:] in "'\"" and text.lstrip("b")[1:-1] in whole)
+        )
         return now
 
 
 def changed(before: Summary, now: Summary) -> str | None:
-    """The name of the first variable that differs between two summaries, ignoring those in `loaded`. None if there is no change."""
-    return next((path.partition(" ")[2] for path, text in now.items() if text not in (before.get(path, text), loaded.get(path))), None)
+    """The name of the first variable that differs between two summaries, ignoring those in
+    `loaded`. None if there is no change.
+    """
+    return next(
+        (
+            path.partition(" ")[2]
+            for path, text in now.items()
+            if text not in (before.get(path, text), loaded.get(path))
+        ),
+        None,
+    )

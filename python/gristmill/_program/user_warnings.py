@@ -1,4 +1,7 @@
-"""Forwards Python warnings from jobs. An interpreter applies the caller's filters, and sends the caller the warnings that pass."""
+"""Forwards Python warnings from jobs.
+
+An interpreter applies the caller's filters, and sends the caller the warnings that pass.
+"""
 
 from __future__ import annotations
 
@@ -13,8 +16,8 @@ from gristmill._program.masking import truncated
 
 # Maximum warnings that an interpreter sends per job, and maximum characters of each.
 MAX_WARNINGS, MAX_TEXT = 100, 4000
-# The job's warnings so far, and the frames not yet sent. Frames are queued instead of written directly, because a finalizer may issue a
-# warning while another frame is being written.
+# The job's warnings so far, and the frames not yet sent. Frames are queued instead of written
+# directly, because a finalizer may issue a warning while another frame is being written.
 seen: set[str] = set()
 unsent: list[bytes] = []
 # The notes of this interpreter's job, each with whether it was sent.
@@ -22,7 +25,8 @@ notes: dict[str, bool] = {}
 
 
 class GristmillWarning(UserWarning):
-    """A job probably does not do what its author intended. The message suggests the code to write instead.
+    """A job probably does not do what its author intended. The message suggests the code to write
+    instead.
 
     Examples:
         >>> import warnings
@@ -37,17 +41,25 @@ class GristmillWarning(UserWarning):
 
 
 def warn(text: str) -> None:
-    """Issues a `GristmillWarning`, attributed to the innermost line of the user's code if there is one."""
+    """Issues a `GristmillWarning`, attributed to the innermost line of the user's code if there is
+    one.
+    """
     frame: FrameType | None = sys._getframe()
     level = 1
-    while frame and frame.f_globals.get("__name__", "").partition(".")[0] in ("gristmill", "contextlib"):
+    while frame and frame.f_globals.get("__name__", "").partition(".")[0] in (
+        "gristmill",
+        "contextlib",
+    ):
         frame, level = frame.f_back, level + 1
     is_users = frame and not frame.f_code.co_filename.endswith("/harness.py")
     warnings.warn(text, GristmillWarning, stacklevel=level if is_users else 2)
 
 
 def note(text: str) -> None:
-    """Queues a one-time note about a likely mistake or a cost. The job file's name is prepended to the text."""
+    """Queues a one-time note about a likely mistake or a cost.
+
+    The job file's name is prepended to the text.
+    """
     notes.setdefault(text, False)
 
 
@@ -56,7 +68,9 @@ def name_of(category: type) -> str:
 
 
 class ByName(type):
-    """Metaclass for a filter's category that matches warnings by class name, so that the class's module need not be imported."""
+    """Metaclass for a filter's category that matches warnings by class name, so that the class's
+    module need not be imported.
+    """
 
     def __subclasscheck__(cls, other: type) -> bool:
         return cls.__name__ in map(name_of, other.__mro__)
@@ -65,7 +79,11 @@ class ByName(type):
 def filters() -> list[tuple[Any, ...]]:
     """The warning filters of this process, to be passed to `use_filters` in a job's interpreter."""
     own: Any = warnings.filters
-    return [(action, text, name_of(category), *where) for action, text, category, *where in own if isinstance(category, type)]
+    return [
+        (action, text, name_of(category), *where)
+        for action, text, category, *where in own
+        if isinstance(category, type)
+    ]
 
 
 def use_filters(given: Sequence[tuple[Any, ...]]) -> None:
@@ -74,14 +92,26 @@ def use_filters(given: Sequence[tuple[Any, ...]]) -> None:
     notes.clear()
     own: Any = warnings.filters
     for action, text, name, *where in given:
-        own.append((action if action in ("error", "ignore") else "default", text, ByName(name, (Warning,), {}), *where))
+        own.append(
+            (
+                action if action in ("error", "ignore") else "default",
+                text,
+                ByName(name, (Warning,), {}),
+                *where,
+            )
+        )
 
 
 def forward() -> None:
-    """Queues all later warnings in `unsent` instead of printing them. Each entry is a readable line, followed by JSON for `issue`."""
+    """Queues all later warnings in `unsent` instead of printing them.
+
+    Each entry is a readable line, followed by JSON for `issue`.
+    """
     usual, owner = warnings.showwarning, os.getpid()
 
-    def show(message: object, category: Any, filename: str, lineno: int, *_: object, **__: object) -> None:
+    def show(
+        message: object, category: Any, filename: str, lineno: int, *_: object, **__: object
+    ) -> None:
         if os.getpid() != owner:
             return usual(str(message), category, filename, lineno)
         frame: FrameType | None = sys._getframe()
@@ -89,20 +119,30 @@ def forward() -> None:
             frame = frame.f_back
         text = truncated(str(message), MAX_TEXT)
         module = frame and frame.f_globals.get("__name__")
-        data = json.dumps([text, list(map(name_of, category.__mro__)), filename, lineno, module or filename])
+        data = json.dumps(
+            [text, list(map(name_of, category.__mro__)), filename, lineno, module or filename]
+        )
         if data not in seen and len(seen) < MAX_WARNINGS:
             seen.add(data)
-            unsent.append(f"{category.__name__}: {' '.join(text.split())}\n{data}".encode("utf-8", "backslashreplace"))
+            unsent.append(
+                f"{category.__name__}: {' '.join(text.split())}\n{data}".encode(
+                    "utf-8", "backslashreplace"
+                )
+            )
 
     warnings.showwarning = show
 
 
-# The registry of each module for `warnings.warn_explicit`, which uses it to suppress repeated warnings.
+# The registry of each module for `warnings.warn_explicit`, which uses it to suppress repeated
+# warnings.
 registries: dict[str, Any] = {}
 
 
 def issue(data: str) -> None:
-    """Issues a warning that another interpreter has sent. If its class is not imported here, the nearest imported base class is used."""
+    """Issues a warning that another interpreter has sent.
+
+    If its class is not imported here, the nearest imported base class is used.
+    """
     text, names, filename, lineno, module = json.loads(data)
     for name in names:
         category: Any = sys.modules.get(name.partition(":")[0])
@@ -111,4 +151,6 @@ def issue(data: str) -> None:
         if isinstance(category, type) and issubclass(category, Warning):
             warning = category.__new__(category)
             warning.args = (text,)
-            return warnings.warn_explicit(warning, category, filename, lineno, module, registries.setdefault(module, {}))
+            return warnings.warn_explicit(
+                warning, category, filename, lineno, module, registries.setdefault(module, {})
+            )

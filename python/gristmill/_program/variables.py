@@ -1,6 +1,7 @@
 """Detects variables whose value in a job is not the one that the user expects.
 
-A variable may have changed after its function was passed to a method, or may have a different value in another interpreter.
+A variable may have changed after its function was passed to a method, or may have a different value
+in another interpreter.
 """
 
 from __future__ import annotations
@@ -27,7 +28,10 @@ ITEMS, LEVELS = 50, 2
 
 
 def outline(value: Any, levels: int = LEVELS) -> Any:
-    """Summarises a value as plain data, to detect changes to a setting or a small collection. The cost is independent of its size."""
+    """Summarises a value as plain data, to detect changes to a setting or a small collection.
+
+    The cost is independent of its size.
+    """
     try:
         return outline_of(value, levels)
     except Exception:
@@ -37,27 +41,48 @@ def outline(value: Any, levels: int = LEVELS) -> Any:
 
 def outline_of(value: Any, levels: int) -> Any:
     if type(value) in PLAIN:
-        return (len(value), value[:1000]) if isinstance(value, (str, bytes)) else hex(value) if type(value) is int else repr(value)
+        return (
+            (len(value), value[:1000])
+            if isinstance(value, (str, bytes))
+            else hex(value)
+            if type(value) is int
+            else repr(value)
+        )
     if isinstance(value, (date, time, timedelta, Decimal, enum.Enum)):
         return str(value)
     if not levels:
         return type(value).__name__
     if isinstance(value, (set, frozenset)):
-        return len(value), len(value) <= ITEMS and sorted(repr(outline(item, levels - 1)) for item in value)
+        return len(value), len(value) <= ITEMS and sorted(
+            repr(outline(item, levels - 1)) for item in value
+        )
     if isinstance(value, dict):
         # Sort the items: a dictionary filled from a set has a different order in each interpreter.
-        items = ([outline(part, levels - 1) for part in item] for item in list(islice(value.items(), ITEMS)))
+        items = (
+            [outline(part, levels - 1) for part in item]
+            for item in list(islice(value.items(), ITEMS))
+        )
         return len(value), len(value) <= ITEMS and sorted(map(repr, items))
     if isinstance(value, (list, tuple)):
         return len(value), [outline(item, levels - 1) for item in value[:ITEMS]]
     cls = value if isinstance(value, type) else type(value)
     if cls.__module__ in ("argparse", "types") or not is_installed(cls.__module__):
-        return outline({name: item for name, item in getattr(value, "__dict__", {}).items() if not name.startswith("__")}, levels)
+        return outline(
+            {
+                name: item
+                for name, item in getattr(value, "__dict__", {}).items()
+                if not name.startswith("__")
+            },
+            levels,
+        )
     return cls.__name__
 
 
 def checksum(module: Any, name: str) -> int:
-    """Checksum of a module variable. Returns 0 if the value contains the module's folder, because that path differs on a cluster."""
+    """Checksum of a module variable.
+
+    Returns 0 if the value contains the module's folder, because that path differs on a cluster.
+    """
     text = repr(outline(vars(module).get(name)))
     is_path = (os.path.dirname(getattr(module, "__file__", None) or "") or "\0") in text
     return 0 if is_path else zlib.crc32(text.encode("utf-8", "backslashreplace")) & 0xFFFF
@@ -68,12 +93,16 @@ first: weakref.WeakKeyDictionary[Any, dict[str, int]] = weakref.WeakKeyDictionar
 
 
 def compare(callers: Mapping[tuple[str, str], int]) -> Iterator[Any]:
-    """Warns about module variables whose checksums differ from the caller's. Yields the variables that are random generators."""
+    """Warns about module variables whose checksums differ from the caller's.
+
+    Yields the variables that are random generators.
+    """
     for (module_name, name), wanted in callers.items():
         try:
             module = sys.modules.get(module_name) or importlib.import_module(module_name)
         except ImportError:
-            # Ignore a missing module here. If a function that imports it is called, that function gets the error.
+            # Ignore a missing module here. If a function that imports it is called, that function
+            # gets the error.
             continue
         if generators.is_generator(vars(module).get(name)):
             yield vars(module)[name]

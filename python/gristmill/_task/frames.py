@@ -1,4 +1,7 @@
-"""The kinds of frames between an interpreter and the program. `code/src/python/frame.rs` documents their payloads."""
+"""The kinds of frames between an interpreter and the program.
+
+`code/src/python/frame.rs` documents their payloads.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""Three destinations of a task's pairs: lines of the output, rows for --output-format, and pairs for a later step."""
+"""Three destinations of a task's pairs: lines of the output, rows for --output-format, and pairs
+for a later step.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +26,8 @@ from gristmill._task.streams import Bytes, Streams
 from gristmill._task.views import encoded
 from gristmill._task.writer import Table, Writer
 
-# Target bytes of a frame, and maximum number of keys and values per frame. Both keep a frame's objects in the CPU cache.
+# Target bytes of a frame, and maximum number of keys and values per frame. Both keep a frame's
+# objects in the CPU cache.
 BYTES, ITEMS = 256 << 10, 4_000
 # Seconds for which `Delivered` buffers pairs. It checks the time at each new pair.
 PERIOD = 0.01
@@ -33,7 +36,8 @@ RUN = 32
 # Types that a frame holds without conversion.
 UNCHANGED = PLAIN - {bytes}
 NO_ARRAYS = IMMUTABLE | {list, tuple, dict}
-# Lone surrogates, except U+DC80 to U+DCFF, which `surrogateescape` uses for bytes that were not valid UTF-8.
+# Lone surrogates, except U+DC80 to U+DCFF, which `surrogateescape` uses for bytes that were not
+# valid UTF-8.
 HALF = re.compile("[\ud800-\udc7f\udd00-\udfff]")
 # Types that are written with `str`.
 SHOWN = PLAIN - {bytes, type(None)}
@@ -62,7 +66,10 @@ class Output(Writer):
 
 
 class Lines(Output):
-    """Writes each pair as a line: key, tab, value. If the key or the value is None, the line has only the other one."""
+    """Writes each pair as a line: key, tab, value.
+
+    If the key or the value is None, the line has only the other one.
+    """
 
     def __init__(self, streams: Streams) -> None:
         super().__init__(streams)
@@ -95,14 +102,22 @@ class Lines(Output):
         if text.count("\n") > len(self.lines):
             note(f"writes text with line feeds, so that one pair takes several lines; {AS_TABLE}")
         if self.keyless and self.whole:
-            note(f"has the key None beside others, and its lines have only a value; give it a name, or {AS_TABLE}")
+            note(
+                f"has the key None beside others, and its lines have only a value; give it a name, or {AS_TABLE}"
+            )
         self.streams.write(Up.LINES, text.encode("utf-8", "gristmill"))
         self.lines, self.bytes = [], 0
 
 
 def key_field(key: Any) -> str:
-    """Formats a key. A numeric enum is written as its number, because the enum and the number are the same key."""
-    return field(simpler(key) if isinstance(key, (int, float)) and type(key) not in PLAIN and not hasattr(key, "dtype") else key)
+    """Formats a key. A numeric enum is written as its number, because the enum and the number are
+    the same key.
+    """
+    return field(
+        simpler(key)
+        if isinstance(key, (int, float)) and type(key) not in PLAIN and not hasattr(key, "dtype")
+        else key
+    )
 
 
 def field(value: Any) -> str:
@@ -115,14 +130,21 @@ def field(value: Any) -> str:
     if not isinstance(value, (tuple, list, dict, LargeGroup)):
         text = str(value)
         if text.startswith("<") and " at 0x" in text:
-            note(f"writes a {type(value).__name__}, which has no text of its own; convert it, as in list(value)")
-        # The `str` of an array or data frame is abbreviated and wrapped, so those are written as JSON.
-        if not getattr(value, "shape", None) and not (is_record(value) and ("..." in text or "\n" in text)):
+            note(
+                f"writes a {type(value).__name__}, which has no text of its own; convert it, as in list(value)"
+            )
+        # The `str` of an array or data frame is abbreviated and wrapped, so those are written as
+        # JSON.
+        if not getattr(value, "shape", None) and not (
+            is_record(value) and ("..." in text or "\n" in text)
+        ):
             return text
     try:
         text = dumped(value)
     except (TypeError, ValueError) as error:
-        note(f"writes the text of Python in place of JSON, which cannot hold a value ({error}); convert that value")
+        note(
+            f"writes the text of Python in place of JSON, which cannot hold a value ({error}); convert that value"
+        )
         return repr(value)
     return text if text.isascii() else HALF.sub(lambda half: f"\\u{ord(half[0]):04x}", text)
 
@@ -146,16 +168,22 @@ def with_names(value: Any) -> Any:
 
 
 class Rows(Output):
-    """Writes each pair as a row. Cells are copied immediately, because a function may mutate a record after yielding it."""
+    """Writes each pair as a row.
+
+    Cells are copied immediately, because a function may mutate a record after yielding it.
+    """
 
     def __init__(self, streams: Streams, has_types: bool) -> None:
-        """With `has_types`, rows that contain arrays are sent as columns, which preserves their dtypes."""
+        """With `has_types`, rows that contain arrays are sent as columns, which preserves their
+        dtypes.
+        """
         super().__init__(streams)
         self.packed, self.has_types = bytearray(), has_types
         # Buffered columns of rows with arrays, and their estimated bytes.
         self.columns: dict[str, list[Any]] = {}
         self.bytes = 0
-        # The column names of the buffered rows, their cells, and the cell count that triggers packing.
+        # The column names of the buffered rows, their cells, and the cell count that triggers
+        # packing.
         self.names: tuple[str, ...] | None = None
         self.cells: list[Any] = []
         self.most = 0
@@ -164,7 +192,12 @@ class Rows(Output):
         cells, are_plain = self.cells, PLAIN.issuperset
         for pair in pairs:
             key, row = pair if type(pair) is tuple else checked(pair)
-            if key is None and type(row) is dict and tuple(row) == self.names and are_plain(map(type, row.values())):
+            if (
+                key is None
+                and type(row) is dict
+                and tuple(row) == self.names
+                and are_plain(map(type, row.values()))
+            ):
                 cells += row.values()
             else:
                 self.add(key, row)
@@ -175,12 +208,23 @@ class Rows(Output):
         if type(value) is Whole:
             return self.add_table(value.table)
         try:
-            if self.has_types and key is None and type(value) is dict and self.belongs_to_columns(value):
+            if (
+                self.has_types
+                and key is None
+                and type(value) is dict
+                and self.belongs_to_columns(value)
+            ):
                 return self.add_to_columns(value)
             row = row_of(key, value)
         except (Unknown, RecursionError) as error:
-            what = error if isinstance(error, Unknown) else "a value that contains itself, or that has hundreds of levels"
-            raise Wrong(f"--output-format cannot write {what}, in {shown(value if key is None else (key, value))}") from None
+            what = (
+                error
+                if isinstance(error, Unknown)
+                else "a value that contains itself, or that has hundreds of levels"
+            )
+            raise Wrong(
+                f"--output-format cannot write {what}, in {shown(value if key is None else (key, value))}"
+            ) from None
         if self.columns:
             self.flush()
         if tuple(row) != self.names:
@@ -189,20 +233,31 @@ class Rows(Output):
         self.cells += row.values()
         if not row:
             self.append((), 1)
-        elif not IMMUTABLE.issuperset(map(type, (key, *(value.values() if type(value) is dict else [value])))):
+        elif not IMMUTABLE.issuperset(
+            map(type, (key, *(value.values() if type(value) is dict else [value])))
+        ):
             self.pack()
 
     def belongs_to_columns(self, row: dict[Any, Any]) -> bool:
         if self.columns and list(row) == list(self.columns):
             return True
-        if NO_ARRAYS.issuperset(map(type, row.values())) or not (any(map(has_numbers, row.values())) and set(map(type, row)) == {str}):
+        if NO_ARRAYS.issuperset(map(type, row.values())) or not (
+            any(map(has_numbers, row.values())) and set(map(type, row)) == {str}
+        ):
             return False
         self.flush()
         self.names, self.columns = None, {name: [] for name in row}
         return True
 
     def add_to_columns(self, row: dict[str, Any]) -> None:
-        cells = [as_array(cell).copy() if has_numbers(cell) else cell if type(cell) in PLAIN else copied(cell) for cell in row.values()]
+        cells = [
+            as_array(cell).copy()
+            if has_numbers(cell)
+            else cell
+            if type(cell) in PLAIN
+            else copied(cell)
+            for cell in row.values()
+        ]
         for column, cell in zip(self.columns.values(), cells):
             column.append(cell)
         self.bytes, self.n = self.bytes + weight(row), self.n + 1
@@ -236,7 +291,9 @@ class Rows(Output):
         if self.columns:
             columns, self.columns, self.bytes = self.columns, {}, 0
             length = len(next(iter(columns.values())))
-            self.streams.write(Up.VIEW, encoded(length, {name: typed(cells) for name, cells in columns.items()}))
+            self.streams.write(
+                Up.VIEW, encoded(length, {name: typed(cells) for name, cells in columns.items()})
+            )
 
 
 def has_numbers(cell: Any) -> bool:
@@ -248,13 +305,23 @@ def copied(cell: Any) -> Any:
 
 
 def typed(cells: list[Any]) -> object:
-    """Encodes one column of a view. Each cell is an array, or has already gone through `packable`."""
+    """Encodes one column of a view.
+
+    Each cell is an array, or has already gone through `packable`.
+    """
     numbers = as_numbers(cells, False)
-    return tuple(numbers) if numbers else [packable(cell) if has_numbers(cell) else cell for cell in cells]
+    return (
+        tuple(numbers)
+        if numbers
+        else [packable(cell) if has_numbers(cell) else cell for cell in cells]
+    )
 
 
 def row_of(key: Any, value: Any) -> Any:
-    """Builds a row from a record's fields, preceded by the key if there is one. A non-record gives the columns `key` and `value`."""
+    """Builds a row from a record's fields, preceded by the key if there is one.
+
+    A non-record gives the columns `key` and `value`.
+    """
     if type(value) is not dict and not is_record(value):
         return {"key": packable(key), "value": packable(value)}
     row = packable(value)
@@ -274,7 +341,8 @@ class Pairs(Output):
         self.is_shuffled = is_shuffled
         # Whether `write` checks that keys can be hashed.
         self.are_hashed = is_shuffled
-        # Buffered keys and values, and their flush threshold, which starts small until their size is known.
+        # Buffered keys and values, and their flush threshold, which starts small until their size
+        # is known.
         self.items: list[Any] = []
         self.most = 16
 
@@ -304,7 +372,11 @@ class Pairs(Output):
             return
         kinds = set(map(type, items))
         payload = marshal.dumps(items, 2) if kinds <= UNCHANGED or has_got_tags(items) else None
-        if not payload and bytes not in kinds and (self.are_hashed or is_hashable(tuple(items[::2]))):
+        if (
+            not payload
+            and bytes not in kinds
+            and (self.are_hashed or is_hashable(tuple(items[::2])))
+        ):
             payload = marshalled(items)
         payload = payload or marshal.dumps(converted(items, self.sorts), 2)
         self.most, self.n = min(ITEMS, len(items) * BYTES // len(payload)), self.n + len(items)
@@ -316,7 +388,10 @@ class Pairs(Output):
 
 
 class Delivered(Pairs):
-    """Pairs that are streamed to the calling program. They are flushed every `PERIOD` seconds, because that program is waiting."""
+    """Pairs that are streamed to the calling program.
+
+    They are flushed every `PERIOD` seconds, because that program is waiting.
+    """
 
     due = 0.0
 
@@ -337,7 +412,10 @@ class Delivered(Pairs):
 
 
 def has_got_tags(items: list[Any]) -> bool:
-    """Tags alternating keys and values in place, so that marshal preserves them. Returns False if any needs to be pickled."""
+    """Tags alternating keys and values in place, so that marshal preserves them.
+
+    Returns False if any needs to be pickled.
+    """
     keys, values = with_tags(items[::2], {tuple}), items[1::2]
     tagged_values = None if keys is None or bytes in map(type, values) else with_tags(values)
     if keys is not None and tagged_values is not None:
@@ -346,10 +424,14 @@ def has_got_tags(items: list[Any]) -> bool:
 
 
 def converted(items: list[Any], sorts: bool = False) -> list[Any]:
-    """Converts alternating keys and values to types that marshal preserves, pickling them where necessary."""
+    """Converts alternating keys and values to types that marshal preserves, pickling them where
+    necessary.
+    """
 
     def is_plain(value: Any) -> bool:
-        return type(value) in UNCHANGED or (type(value) in (tuple, list, dict) and bool(marshalled(value)))
+        return type(value) in UNCHANGED or (
+            type(value) in (tuple, list, dict) and bool(marshalled(value))
+        )
 
     try:
         items[::2] = (sent(key, sorts) for key in items[::2])

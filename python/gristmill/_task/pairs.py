@@ -29,17 +29,27 @@ def pairs_of(made: Any, what: str) -> Any:
             f"returns a tuple of two pairs from {what}, which is ambiguous and was taken for two pairs; for one pair "
             "write `yield key, value`, and for two return a list"
         )
-    if isinstance(made, (str, bytes)) or isinstance(made, (list, tuple)) and made and isinstance(made[0], (str, bytes)):
+    if (
+        isinstance(made, (str, bytes))
+        or isinstance(made, (list, tuple))
+        and made
+        and isinstance(made[0], (str, bytes))
+    ):
         # Reject strings: a two-letter string would silently unpack as a pair.
         raise Wrong(f"{what} must return or yield pairs of a key and a value, not {shown(made)}")
     try:
         return iter(made)
     except TypeError:
-        raise Wrong(f"{what} must return or yield pairs of a key and a value, not {shown(made)}") from None
+        raise Wrong(
+            f"{what} must return or yield pairs of a key and a value, not {shown(made)}"
+        ) from None
 
 
 def checked(pair: Any) -> Any:
-    """Validates a pair that is not a plain tuple. Rejects strings, mappings and sets, which would unpack into letters, keys or members."""
+    """Validates a pair that is not a plain tuple.
+
+    Rejects strings, mappings and sets, which would unpack into letters, keys or members.
+    """
     if isinstance(pair, (str, bytes, Mapping, Set)):
         advice = "`yield None, value` with --map-only, or `yield key, value`"
         raise Wrong(f"expected a pair of a key and a value, not {shown(pair)}; write {advice}")
@@ -47,7 +57,10 @@ def checked(pair: Any) -> Any:
 
 
 def records_or_pairs(made: Any, what: str, keeps_tables: bool) -> Iterator[Any]:
-    """Like pairs_of, for the last function of a job with --output-format. A record gets the key None."""
+    """Like pairs_of, for the last function of a job with --output-format.
+
+    A record gets the key None.
+    """
     if is_table(made) or (is_record(made) and not isinstance(made, Counter)):
         made = [made]
     for one in pairs_of(made, what):
@@ -57,7 +70,9 @@ def records_or_pairs(made: Any, what: str, keeps_tables: bool) -> Iterator[Any]:
         elif type(one) is not tuple and is_record(one):
             yield None, one
         elif type(one) is not tuple and is_table(one):
-            yield from [(None, Whole(settled(one)))] if keeps_tables else zip(repeat(None), rows_of(one))
+            yield from (
+                [(None, Whole(settled(one)))] if keeps_tables else zip(repeat(None), rows_of(one))
+            )
         else:
             yield one
 
@@ -78,7 +93,10 @@ def with_key(key: Any, one: Any) -> Any:
 
 
 def is_same(value: Any, key: Any) -> bool:
-    """Whether a value equals a key. An array never does: it compares element-wise and cannot be a key."""
+    """Whether a value equals a key.
+
+    An array never does: it compares element-wise and cannot be a key.
+    """
     try:
         return value is key or (not getattr(value, "shape", None) and bool(value == key))
     except (TypeError, ValueError):
@@ -88,8 +106,8 @@ def is_same(value: Any, key: Any) -> bool:
 def combined_values(key: Any, values: list[Any], made: Any) -> Iterator[Any]:
     """Converts the result of `combine` to values of the key.
 
-    The result may contain bare values, or (key, value) pairs. If the values are themselves pairs, an item is treated as (key, value) only
-    if it consists of the key and another pair.
+    The result may contain bare values, or (key, value) pairs. If the values are themselves pairs,
+    an item is treated as (key, value) only if it consists of the key and another pair.
     """
     if made is None:
         return

@@ -1,4 +1,6 @@
-"""Tracks a task's position in its input, to report progress and to locate errors and skipped records."""
+"""Tracks a task's position in its input, to report progress and to locate errors and skipped
+records.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +14,8 @@ from gristmill._task.writer import Record, Writer
 LINE_END = re.compile(rb"\r\n?|\n")
 # A count of records and a count of bytes.
 Progress = Tuple[int, float]
-# The source of a view, and the index of a row in it. The source is None for a record that does not come from a table.
+# The source of a view, and the index of a row in it. The source is None for a record that does not
+# come from a table.
 Place = Tuple[object, int]
 
 
@@ -33,7 +36,10 @@ class Deferring(Protocol):
 
 
 class Cursor:
-    """Tracks which table row the operators between an `Open` and a `Close` are processing. They forward one row at a time."""
+    """Tracks which table row the operators between an `Open` and a `Close` are processing.
+
+    They forward one row at a time.
+    """
 
     def __init__(self, close: Writer) -> None:
         # These operators and their windows, in the order of the chain.
@@ -41,7 +47,8 @@ class Cursor:
         self.windows: list[Deferring] = []
         # Whether the rows have only the columns that functions read.
         self.is_narrow = False
-        # The table that `Open` is writing. `left`, `count` and `of_piece` track the position in it, as they do in `Position`.
+        # The table that `Open` is writing. `left`, `count` and `of_piece` track the position in it,
+        # as they do in `Position`.
         self.source: object = None
         self.left: Iterator[Record] = iter(())
         self.count = 0
@@ -53,16 +60,17 @@ class Cursor:
 
 class Position:
     def __init__(self, parsed: str) -> None:
-        # `parsed`: the format that the program parsed, one of "csv", "json", "parquet" or "". `has_files`: whether the task has read more
-        # than one file.
+        # `parsed`: the format that the program parsed, one of "csv", "json", "parquet" or "".
+        # `has_files`: whether the task has read more than one file.
         self.parsed, self.has_files = parsed, False
         # For errors: the current key or record.
         self.at: Record = None
-        # `left` iterates over the current list of records. `count` is the number of the frame's records up to the end of that list.
-        # Together they give the index of the current record.
+        # `left` iterates over the current list of records. `count` is the number of the frame's
+        # records up to the end of that list. Together they give the index of the current record.
         self.left: Iterator[Record] | None = None
         self.count = 0
-        # The current frame's size in bytes, and the offsets of its records. If `offsets` is None, they are computed on demand from `lines`.
+        # The current frame's size in bytes, and the offsets of its records. If `offsets` is None,
+        # they are computed on demand from `lines`.
         self.length, self.lines = 0, b""
         self.offsets: Sequence[int] | None = None
         # The current list, and a cached function that decodes the frame's records again.
@@ -73,7 +81,8 @@ class Position:
         # The first operator that makes batches, and the number of records in its finished batches.
         self.batcher: object = None
         self.batched = 0
-        # Set while the results of a piece are being written: the offset of its current record, and the progress at its first record.
+        # Set while the results of a piece are being written: the offset of its current record, and
+        # the progress at its first record.
         self.of_piece: tuple[int, Progress] | None = None
 
     def begin_frame(self, length: int, offsets: Sequence[int] | None, lines: bytes = b"") -> None:
@@ -85,7 +94,10 @@ class Position:
         return self.left
 
     def end_frame(self) -> None:
-        self.records_before, self.bytes_before = self.records_before + self.count, self.bytes_before + self.length
+        self.records_before, self.bytes_before = (
+            self.records_before + self.count,
+            self.bytes_before + self.length,
+        )
         self.left = self.at = self.originals = None
         self.records = ()
         self.count = self.length = 0
@@ -96,8 +108,13 @@ class Position:
         return max(self.count - length_hint(left) - 1, 0) if left else 0
 
     def can_restore(self, record: Record) -> bool:
-        """Whether `record` is the frame's current record, so that `original` can decode a fresh copy of it."""
-        return bool(self.originals and self.left and self.records) and self.records[self.index() - self.count] is record
+        """Whether `record` is the frame's current record, so that `original` can decode a fresh
+        copy of it.
+        """
+        return (
+            bool(self.originals and self.left and self.records)
+            and self.records[self.index() - self.count] is record
+        )
 
     def original(self) -> Record:
         assert self.originals, "`can_restore` has said so"
@@ -111,7 +128,13 @@ class Position:
 
     def offset(self) -> int:
         """The offset of the current record in the input."""
-        return self.of_piece[0] if self.of_piece else self.offset_of(self.index()) if self.left else self.bytes_before
+        return (
+            self.of_piece[0]
+            if self.of_piece
+            else self.offset_of(self.index())
+            if self.left
+            else self.bytes_before
+        )
 
     def progress(self) -> Progress:
         """The records and bytes before the current record."""

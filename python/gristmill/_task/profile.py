@@ -16,21 +16,43 @@ from gristmill._program.modules import is_own
 
 # Seconds between samples.
 PERIOD = 0.02
-# Maximum source lines that a task reports. Time in other lines is attributed only to their functions.
+# Maximum source lines that a task reports. Time in other lines is attributed only to their
+# functions.
 MAX_LINES = 50
 # Labels for time in the package's own modules.
-READING, SHUFFLE, WRITING, STARTING, OTHER = "reading", "shuffle", "writing", "starting", "operators and built-in functions"
+READING, SHUFFLE, WRITING, STARTING, OTHER = (
+    "reading",
+    "shuffle",
+    "writing",
+    "starting",
+    "operators and built-in functions",
+)
 PASSING = "passing records to other interpreters"
 WORK = {
     **dict.fromkeys(("_worker.plan", "_worker.released"), STARTING),
-    **dict.fromkeys(("receive", "_worker.serve", "_worker.input", "_codec.columns", "_task.views"), READING),
+    **dict.fromkeys(
+        ("receive", "_worker.serve", "_worker.input", "_codec.columns", "_task.views"), READING
+    ),
     **dict.fromkeys(("send", "_task.output", "_task.shuffle", "_task.streams"), WRITING),
 }
 PASSERS = tuple(f"_calls.{name}" for name in ("actors", "copies", "journal", "outcomes", "window"))
 # Time in these modules is attributed to their caller.
-CODECS = ("arrow", "cells", "classes", "keys", "libraries", "results", "series", "tables", "tags", "types", "values")
+CODECS = (
+    "arrow",
+    "cells",
+    "classes",
+    "keys",
+    "libraries",
+    "results",
+    "series",
+    "tables",
+    "tags",
+    "types",
+    "values",
+)
 HELPERS = ("_program.", "_task.pairs", *(f"_codec.{name}" for name in CODECS))
-# Which of READING and WRITING is reported as shuffle time for the current task, or "" for neither. None between tasks.
+# Which of READING and WRITING is reported as shuffle time for the current task, or "" for neither.
+# None between tasks.
 shuffling: str | None = None
 
 # Seconds by function and line.
@@ -59,9 +81,16 @@ def take() -> list[tuple[str, str, float]]:
 def report(task: str) -> None:
     """Queues a task's timings, to be sent to the program that started the job."""
     if taken := sorted(take(), key=lambda one: -one[2]):
-        merge((function, line if n < MAX_LINES else "", seconds) for n, (function, line, seconds) in enumerate(taken))
+        merge(
+            (function, line if n < MAX_LINES else "", seconds)
+            for n, (function, line, seconds) in enumerate(taken)
+        )
         text = f"{task} spent most of its time in {taken[0][0]}"
-        user_warnings.unsent.append(f"{text}\n{json.dumps({'task': task, 'times': take()})}".encode("utf-8", "backslashreplace"))
+        user_warnings.unsent.append(
+            f"{text}\n{json.dumps({'task': task, 'times': take()})}".encode(
+                "utf-8", "backslashreplace"
+            )
+        )
 
 
 @functools.lru_cache(maxsize=None)
@@ -71,7 +100,11 @@ def is_users(file: str) -> bool:
 
 def place_of(stack: Sequence[tuple[FrameType, int]]) -> str:
     """The innermost line of user code in a stack, which is ordered outermost first."""
-    own = [(frame.f_code.co_filename, line) for frame, line in stack if is_users(frame.f_code.co_filename)]
+    own = [
+        (frame.f_code.co_filename, line)
+        for frame, line in stack
+        if is_users(frame.f_code.co_filename)
+    ]
     return f"{os.path.basename(own[-1][0])}, line {own[-1][1]}" if own else ""
 
 
@@ -93,7 +126,10 @@ def module_of(frame: FrameType) -> str:
 
 
 def found_in(frame: FrameType | None) -> tuple[str, str] | None:
-    """Attributes a stack sample to a function and line. None while waiting for other interpreters, which report that time themselves."""
+    """Attributes a stack sample to a function and line.
+
+    None while waiting for other interpreters, which report that time themselves.
+    """
     inner: list[tuple[FrameType, int]] = []
     while frame and (not module_of(frame) or module_of(frame).startswith(HELPERS)):
         inner.insert(0, (frame, frame.f_lineno))
@@ -101,7 +137,8 @@ def found_in(frame: FrameType | None) -> tuple[str, str] | None:
     if not frame:
         return None
     module, caller = module_of(frame), frame
-    # Read `f_back` only once. The sampled thread runs on, and a generator's frame loses its caller when it yields.
+    # Read `f_back` only once. The sampled thread runs on, and a generator's frame loses its caller
+    # when it yields.
     while (outer := caller.f_back) and caller.f_globals is frame.f_globals:
         caller = outer
     if module in PASSERS or (module == "_task.streams" and module_of(caller).startswith("_calls.")):

@@ -13,18 +13,22 @@ from gristmill._codec.classes import dumps
 from gristmill._program.failures import Wrong
 from gristmill._program.masking import masked, truncated
 
-# Maximum compressed size in bytes. Applies separately to the exception and to the input record that caused it. A cluster stores at most 256
-# KiB for these two and the traceback together.
+# Maximum compressed size in bytes. Applies separately to the exception and to the input record that
+# caused it. A cluster stores at most 256 KiB for these two and the traceback together.
 MAX_BYTES = 64 << 10
 # Maximum characters of the traceback.
 MAX_TRACEBACK = 8000
 # Maximum characters of the message, if the exception cannot be pickled as it is.
 MAX_MESSAGE = 2000
-# Maximum depth and length of the collections in such an exception that are searched for parts that can be pickled.
+# Maximum depth and length of the collections in such an exception that are searched for parts that
+# can be pickled.
 MAX_LEVELS = 3
 MAX_ITEMS = 100
-# The modules that call user functions. They keep the current record in a local variable named `record`.
-CALLERS = tuple(f"gristmill.{name}" for name in ("_operators.", "_calls.attempts", "_calls.concurrent"))
+# The modules that call user functions. They keep the current record in a local variable named
+# `record`.
+CALLERS = tuple(
+    f"gristmill.{name}" for name in ("_operators.", "_calls.attempts", "_calls.concurrent")
+)
 
 
 def record_of(error: BaseException, at: object) -> Any:
@@ -36,7 +40,9 @@ def record_of(error: BaseException, at: object) -> Any:
     return found
 
 
-def rebuilt(cls: type[BaseException], arguments: tuple[Any, ...], attributes: dict[str, Any]) -> BaseException:
+def rebuilt(
+    cls: type[BaseException], arguments: tuple[Any, ...], attributes: dict[str, Any]
+) -> BaseException:
     error = cls.__new__(cls)
     error.args = arguments
     vars(error).update(attributes)
@@ -48,7 +54,9 @@ rebuilt.__module__ = "gristmill._worker.raised"
 
 
 class Rebuilt:
-    """Pickles an exception without calling its `__init__`, whose parameters may differ from its `args`."""
+    """Pickles an exception without calling its `__init__`, whose parameters may differ from its
+    `args`.
+    """
 
     def __init__(self, *parts: Any) -> None:
         self.parts = parts
@@ -83,7 +91,8 @@ def message_of(error: object) -> str | None:
 def picklable(value: Any, levels: int = MAX_LEVELS) -> Any:
     """A value in which None replaces each part that cannot be pickled.
 
-    Such a part is not dropped, because a class may need it to exist, as `urllib.error.HTTPError` does with its open file.
+    Such a part is not dropped, because a class may need it to exist, as `urllib.error.HTTPError`
+    does with its open file.
     """
     if unpacked(packed([value])):
         return value
@@ -127,4 +136,10 @@ def described(error: BaseException, lines: list[str], at: object) -> str:
     if isinstance(error, Wrong):
         return json.dumps({"caused_by": error.caused_by})
     form = next(filter(None, forms(error)), None)
-    return json.dumps({"error": form, "record": packed(record_of(error, at)), "traceback": masked("\n".join(lines))[-MAX_TRACEBACK:]})
+    return json.dumps(
+        {
+            "error": form,
+            "record": packed(record_of(error, at)),
+            "traceback": masked("\n".join(lines))[-MAX_TRACEBACK:],
+        }
+    )

@@ -1,4 +1,6 @@
-"""Map output for the shuffle: groups pairs by key when that is worthwhile, combines them, and sends them."""
+"""Map output for the shuffle: groups pairs by key when that is worthwhile, combines them, and sends
+them.
+"""
 
 from __future__ import annotations
 
@@ -23,13 +25,14 @@ from gristmill._task.streams import Streams
 HASH = struct.pack("<I", 0xFFFFFFFF)
 # Target bytes of a frame.
 WANTED = 4 << 20
-# The flush threshold in pairs: its maximum, and its initial value. With a combine function the threshold is multiplied by `FOR_COMBINE`,
-# because larger groups combine better.
+# The flush threshold in pairs: its maximum, and its initial value. With a combine function the
+# threshold is multiplied by `FOR_COMBINE`, because larger groups combine better.
 PAIRS, FIRST, FOR_COMBINE = 200_000, 10_000, 4
-# Pairs are buffered for at most `HELD` bytes of input. Until the first flush shows how large the pairs are, the limit is `FIRST_HELD`.
+# Pairs are buffered for at most `HELD` bytes of input. Until the first flush shows how large the
+# pairs are, the limit is `FIRST_HELD`.
 HELD, FIRST_HELD = 16 << 20, 128 << 10
-# Grouping is worthwhile if keys have at least `REPEATS` values on average. If they have fewer, at most `CACHED` keys are buffered, so that
-# they fit in the CPU cache.
+# Grouping is worthwhile if keys have at least `REPEATS` values on average. If they have fewer, at
+# most `CACHED` keys are buffered, so that they fit in the CPU cache.
 REPEATS, CACHED = 1.25, 4096
 
 
@@ -45,25 +48,30 @@ class Grouping(NamedTuple):
 class Shuffle(Output):
     """Groups pairs by key for the shuffle.
 
-    If nearly all keys of a batch were distinct and no function needs groups, the task's later pairs are sent ungrouped.
+    If nearly all keys of a batch were distinct and no function needs groups, the task's later pairs
+    are sent ungrouped.
     """
 
     is_shuffled = True
 
-    def __init__(self, streams: Streams, position: Position, grouping: Grouping, parts: int) -> None:
+    def __init__(
+        self, streams: Streams, position: Position, grouping: Grouping, parts: int
+    ) -> None:
         super().__init__(streams)
         self.position, self.parts = position, parts
         self.combine, self.partition = grouping.combine, grouping.partition if parts > 1 else None
         self.needs_groups = bool(self.combine or self.partition or grouping.is_needed)
         self.groups: dict[Any, list[Any]] = defaultdict(list)
         self.ungrouped: Pairs | None = None
-        # The number of buffered pairs, their flush threshold, and the input bytes left before a flush.
+        # The number of buffered pairs, their flush threshold, and the input bytes left before a
+        # flush.
         self.n, self.most, self.room = 0, FIRST, FIRST_HELD
 
     def write(self, pairs: Iterable[Any]) -> None:
         pairs = iter(pairs)
         while not self.ungrouped:
-            # End the batch after an exact number of pairs, regardless of how the pairs are split across calls of `write`.
+            # End the batch after an exact number of pairs, regardless of how the pairs are split
+            # across calls of `write`.
             groups, room = self.groups, repeat(None, wanted := self.most - self.n + 1)
             for pair, _ in zip(islice(pairs, wanted), room):
                 key, value = pair if type(pair) is tuple else checked(pair)
@@ -75,7 +83,10 @@ class Shuffle(Output):
         self.ungrouped.write(pairs)
 
     def hold(self, length: int) -> None:
-        """Called after an input frame of `length` bytes. Keeps its pairs buffered if grouping them with later frames is worthwhile."""
+        """Called after an input frame of `length` bytes.
+
+        Keeps its pairs buffered if grouping them with later frames is worthwhile.
+        """
         self.room -= length
         if self.ungrouped or self.room < 0 or max(CACHED, self.n / REPEATS) < len(self.groups):
             self.flush()
@@ -96,7 +107,9 @@ class Shuffle(Output):
         if not self.needs_groups and n < REPEATS * len(groups):
             self.ungrouped = Pairs(self.streams, is_shuffled=True)
 
-    def combined(self, combine: Callable[[Any, list[Any]], Any], groups: dict[Any, list[Any]]) -> dict[Any, list[Any]]:
+    def combined(
+        self, combine: Callable[[Any, list[Any]], Any], groups: dict[Any, list[Any]]
+    ) -> dict[Any, list[Any]]:
         combined = {}
         for key, values in groups.items():
             self.position.at = key
@@ -115,7 +128,9 @@ class Shuffle(Output):
             self.position.at = key
             part = self.partition(key, self.parts)
             if type(part) is not int or not 0 <= part < self.parts:
-                raise Wrong(f"partition must return a number from 0 to {self.parts - 1}, not {shown(part)}")
+                raise Wrong(
+                    f"partition must return a number from 0 to {self.parts - 1}, not {shown(part)}"
+                )
             parts.setdefault(part, {})[key] = values
         for part, groups in parts.items():
             self.send(struct.pack("<I", part), groups)
@@ -134,15 +149,25 @@ class Shuffle(Output):
             for key in groups:
                 self.position.at = key
                 groups[key] = pickled(groups[key])
-        # Keep grouping if values need pickling. Without groups, each value would be pickled separately.
-        self.needs_groups = self.needs_groups or kind is Up.PICKLED_GROUPS or type(next(iter(groups.values()), [0])[0]) is bytes
+        # Keep grouping if values need pickling. Without groups, each value would be pickled
+        # separately.
+        self.needs_groups = (
+            self.needs_groups
+            or kind is Up.PICKLED_GROUPS
+            or type(next(iter(groups.values()), [0])[0]) is bytes
+        )
         payload = payload or marshal.dumps(dict(groups), 2)
-        self.most = max(1, min(PAIRS, n * WANTED // len(payload))) * (FOR_COMBINE if self.combine else 1)
+        self.most = max(1, min(PAIRS, n * WANTED // len(payload))) * (
+            FOR_COMBINE if self.combine else 1
+        )
         self.streams.write(kind, part, payload)
 
 
 def with_all_tags(groups: dict[Any, Any], n: int) -> bytes | None:
-    """Marshals groups with n values in total, tagging dates, times and Decimals. None if they contain other unsupported types."""
+    """Marshals groups with n values in total, tagging dates, times and Decimals.
+
+    None if they contain other unsupported types.
+    """
     keys = with_tags(list(groups), {tuple})
     values = keys and with_tags(list(groups.values()), room=MAX_ITEMS * n)
     return marshal.dumps(dict(zip(keys, values)), 2) if keys and values else None

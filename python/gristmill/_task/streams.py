@@ -17,18 +17,24 @@ from gristmill._task.frames import HEAD, Down, Up
 Bytes = Union[bytes, bytearray, memoryview]
 DOWN = list(Down)
 PAIRS = {Up.GROUPS, Up.PICKLED_GROUPS, Up.SHUFFLED, Up.NUMBERS, Up.PAIRS}
-# Flush threshold for frames with pairs, in bytes. They are buffered because each write wakes the reader.
+# Flush threshold for frames with pairs, in bytes. They are buffered because each write wakes the
+# reader.
 BUFFERED = 256 << 10
 # Seconds between two heartbeats.
 ALIVE = 1.0
 
 
 def as_bytes(error: UnicodeError) -> tuple[bytes, int]:
-    """A codec error handler that restores bytes that were not valid UTF-8, and encodes other lone surrogates."""
+    """A codec error handler that restores bytes that were not valid UTF-8, and encodes other lone
+    surrogates.
+    """
     if not isinstance(error, UnicodeEncodeError):
         raise error
     text = error.object[error.start : error.end]
-    parts = (bytes([ord(c) & 0xFF]) if 0xDC80 <= ord(c) <= 0xDCFF else c.encode("utf-8", "surrogatepass") for c in text)
+    parts = (
+        bytes([ord(c) & 0xFF]) if 0xDC80 <= ord(c) <= 0xDCFF else c.encode("utf-8", "surrogatepass")
+        for c in text
+    )
     return b"".join(parts), error.end
 
 
@@ -71,15 +77,19 @@ class Streams:
     def __init__(self, input_: int, output: int) -> None:
         self.input = os.fdopen(input_, "rb", 1 << 20, closefd=False)
         self.output, self.lock = output, threading.RLock()
-        # Serialises reads of the input pipe. Files of `open_files` use it too, and a library may read them in its own threads.
+        # Serialises reads of the input pipe. Files of `open_files` use it too, and a library may
+        # read them in its own threads.
         self.reading = threading.Lock()
         self.unsent, self.owner = bytearray(), os.getpid()
-        # Frames that arrived while `ask` was waiting for its answer. `is_held` says whether the program is holding back further input.
+        # Frames that arrived while `ask` was waiting for its answer. `is_held` says whether the
+        # program is holding back further input.
         self.early: deque[tuple[Down, bytes]] = deque()
         self.is_held = False
-        # The number of answers received and frames of pairs sent so far. Heartbeats use it to detect progress.
+        # The number of answers received and frames of pairs sent so far. Heartbeats use it to
+        # detect progress.
         self.exchanged = 0
-        # Set during a task. It returns a value that changes whenever the task makes progress, and the payload for a heartbeat.
+        # Set during a task. It returns a value that changes whenever the task makes progress, and
+        # the payload for a heartbeat.
         self.progress: Callable[[], tuple[object, bytes]] | None = None
 
     def read(self) -> tuple[Down, bytes]:
@@ -106,7 +116,9 @@ class Streams:
             raise Closed
         length, kind = HEAD.unpack(head)
         if kind >= len(DOWN):
-            raise ValueError(f"the program has sent a frame of the unknown kind {kind}; it must be of this package's release")
+            raise ValueError(
+                f"the program has sent a frame of the unknown kind {kind}; it must be of this package's release"
+            )
         payload = self.input.read(length)
         if len(payload) < length:
             raise Closed
@@ -150,7 +162,9 @@ class Streams:
             print(f"reporter:status:{line}", file=sys.stderr, flush=True)
 
     def live(self) -> None:
-        """Starts a thread that sends a heartbeat every `ALIVE` seconds, provided that the task has made progress."""
+        """Starts a thread that sends a heartbeat every `ALIVE` seconds, provided that the task has
+        made progress.
+        """
 
         def tell() -> None:
             before = None

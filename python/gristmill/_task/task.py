@@ -34,7 +34,8 @@ class Description(NamedTuple):
     map_only: bool
     pass_: Pass | None
     plan: str | None
-    # The first input: its name, its size in bytes, the format that the program parses, and whether records are bytes.
+    # The first input: its name, its size in bytes, the format that the program parses, and whether
+    # records are bytes.
     name: str
     size: int
     parsed: str
@@ -46,7 +47,8 @@ class Description(NamedTuple):
     pairs: bool
     # The number of records that it may skip.
     skip: int
-    # With a limit: the maximum records to write, and whether all of them are needed regardless of what other tasks write.
+    # With a limit: the maximum records to write, and whether all of them are needed regardless of
+    # what other tasks write.
     room: int | None
     is_exact: bool
     # Whether the task may use helpers, and whether all functions with options run in actors.
@@ -65,7 +67,10 @@ class Enough(BaseException):
 
 
 class TooManySkipped(BaseException):
-    """Raised to end a task that has skipped too many records. The program counts them itself, and fails the job."""
+    """Raised to end a task that has skipped too many records.
+
+    The program counts them itself, and fails the job.
+    """
 
 
 class Opening(Protocol):
@@ -75,7 +80,9 @@ class Opening(Protocol):
         """The number of the first batch that the program must still hold."""
 
     def complete(self, error: BaseException) -> None:
-        """If a function failed on a narrow row, adds the missing columns to that row for the error report."""
+        """If a function failed on a narrow row, adds the missing columns to that row for the error
+        report.
+        """
 
 
 class Limit(Protocol):
@@ -84,11 +91,20 @@ class Limit(Protocol):
     left: int
 
     def stop(self, failure: Failure | None = None) -> bool:
-        """Finishes the output and returns True. If there is a `failure` that it cannot defer, it returns False instead."""
+        """Finishes the output and returns True.
+
+        If there is a `failure` that it cannot defer, it returns False instead.
+        """
 
 
 class Task:
-    def __init__(self, told: Description, streams: Streams, file: str | None, describe: Callable[[BaseException], Failure]) -> None:
+    def __init__(
+        self,
+        told: Description,
+        streams: Streams,
+        file: str | None,
+        describe: Callable[[BaseException], Failure],
+    ) -> None:
         self.told, self.streams, self.describe = told, streams, describe
         self.position, self.scope = Position(told.parsed), Scope(file)
         self.scope.show, self.scope.report = streams.write_status, self.skip
@@ -101,11 +117,15 @@ class Task:
         self.limit: Limit | None = None
         # Callbacks that run when the task ends, even after an error.
         self.cleanups = contextlib.ExitStack()
-        # Used only while the chain is being built, back to front: a `Close` sets it, and the matching `Open` clears it.
+        # Used only while the chain is being built, back to front: a `Close` sets it, and the
+        # matching `Open` clears it.
         self.cursor: Cursor | None = None
 
     def skip(self, skip: Skip) -> None:
-        """Records a skipped record. With a limit, it is committed only when the task writes a later record."""
+        """Records a skipped record.
+
+        With a limit, it is committed only when the task writes a later record.
+        """
         skip = skip[0], skip[1], self.position.offset() if skip[2] is None else skip[2]
         self.scope.skips.append(skip)
         if not self.limit:
@@ -118,7 +138,12 @@ class Task:
             context.add(self.counts, name, amount)
         for reason, record, offset in tally[1]:
             cause = reason.encode("utf-8", "replace")
-            self.streams.write(Up.BAD, struct.pack("<QI", offset, len(cause)), cause, record.encode("utf-8", "gristmill"))
+            self.streams.write(
+                Up.BAD,
+                struct.pack("<QI", offset, len(cause)),
+                cause,
+                record.encode("utf-8", "gristmill"),
+            )
         self.skipped += len(tally[1])
 
     def write_room(self, left: int) -> None:

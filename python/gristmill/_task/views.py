@@ -1,6 +1,8 @@
-"""A view is an Arrow batch held by the program, plus the operators' changes to it: removed rows and changed columns.
+"""A view is an Arrow batch held by the program, plus the operators' changes to it: removed rows and
+changed columns.
 
-Columns that no function reads never enter the interpreter. The other sides are `input/views.rs` and `output/views.rs` in code/src/python.
+Columns that no function reads never enter the interpreter. The other sides are `input/views.rs` and
+`output/views.rs` in code/src/python.
 """
 
 from __future__ import annotations
@@ -22,15 +24,25 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 Row = Dict[str, Any]
-# Maps each column's name to its index in the source or, if a function has produced the column, to its cells.
+# Maps each column's name to its index in the source or, if a function has produced the column, to
+# its cells.
 Columns = Dict[str, Union[int, List[Any]]]
 
 
 class Source:
     """The batch that a view refers to."""
 
-    def __init__(self, reference: int | bytes, names: list[str] | None, length: int, size: int, is_arrow: bool, content: Any) -> None:
-        """`reference` is the batch's number in the program, or its Arrow stream. `content` holds the columns that functions read.
+    def __init__(
+        self,
+        reference: int | bytes,
+        names: list[str] | None,
+        length: int,
+        size: int,
+        is_arrow: bool,
+        content: Any,
+    ) -> None:
+        """`reference` is the batch's number in the program, or its Arrow stream. `content` holds
+        the columns that functions read.
 
         Without `names`, the source is a block of JSON, and `content` holds pickled rows.
         """
@@ -53,7 +65,11 @@ class Source:
         if not self.is_arrow:
             return pickled_lists(self.content) if self.is_json else lists_of_rows(self.content)
         batch = arrow.parsed(self.content)
-        batch = batch if reads is None else batch.select([n for n, name in enumerate(batch.schema.names) if name in reads])
+        batch = (
+            batch
+            if reads is None
+            else batch.select([n for n, name in enumerate(batch.schema.names) if name in reads])
+        )
         return [batch.to_pylist() if batch.num_columns else [{} for _ in range(self.length)]]
 
     def whole_rows(self, streams: Streams) -> list[Row]:
@@ -70,14 +86,33 @@ class Source:
         return dict(zip(names, map(list, columns)))
 
 
-def encoded(length: int, columns: Mapping[str, object], source: object = None, numbers: object = None, keys: object = None) -> bytes:
-    parts: list[Any] = [(length, len(columns), source, numbers), *chain.from_iterable(columns.items()), *([] if keys is None else [keys])]
+def encoded(
+    length: int,
+    columns: Mapping[str, object],
+    source: object = None,
+    numbers: object = None,
+    keys: object = None,
+) -> bytes:
+    parts: list[Any] = [
+        (length, len(columns), source, numbers),
+        *chain.from_iterable(columns.items()),
+        *([] if keys is None else [keys]),
+    ]
     return b"".join(marshal.dumps(part, 2) for part in parts)
 
 
 class View:
-    def __init__(self, source: Source, numbers: Sequence[int], columns: Columns, keys: list[Any] | None = None) -> None:
-        """`numbers` are the view's row numbers in the source, ascending. With `keys`, the records are pairs."""
+    def __init__(
+        self,
+        source: Source,
+        numbers: Sequence[int],
+        columns: Columns,
+        keys: list[Any] | None = None,
+    ) -> None:
+        """`numbers` are the view's row numbers in the source, ascending.
+
+        With `keys`, the records are pairs.
+        """
         self.source, self.numbers, self.columns, self.keys = source, numbers, columns, keys
 
     @classmethod
@@ -88,12 +123,17 @@ class View:
         return len(self.numbers)
 
     def only(self, positions: Sequence[int]) -> View:
-        columns: Columns = {name: one if isinstance(one, int) else [one[n] for n in positions] for name, one in self.columns.items()}
+        columns: Columns = {
+            name: one if isinstance(one, int) else [one[n] for n in positions]
+            for name, one in self.columns.items()
+        }
         return View(self.source, [self.numbers[n] for n in positions], columns)
 
     def made(self) -> dict[str, list[Any]]:
         """The columns that functions have made."""
-        return {name: column for name, column in self.columns.items() if not isinstance(column, int)}
+        return {
+            name: column for name, column in self.columns.items() if not isinstance(column, int)
+        }
 
     def encoded(self, columns: Mapping[str, object], keys: object = None) -> bytes:
         numbers = None if len(self) == self.source.length else array("I", self.numbers).tobytes()
@@ -102,16 +142,28 @@ class View:
     def fetched(self, streams: Streams, as_arrow: bool) -> Source:
         """Asks the program for the columns that come from the source."""
         kept = {name: column for name, column in self.columns.items() if isinstance(column, int)}
-        return Source.of_frame(0, memoryview(streams.ask(Up.FETCH, bytes([as_arrow]), self.encoded(kept))))
+        return Source.of_frame(
+            0, memoryview(streams.ask(Up.FETCH, bytes([as_arrow]), self.encoded(kept)))
+        )
 
     def records(self, streams: Streams) -> list[Any]:
-        made, rows = self.made(), list(chain.from_iterable(self.fetched(streams, False).lists(list(self.columns))))
+        made, rows = (
+            self.made(),
+            list(chain.from_iterable(self.fetched(streams, False).lists(list(self.columns)))),
+        )
         if made:
-            rows = [{name: made[name][n] if name in made else row[name] for name in self.columns} for n, row in enumerate(rows)]
+            rows = [
+                {name: made[name][n] if name in made else row[name] for name in self.columns}
+                for n, row in enumerate(rows)
+            ]
         return rows if self.keys is None else list(zip(self.keys, rows))
 
     def to_arrow(self, streams: Streams, stacks: bool) -> pa.RecordBatch:
         batch = arrow.parsed(self.fetched(streams, True).content)
         for at, (name, column) in enumerate(self.columns.items()):
-            batch = batch if isinstance(column, int) else batch.add_column(at, name, arrow_column(name, column, stacks))
+            batch = (
+                batch
+                if isinstance(column, int)
+                else batch.add_column(at, name, arrow_column(name, column, stacks))
+            )
         return batch

@@ -1,4 +1,7 @@
-"""The interface between the links of a task's chain. Each writes its records to the next, and the last to the program."""
+"""The interface between the links of a task's chain.
+
+Each writes its records to the next, and the last to the program.
+"""
 
 from __future__ import annotations
 
@@ -15,10 +18,11 @@ UserFunction = Callable[..., Any]
 
 
 class Writer:
-    # `takes_tables`: whether it accepts an Arrow batch instead of rows. `keeps_rows`: whether the batch may later be read back as rows, so
-    # that its values must survive the round trip.
+    # `takes_tables`: whether it accepts an Arrow batch instead of rows. `keeps_rows`: whether the
+    # batch may later be read back as rows, so that its values must survive the round trip.
     takes_tables = keeps_rows = False
-    # Whether tables reach the output as tables. If so, even an empty table gives the output its columns.
+    # Whether tables reach the output as tables. If so, even an empty table gives the output its
+    # columns.
     keeps_tables = False
     # Whether it is an output that goes to the shuffle.
     is_shuffled = False
@@ -27,23 +31,33 @@ class Writer:
         raise NotImplementedError
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
-        """Writes an Arrow batch. `is_borrowed` means that a user function returned it, and may overwrite its memory in a later call."""
+        """Writes an Arrow batch.
+
+        `is_borrowed` means that a user function returned it, and may overwrite its memory in a
+        later call.
+        """
         raise NotImplementedError
 
     def write_view(self, view: View) -> None:
         raise NotImplementedError
 
     def arranged(self, columns: Mapping[str, Any], is_strict: bool) -> dict[str, Any]:
-        """Maps input columns to output columns. With `is_strict`, raises if a required column is missing."""
+        """Maps input columns to output columns.
+
+        With `is_strict`, raises if a required column is missing.
+        """
         return dict(columns)
 
     def hold(self, length: int) -> None:
         """Marks the end of a frame of `length` input bytes.
 
-        After this call, functions may mutate the objects that they have returned, so a writer that buffers such objects must serialise
-        them.
+        After this call, functions may mutate the objects that they have returned, so a writer that
+        buffers such objects must serialise them.
         """
 
     def flush(self) -> None:
-        """Sends all buffered output. Called at the end of the task. On the last link of a chain, it may also be called earlier."""
+        """Sends all buffered output.
+
+        Called at the end of the task. On the last link of a chain, it may also be called earlier.
+        """
         raise NotImplementedError

@@ -1,4 +1,7 @@
-"""Runs this interpreter as an actor, until its function is closed. The other side is code/src/python/calls/actors.rs."""
+"""Runs this interpreter as an actor, until its function is closed.
+
+The other side is code/src/python/calls/actors.rs.
+"""
 
 from __future__ import annotations
 
@@ -36,19 +39,22 @@ class Role(NamedTuple):
 def keeping_classes() -> Iterator[None]:
     """Restores the class attributes of kept actors after a plan is loaded.
 
-    When cloudpickle loads a class that it already knows, it overwrites the class's attributes and its methods' globals. That would undo any
-    changes that a kept instance has made to them.
+    When cloudpickle loads a class that it already knows, it overwrites the class's attributes and
+    its methods' globals. That would undo any changes that a kept instance has made to them.
     """
     before = [(cls, dict(vars(cls))) for actor in KEPT.values() for cls in type(actor.call).__mro__]
     yield
     for cls, attributes in before:
-        for name in [name for name, value in attributes.items() if vars(cls).get(name) is not value]:
+        for name in [
+            name for name, value in attributes.items() if vars(cls).get(name) is not value
+        ]:
             setattr(cls, name, attributes[name])
 
 
 def serve(streams: Streams, program_of: Callable[[str | None], Program], role: Role) -> None:
     def send(ticket: int, replies: Iterator[tuple[Reply, bool]]) -> None:
-        # Report every error. An error that was lost in the event loop would leave the piece's task waiting forever.
+        # Report every error. An error that was lost in the event loop would leave the piece's task
+        # waiting forever.
         try:
             for reply, is_last in replies:
                 process.flush_prints()
@@ -66,7 +72,13 @@ def serve(streams: Streams, program_of: Callable[[str | None], Program], role: R
         plan = program_of(role.plan)
     assert isinstance(plan, Plan), "only Datasets have actors"
     staff = plan.staff
-    actor = actor_of(staff.functions[role.function], staff.seeds, role.number, role.actors, staff.instances.get(role.function))
+    actor = actor_of(
+        staff.functions[role.function],
+        staff.seeds,
+        role.number,
+        role.actors,
+        staff.instances.get(role.function),
+    )
     streams.progress = lambda: (actor.ended, b"")
     streams.write(Up.BUILT)
     if actor.concurrent:
@@ -74,9 +86,14 @@ def serve(streams: Streams, program_of: Callable[[str | None], Program], role: R
     while (frame := streams.read())[0] is Down.PIECE:
         (ticket,), piece = TICKET.unpack_from(frame[1]), memoryview(frame[1])[TICKET.size :]
         if piece:
-            actor.begin(piece_of(piece), functools.partial(journal.save, streams, ticket), functools.partial(send, ticket))
+            actor.begin(
+                piece_of(piece),
+                functools.partial(journal.save, streams, ticket),
+                functools.partial(send, ticket),
+            )
         else:
-            # An empty piece is a helper's probe. Replying tells it that the function has been built.
+            # An empty piece is a helper's probe. Replying tells it that the function has been
+            # built.
             send(ticket, iter([(Reply([], 0.0, []), True)]))
     if frame[0] is not Down.END:
         raise ValueError(f"an actor cannot take a frame of the kind {frame[0].name}")

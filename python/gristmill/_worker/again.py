@@ -31,7 +31,9 @@ class Again(Streams):
             rows = io.BytesIO(content)
             while rows.tell() < len(content):
                 names, n, cells = marshal.load(rows)
-                text += "".join(f"{dict(zip(names, cells[row * len(names) :]))!r}\n" for row in range(n))
+                text += "".join(
+                    f"{dict(zip(names, cells[row * len(names) :]))!r}\n" for row in range(n)
+                )
         elif kind is Up.BATCH:
             text = "".join(f"{row!r}\n" for row in arrow.parsed(content).to_pylist())
         elif kind is Up.FAILED:

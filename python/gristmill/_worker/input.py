@@ -52,10 +52,26 @@ class Input:
         work = program.work_of(told)
         self.is_dataset, self.key = work.chain.staff is not None, work.key
         self.beginning = next(iter(work.chain.operators), Operator())
-        self.task = Task(told, streams, told.name if told.reads_file or not self.is_dataset else None, self.describe)
-        self.position, self.sides = self.task.position, max(len(told.pass_["reads"]), 1) if told.pass_ else 1
-        has_types = self.is_dataset and not any(last.keeps_rows for last in work.chain.operators[-1:])
-        self.output: Output = Rows(streams, has_types) if told.rows else Pairs(streams) if told.pairs else Lines(streams)
+        self.task = Task(
+            told,
+            streams,
+            told.name if told.reads_file or not self.is_dataset else None,
+            self.describe,
+        )
+        self.position, self.sides = (
+            self.task.position,
+            max(len(told.pass_["reads"]), 1) if told.pass_ else 1,
+        )
+        has_types = self.is_dataset and not any(
+            last.keeps_rows for last in work.chain.operators[-1:]
+        )
+        self.output: Output = (
+            Rows(streams, has_types)
+            if told.rows
+            else Pairs(streams)
+            if told.pairs
+            else Lines(streams)
+        )
         if told.stage == "map" and not told.map_only:
             self.output = Shuffle(streams, self.position, work.grouping, told.parts)
         elif told.pass_ and told.pass_["writes"] == "dataset":
@@ -87,7 +103,9 @@ class Input:
             raise
         except BaseException as error:
             self.complete(error)
-            self.is_over = bool(self.task.limit and self.task.limit.stop(self.describe(error, True)))
+            self.is_over = bool(
+                self.task.limit and self.task.limit.stop(self.describe(error, True))
+            )
             if not self.is_over:
                 raise
 
@@ -99,21 +117,34 @@ class Input:
         except (Closed, Enough, KeyboardInterrupt, Restart):
             raise
         except BaseException:
-            # Other interpreters may still be processing earlier records. Wait for their results, so that an earlier error is reported
-            # first.
+            # Other interpreters may still be processing earlier records. Wait for their results, so
+            # that an earlier error is reported first.
             for window in reversed(self.task.windows):
                 window.drain()
             raise
 
     def next_file(self, payload: bytes) -> None:
         told = json.loads(payload)
-        self.task.scope.file, self.position.parsed, self.position.has_files = told["name"], told["parsed"], True
+        self.task.scope.file, self.position.parsed, self.position.has_files = (
+            told["name"],
+            told["parsed"],
+            True,
+        )
         self.check_format(b"")
 
     def check_format(self, _: bytes) -> None:
-        """Raises if the file's format does not match the reader. The program detects Parquet by content, whatever format was requested."""
-        if isinstance(self.beginning, Read) and self.beginning.is_parquet != (self.position.parsed == "parquet"):
-            mistake = "is not a Parquet file" if self.beginning.is_parquet else "is a Parquet file; use read_parquet"
+        """Raises if the file's format does not match the reader.
+
+        The program detects Parquet by content, whatever format was requested.
+        """
+        if isinstance(self.beginning, Read) and self.beginning.is_parquet != (
+            self.position.parsed == "parquet"
+        ):
+            mistake = (
+                "is not a Parquet file"
+                if self.beginning.is_parquet
+                else "is a Parquet file; use read_parquet"
+            )
             raise Wrong(f"{self.task.scope.file} {mistake}")
 
     def help(self, payload: bytes) -> None:
@@ -137,12 +168,22 @@ class Input:
         spans = list(spans_in(data))
         values = [data[start : start + length] for start, length in spans]
         self.position.begin_frame(len(data), [start - 4 for start, _ in spans])
-        self.write([values if self.told.is_raw else [value.decode("utf-8", "surrogateescape") for value in values]])
+        self.write(
+            [
+                values
+                if self.told.is_raw
+                else [value.decode("utf-8", "surrogateescape") for value in values]
+            ]
+        )
 
     def content_of(self, data: bytes) -> memoryview:
-        """Parses the header of a frame of rows, starts the frame in `position`, and returns the content."""
+        """Parses the header of a frame of rows, starts the frame in `position`, and returns the
+        content.
+        """
         length, n = struct.unpack_from("<II", data)
-        self.position.begin_frame(length, memoryview(data)[8 : 8 + 4 * n].cast("I") if n else range(2**32))
+        self.position.begin_frame(
+            length, memoryview(data)[8 : 8 + 4 * n].cast("I") if n else range(2**32)
+        )
         return memoryview(data)[8 + 4 * n :]
 
     def rows(self, data: bytes) -> None:
@@ -153,7 +194,9 @@ class Input:
 
     def batch(self, data: bytes) -> None:
         batch = arrow.parsed(self.content_of(data))
-        self.write([batch if self.first.takes_tables or self.beginning.takes_tables else batch.to_pylist()])
+        self.write(
+            [batch if self.first.takes_tables or self.beginning.takes_tables else batch.to_pylist()]
+        )
 
     def view(self, data: bytes) -> None:
         source = Source.of_frame(self.views - 1, self.content_of(data))
@@ -162,9 +205,15 @@ class Input:
         self.end_frame()
 
     def needed(self) -> bytes:
-        """The payload of a `PROCESSED` frame: the number of the first batch that is still needed, and of the next batch to process."""
+        """The payload of a `PROCESSED` frame: the number of the first batch that is still needed,
+        and of the next batch to process.
+        """
         oldest = [] if self.is_over else [opening.oldest() for opening in self.task.openings]
-        return struct.pack("<QQ", min([self.views, *(number for number in oldest if number is not None)]), self.views)
+        return struct.pack(
+            "<QQ",
+            min([self.views, *(number for number in oldest if number is not None)]),
+            self.views,
+        )
 
     def write_decoded(self, decode: Callable[[], Iterable[list[Record]]]) -> None:
         self.position.originals = functools.lru_cache(maxsize=1)(lambda: joined(decode()))
@@ -183,7 +232,11 @@ class Input:
                 # Skip an empty list. A frame may hold only a header, or only blank lines.
                 self.first.write([values] if len(values) else [])
             elif type(values) is list:
-                self.first.write(position.through(values) if takes == "records" else zip(repeat(self.key), position.through(values)))
+                self.first.write(
+                    position.through(values)
+                    if takes == "records"
+                    else zip(repeat(self.key), position.through(values))
+                )
             else:
                 position.left, position.count = None, position.count + len(values)
                 self.first.write_table(values)
@@ -192,8 +245,12 @@ class Input:
     def pairs(self, data: bytes) -> None:
         items = tags.loads(data, 2)
         self.position.begin_frame(len(data), ())
-        self.position.originals = functools.lru_cache(maxsize=1)(lambda: unpickled(tags.loads(data, 2)[1::2]))
-        self.first.write(zip(all_restored(items[::2]), self.position.through(unpickled(items[1::2]))))
+        self.position.originals = functools.lru_cache(maxsize=1)(
+            lambda: unpickled(tags.loads(data, 2)[1::2])
+        )
+        self.first.write(
+            zip(all_restored(items[::2]), self.position.through(unpickled(items[1::2])))
+        )
         self.end_frame()
 
     def matches(self, data: bytes) -> None:
@@ -213,19 +270,26 @@ class Input:
 
     def groups_in_runs(self, data: bytes) -> None:
         def whole(key: Any, runs: Any) -> tuple[Any, Any]:
-            return key, [list(unpacked(side)) for side in runs] if self.sides > 1 else list(unpacked(runs))
+            return key, [list(unpacked(side)) for side in runs] if self.sides > 1 else list(
+                unpacked(runs)
+            )
 
         self.write_groups([whole(*group) for group in tags.loads(data)])
 
     def large_group(self, data: bytes) -> None:
         """Handles a `LARGE_GROUP` frame, and reads the group's remaining frames too."""
         (key, runs), kind, payload = marshal.loads(data), Down.LARGE_GROUP, b""
-        sides = [LargeGroup(may_change=bool(getattr(self.beginning, "functions", ()))) for _ in range(self.sides)]
+        sides = [
+            LargeGroup(may_change=bool(getattr(self.beginning, "functions", ())))
+            for _ in range(self.sides)
+        ]
         while kind is not Down.GROUP_END:
             if payload and self.sides == 1:
                 sides[0].add(payload)
             else:
-                for side, own in zip(sides, marshal.loads(payload) if payload else runs if self.sides > 1 else [runs]):
+                for side, own in zip(
+                    sides, marshal.loads(payload) if payload else runs if self.sides > 1 else [runs]
+                ):
                     if own:
                         side.add(marshal.dumps(own, 2))
             kind, payload = self.streams.read()
@@ -248,26 +312,46 @@ class Input:
             self.task.commit(self.task.scope.take())
         generators.check()
         if self.told.pass_ and self.is_dataset and not self.has_helped:
-            profile.report(f"{self.told.stage} task {self.told.number} of step {self.told.pass_['step'] + 1}")
+            profile.report(
+                f"{self.told.stage} task {self.told.number} of step {self.told.pass_['step'] + 1}"
+            )
             self.streams.write(Up.HEARTBEAT, self.reached(True))
         return self.task.counts
 
     def progress(self) -> tuple[object, bytes]:
-        """A value that changes with every processed record or group, and the payload of a heartbeat."""
+        """A value that changes with every processed record or group, and the payload of a
+        heartbeat.
+        """
         position, left = self.position, self.position.left
-        marks = position.bytes_before, position.records_before, position.count, id(position.at), left and length_hint(left)
+        marks = (
+            position.bytes_before,
+            position.records_before,
+            position.count,
+            id(position.at),
+            left and length_hint(left),
+        )
         return (*marks, self.output.n, LargeGroup.read, self.streams.exchanged), self.reached()
 
     def reached(self, has_ended: bool = False) -> bytes:
-        """The payload of a heartbeat: how many records a Dataset's functions have finished, and what fraction of the job's input
-        that is.
+        """The payload of a heartbeat: how many records a Dataset's functions have finished, and
+        what fraction of the job's input that is.
         """
         told = self.told
         if told.stage == "reduce" or not self.is_dataset:
             return b""
-        records, done = min([self.position.progress(), *filter(None, (window.oldest() for window in self.task.windows))])
-        # Frame bytes measure progress only if they match the input's bytes, which rules out Parquet and compressed files.
-        size = 0 if told.parsed == "parquet" or (PACKED.search(told.name) and not told.is_raw) else told.size
+        records, done = min(
+            [
+                self.position.progress(),
+                *filter(None, (window.oldest() for window in self.task.windows)),
+            ]
+        )
+        # Frame bytes measure progress only if they match the input's bytes, which rules out Parquet
+        # and compressed files.
+        size = (
+            0
+            if told.parsed == "parquet" or (PACKED.search(told.name) and not told.is_raw)
+            else told.size
+        )
         share = 1.0 if has_ended else min(done / size, 1.0) if size else None
         return json.dumps([records, share and share / max(told.maps, 1)]).encode()
 
@@ -278,12 +362,18 @@ class Input:
     def describe(self, error: BaseException, names_file: bool = False) -> Failure:
         """Describes an error of this task.
 
-        `names_file` adds the input file's name. A deferred failure needs that, because the later job that reports it has a different input.
+        `names_file` adds the input file's name. A deferred failure needs that, because the later
+        job that reports it has a different input.
         """
         file = self.task.scope.file
         self.complete(error)
-        failure = described(error, self.position.at, self.program.file, self.raises, file if names_file else None)
-        failure["what"], failure["done"] = failure["what"] + self.advice(str(error)), self.position.offset()
+        failure = described(
+            error, self.position.at, self.program.file, self.raises, file if names_file else None
+        )
+        failure["what"], failure["done"] = (
+            failure["what"] + self.advice(str(error)),
+            self.position.offset(),
+        )
         return failure
 
     def advice(self, message: str) -> str:
@@ -291,7 +381,12 @@ class Input:
         parsed, name = self.position.parsed, (self.task.scope.file or "").lower()
         if not parsed and message.startswith(("string indices", "'str' object has no attribute")):
             return next(
-                (f"; map gets lines of text unless you add --input-format {own}" for own in ("csv", "json") if f".{own}" in name), ""
+                (
+                    f"; map gets lines of text unless you add --input-format {own}"
+                    for own in ("csv", "json")
+                    if f".{own}" in name
+                ),
+                "",
             )
         if (
             parsed == "parquet"
@@ -317,7 +412,8 @@ HANDLERS: dict[Down, Callable[[Input, bytes], None]] = {
     Down.GROUPS: Input.groups,
     Down.GROUPS_IN_RUNS: Input.groups_in_runs,
     Down.LARGE_GROUP: Input.large_group,
-    # These frames arrive here only if the task has already stopped. Otherwise `large_group` reads them.
+    # These frames arrive here only if the task has already stopped. Otherwise `large_group` reads
+    # them.
     Down.MORE_VALUES: Input.check_format,
     Down.GROUP_END: Input.check_format,
     Down.PIECE: Input.help,

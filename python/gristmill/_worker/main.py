@@ -1,8 +1,10 @@
-"""The entry point of an interpreter that a job has started. Its argument is the job file or the plan of a Dataset.
+"""The entry point of an interpreter that a job has started. Its argument is the job file or the
+plan of a Dataset.
 
 Environment variables:
 - GRISTMILL_PARAMS: the parameters, as JSON.
-- GRISTMILL_DEBUG: the descriptor of a socket for the frames, which leaves the terminal to the job's code.
+- GRISTMILL_DEBUG: the descriptor of a socket for the frames, which leaves the terminal to the job's
+  code.
 - GRISTMILL_FINGERPRINTS: report the fingerprints of the functions.
 - GRISTMILL_RAISES: report exceptions and warnings as data.
 - GRISTMILL_AGAIN: print the output as text.
@@ -59,8 +61,9 @@ def run(path: str, server: Server) -> None:
     # A batch has many small objects without cycles, so collect garbage rarely.
     gc.freeze()
     gc.set_threshold(100_000, 20, 100)
-    # Allocate and free one large block. This raises glibc's mmap threshold (mallopt(3), M_MMAP_THRESHOLD), so that it reuses smaller blocks
-    # instead of unmapping them. Otherwise each image or batch would need fresh pages.
+    # Allocate and free one large block. This raises glibc's mmap threshold (mallopt(3),
+    # M_MMAP_THRESHOLD), so that it reuses smaller blocks instead of unmapping them. Otherwise each
+    # image or batch would need fresh pages.
     bytes(16 << 20)
     server.streams.live()
     server.streams.write(Up.LOADED, as_json(defined))
@@ -95,7 +98,9 @@ def main(path: str) -> None:
         from gristmill._worker.again import Again
 
         streams_class = Again
-    server = Server(streams := streams_class(*descriptors), bool(os.environ.get("GRISTMILL_RAISES")))
+    server = Server(
+        streams := streams_class(*descriptors), bool(os.environ.get("GRISTMILL_RAISES"))
+    )
     params.update(json.loads(os.environ.get("GRISTMILL_PARAMS", "{}")))
     sys.path.insert(0, os.path.dirname(path))
     site = os.path.join(os.path.dirname(path), ".wheels")

@@ -1,6 +1,8 @@
-"""The names by which a plan may refer to parts of this package. Lookup uses only the name, never the module.
+"""The names by which a plan may refer to parts of this package. Lookup uses only the name, never
+the module.
 
-Clusters run plans from all released packages. So never remove a name. Add any new argument last, and give it a default.
+Clusters run plans from all released packages. So never remove a name. Add any new argument last,
+and give it a default.
 """
 
 from __future__ import annotations
@@ -11,14 +13,30 @@ from typing import Any
 from gristmill._calls.function import Function
 from gristmill._codec import classes, keys
 from gristmill._connectors import files, fragments, sink
-from gristmill._operators import batches, chains, columns, combine, each, ends, groups, joins, limits, ordering, skipped, sums, views
+from gristmill._operators import (
+    batches,
+    chains,
+    columns,
+    combine,
+    each,
+    ends,
+    groups,
+    joins,
+    limits,
+    ordering,
+    skipped,
+    sums,
+    views,
+)
 from gristmill._program import context, generators
 from gristmill._task.writer import UserFunction
 
 
 def empty_cache(parameters: dict[str, Any]) -> UserFunction:
     """Creates an `lru_cache` without a function. `fill_cache` supplies the function later."""
-    cache: Any = functools.lru_cache(**parameters)(lambda *arguments, **named: cache.__wrapped__(*arguments, **named))
+    cache: Any = functools.lru_cache(**parameters)(
+        lambda *arguments, **named: cache.__wrapped__(*arguments, **named)
+    )
     return cache  # type: ignore[no-any-return]
 
 
@@ -27,21 +45,93 @@ def fill_cache(cache: UserFunction, function: UserFunction) -> None:
 
 
 OPERATORS = (
-    *(each.Read, each.Values, each.Sorted, each.Map, each.Filter, each.FlatMap, each.MapValues, each.Keyed, each.SortKeyed),
-    *(each.KeyedValues, each.Ranges, each.Paired, each.Item, each.WithCount, each.WithOne, each.WithPath, each.Unkeyed, each.AsLines),
-    *(each.AsFolders, each.Sample, ends.Store, ends.ByColumns, ends.AsRows, groups.Reduce, groups.Join, skipped.Skipped, sums.Fold),
-    *(combine.Combine, combine.Aggregate, combine.First, combine.Summary, combine.Count, limits.Head, limits.Replay, limits.Limit),
-    *(batches.Batches, batches.MapBatches, batches.Unpack, batches.Cast, chains.Call, views.Open, views.Close, ends.WithKeys),
+    *(
+        each.Read,
+        each.Values,
+        each.Sorted,
+        each.Map,
+        each.Filter,
+        each.FlatMap,
+        each.MapValues,
+        each.Keyed,
+        each.SortKeyed,
+    ),
+    *(
+        each.KeyedValues,
+        each.Ranges,
+        each.Paired,
+        each.Item,
+        each.WithCount,
+        each.WithOne,
+        each.WithPath,
+        each.Unkeyed,
+        each.AsLines,
+    ),
+    *(
+        each.AsFolders,
+        each.Sample,
+        ends.Store,
+        ends.ByColumns,
+        ends.AsRows,
+        groups.Reduce,
+        groups.Join,
+        skipped.Skipped,
+        sums.Fold,
+    ),
+    *(
+        combine.Combine,
+        combine.Aggregate,
+        combine.First,
+        combine.Summary,
+        combine.Count,
+        limits.Head,
+        limits.Replay,
+        limits.Limit,
+    ),
+    *(
+        batches.Batches,
+        batches.MapBatches,
+        batches.Unpack,
+        batches.Cast,
+        chains.Call,
+        views.Open,
+        views.Close,
+        ends.WithKeys,
+    ),
     *(columns.WithColumn, columns.Select, columns.Drop, columns.Rename, each.Unseen, each.Complete),
     *(joins.Side, joins.JoinRows, batches.Marked, batches.Groups, batches.Examples, views.Release),
     *(files.OpenFiles, fragments.Scan, sink.Write, each.Shard, batches.MapGroups),
 )
 # Functions that are passed to operators as arguments.
 ARGUMENTS = (
-    *(combine.with_value, combine.with_best, combine.best_values, combine.reduced, combine.by_first, combine.same, combine.first),
-    *(combine.one, groups.group, groups.first_of_group, groups.reduce_group, sums.sum_group, keys.frozen),
+    *(
+        combine.with_value,
+        combine.with_best,
+        combine.best_values,
+        combine.reduced,
+        combine.by_first,
+        combine.same,
+        combine.first,
+    ),
+    *(
+        combine.one,
+        groups.group,
+        groups.first_of_group,
+        groups.reduce_group,
+        sums.sum_group,
+        keys.frozen,
+    ),
     *(ordering.least, ordering.greatest, ordering.largest, Function),
 )
 # Objects that pickled user functions may reference, besides the package's public names.
-OF_FUNCTIONS = (classes.class_of, generators.shared, empty_cache, fill_cache, context.Params, context.Interpreter)
-NAMES: dict[str, object] = {getattr(value, "__name__"): value for value in (*OPERATORS, *ARGUMENTS, *OF_FUNCTIONS)}  # noqa: B009
+OF_FUNCTIONS = (
+    classes.class_of,
+    generators.shared,
+    empty_cache,
+    fill_cache,
+    context.Params,
+    context.Interpreter,
+)
+NAMES: dict[str, object] = {
+    getattr(value, "__name__"): value for value in (*OPERATORS, *ARGUMENTS, *OF_FUNCTIONS)
+}  # noqa: B009

@@ -1,8 +1,10 @@
-"""The plan of a Dataset, which takes the place of a job file. It consists of operators, referred to by their `names`, and user functions.
+"""The plan of a Dataset, which takes the place of a job file. It consists of operators, referred to
+by their `names`, and user functions.
 
-A plan file holds three pickles. The first is a pair that contains the `versions` header, and all releases can read it. The second has the
-fields of `Caller`. The third has the fields of `Plan`, with the plan's classes and random generators. Large captured values are in separate
-files next to the plan, named by their digests.
+A plan file holds three pickles. The first is a pair that contains the `versions` header, and all
+releases can read it. The second has the fields of `Caller`. The third has the fields of `Plan`,
+with the plan's classes and random generators. Large captured values are in separate files next to
+the plan, named by their digests.
 """
 
 from __future__ import annotations
@@ -30,7 +32,8 @@ from gristmill._worker.names import NAMES
 if TYPE_CHECKING:
     from gristmill._calls.actor import Actor
 
-# Increment `VERSION` when plans may contain something that earlier releases do not know. `OLDEST` is the oldest version that still runs.
+# Increment `VERSION` when plans may contain something that earlier releases do not know. `OLDEST`
+# is the oldest version that still runs.
 VERSION = 10
 OLDEST = 5
 # The version of a plan that uses nothing newer, so that workers of earlier releases can run it.
@@ -69,11 +72,16 @@ class Plan:
         here: dict[int, Actor] | None = None,
         instances: Mapping[int, str] | None = None,
     ) -> None:
-        """`chains` and `keys` are indexed by STEP/SOURCE for a map, and by STEP/reduce for the rest.
+        """`chains` and `keys` are indexed by STEP/SOURCE for a map, and by STEP/reduce for the
+        rest.
 
         For the other arguments, see `Staff`.
         """
-        self.chains, self.keys, self.staff = chains, keys, Staff(functions, seeds, most_tasks, here, instances or {})
+        self.chains, self.keys, self.staff = (
+            chains,
+            keys,
+            Staff(functions, seeds, most_tasks, here, instances or {}),
+        )
 
     def work_of(self, told: Description) -> Work:
         assert told.pass_, "a plan has steps"
@@ -92,23 +100,33 @@ def version_for(chains: Mapping[str, Sequence[Operator]], has_shares: bool) -> i
 
 
 def versions(version: int = VERSION) -> str:
-    """The header of a plan. It includes the Python version, because bytecode runs only in the version that compiled it."""
+    """The header of a plan.
+
+    It includes the Python version, because bytecode runs only in the version that compiled it.
+    """
     return f"Python {sys.version_info[0]}.{sys.version_info[1]} and plans of version {version}"
 
 
 def version_in(wanted: object) -> int:
-    """Returns the version in a plan's header. Raises `Wrong` if this interpreter cannot run the plan."""
+    """Returns the version in a plan's header.
+
+    Raises `Wrong` if this interpreter cannot run the plan.
+    """
     found = re.fullmatch(r"Python (\S+) and plans of version (\d+)", str(wanted))
     version = int(found[2]) if found else 0
     if not found or version < OLDEST:
-        raise Wrong("the job comes from a package that is too old for this cluster; install the package of the cluster's release")
+        raise Wrong(
+            "the job comes from a package that is too old for this cluster; install the package of the cluster's release"
+        )
     if version > VERSION:
         raise Wrong(
             "the job comes from a package that is newer than this worker; upgrade the cluster, or install the package of its release"
         )
     own = f"{sys.version_info[0]}.{sys.version_info[1]}"
     if found[1] != own:
-        raise Wrong(f"the job needs Python {found[1]}, but this worker has Python {own}; run your program with that, or install yours here")
+        raise Wrong(
+            f"the job needs Python {found[1]}, but this worker has Python {own}; run your program with that, or install yours here"
+        )
     return version
 
 
@@ -120,12 +138,15 @@ class Unpickler(pickle.Unpickler):
 
     def find_class(self, module: str, name: str) -> Any:
         package = sys.modules["gristmill"]
-        if module.partition(".")[0] == "gristmill" and (name in self.names or name in package.__all__):
+        if module.partition(".")[0] == "gristmill" and (
+            name in self.names or name in package.__all__
+        ):
             return self.names[name] if name in self.names else getattr(package, name)
         return super().find_class(module, name)
 
     def persistent_load(self, name: str) -> object:
-        # Cache large values only within one plan, because the functions of an earlier plan may have mutated their copies.
+        # Cache large values only within one plan, because the functions of an earlier plan may have
+        # mutated their copies.
         if name not in self.large:
             with open(os.path.join(self.folder, name), "rb") as file:
                 self.large[name] = Unpickler(file, self.folder, self.names).load()
@@ -154,18 +175,25 @@ def load(path: str) -> Plan:
     return Plan(**converted(fields))
 
 
-# All loaded user modules were imported after this time. A module whose file has changed since then may be stale.
+# All loaded user modules were imported after this time. A module whose file has changed since then
+# may be stale.
 imported_from = time.time()
 
 
 @functools.lru_cache(maxsize=1)
 def own_among(_: tuple[str, ...]) -> dict[str, str]:
-    """The user's modules. The argument is only a cache key, so the search reruns when the loaded modules change."""
+    """The user's modules.
+
+    The argument is only a cache key, so the search reruns when the loaded modules change.
+    """
     return dict(own_modules())
 
 
 def imitate(folder: str, path: list[str], environment: dict[str, str]) -> None:
-    """Adopts the working directory, `sys.path` and environment of a local caller. Unloads the user's modules if any was edited."""
+    """Adopts the working directory, `sys.path` and environment of a local caller.
+
+    Unloads the user's modules if any was edited.
+    """
     global imported_from
     os.chdir(folder)
     current = dict(os.environ)
@@ -176,9 +204,12 @@ def imitate(folder: str, path: list[str], environment: dict[str, str]) -> None:
         os.environ.update(environment)
     time.tzset()
     own = own_among(tuple(sys.modules))
-    # Allow a margin, because file timestamps lag the clock by a few milliseconds. Use ctime, because unlike mtime it also changes when a
-    # file is moved.
-    if sys.path != path or not all(os.path.exists(file) and os.path.getctime(file) < imported_from - 0.02 for file in own.values()):
+    # Allow a margin, because file timestamps lag the clock by a few milliseconds. Use ctime,
+    # because unlike mtime it also changes when a file is moved.
+    if sys.path != path or not all(
+        os.path.exists(file) and os.path.getctime(file) < imported_from - 0.02
+        for file in own.values()
+    ):
         for name in own:
             del sys.modules[name]
         sys.path[:], imported_from = path, time.time()

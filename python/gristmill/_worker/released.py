@@ -1,4 +1,6 @@
-"""Reads plans of version 5, which contain pickled operators, and finds the calls that the release with that version saved."""
+"""Reads plans of version 5, which contain pickled operators, and finds the calls that the release
+with that version saved.
+"""
 
 from __future__ import annotations
 
@@ -35,12 +37,50 @@ class Fields(tuple):  # type: ignore[type-arg]
 
 # Maps names in a version 5 plan to their current equivalents. Unchanged names are omitted.
 NAMES: dict[str, object] = {
-    **dict(mapped=each.Map, filtered=each.Filter, flattened=each.FlatMap, mapped_values=each.MapValues, of_batches=batches.MapBatches),
-    **dict(keyed=each.Keyed, sort_keyed=each.SortKeyed, keyed_values=each.KeyedValues, of_ranges=each.Ranges, item_of=each.Item),
-    **dict(with_count=each.WithCount, with_one=each.WithOne, paired=each.Paired, values_of=each.Values, unkeyed=each.Unkeyed),
-    **dict(as_lines=each.AsLines, as_folders=each.AsFolders, with_path=each.WithPath, checked_format=each.Read, sampled=each.Sample),
-    **dict(stored=ends.Store, by_columns=ends.ByColumns, as_rows=ends.AsRows, entries=skipped.Skipped, Fold=sums.Fold),
-    **dict(Calls=chains.Call, Each=functools.partial, Called=Called, End=Fields, Step=Fields, Plan=Fields, Caller=Fields),
+    **dict(
+        mapped=each.Map,
+        filtered=each.Filter,
+        flattened=each.FlatMap,
+        mapped_values=each.MapValues,
+        of_batches=batches.MapBatches,
+    ),
+    **dict(
+        keyed=each.Keyed,
+        sort_keyed=each.SortKeyed,
+        keyed_values=each.KeyedValues,
+        of_ranges=each.Ranges,
+        item_of=each.Item,
+    ),
+    **dict(
+        with_count=each.WithCount,
+        with_one=each.WithOne,
+        paired=each.Paired,
+        values_of=each.Values,
+        unkeyed=each.Unkeyed,
+    ),
+    **dict(
+        as_lines=each.AsLines,
+        as_folders=each.AsFolders,
+        with_path=each.WithPath,
+        checked_format=each.Read,
+        sampled=each.Sample,
+    ),
+    **dict(
+        stored=ends.Store,
+        by_columns=ends.ByColumns,
+        as_rows=ends.AsRows,
+        entries=skipped.Skipped,
+        Fold=sums.Fold,
+    ),
+    **dict(
+        Calls=chains.Call,
+        Each=functools.partial,
+        Called=Called,
+        End=Fields,
+        Step=Fields,
+        Plan=Fields,
+        Caller=Fields,
+    ),
 }
 METHODS = {
     each.Map: "map",
@@ -60,18 +100,36 @@ def converted(plan: Sequence[Any]) -> dict[str, Any]:
     """Converts a version 5 plan to the fields of the current `Plan`."""
     steps, seeds, _, _, actors, fingerprints, most_tasks = plan
     functions = {id(one): function_of(one) for one in actors}
-    keys = {id(function): fingerprints.get(f"actor/{n}") for n, function in enumerate(functions.values())}
+    keys = {
+        id(function): fingerprints.get(f"actor/{n}")
+        for n, function in enumerate(functions.values())
+    }
     found: dict[str, list[Operator]] = {}
     for n, (maps, reduce, how, then) in enumerate(steps):
-        found.update((f"{n}/{source}", list(operators(chain, functions))) for source, chain in enumerate(maps))
-        found[f"{n}/reduce"] = [*([groups.Join(how)] if how else [groups.Reduce(reduce)] if reduce else []), *operators(then, functions)]
+        found.update(
+            (f"{n}/{source}", list(operators(chain, functions)))
+            for source, chain in enumerate(maps)
+        )
+        found[f"{n}/reduce"] = [
+            *([groups.Join(how)] if how else [groups.Reduce(reduce)] if reduce else []),
+            *operators(then, functions),
+        ]
     # Calls of a plain function are keyed by its task's fingerprint.
     saved = {
-        name: {n: keys[id(one.paid)] if one.paid else f"{fingerprints[name]} {n}" for n, one in enumerate(chain)}
+        name: {
+            n: keys[id(one.paid)] if one.paid else f"{fingerprints[name]} {n}"
+            for n, one in enumerate(chain)
+        }
         for name, chain in found.items()
         if fingerprints
     }
-    return dict(chains=found, seeds=seeds, functions=list(functions.values()), keys=saved, most_tasks=most_tasks)
+    return dict(
+        chains=found,
+        seeds=seeds,
+        functions=list(functions.values()),
+        keys=saved,
+        most_tasks=most_tasks,
+    )
 
 
 def operators(chain: Sequence[Any], functions: Mapping[int, Function]) -> Iterator[Operator]:
@@ -81,7 +139,9 @@ def operators(chain: Sequence[Any], functions: Mapping[int, Function]) -> Iterat
         arguments: Any = getattr(one, "args", ())
         if kind is functools.partial:
             kind, argument = arguments
-            arguments = argument if type(argument) is Fields else () if argument is None else (argument,)
+            arguments = (
+                argument if type(argument) is Fields else () if argument is None else (argument,)
+            )
         if kind is batches.Batches:
             format_ = arguments[1]
             yield kind(arguments[0], format_ != "list")
@@ -89,11 +149,15 @@ def operators(chain: Sequence[Any], functions: Mapping[int, Function]) -> Iterat
             yield from [] if arguments[0] is combine.same else [kind(arguments[0], format_)]
             yield batches.Unpack()
         else:
-            yield kind(functions[id(arguments[0])]) if kind is chains.Call else kind(*arguments, *[False] * (kind is limits.Head))
+            yield (
+                kind(functions[id(arguments[0])])
+                if kind is chains.Call
+                else kind(*arguments, *[False] * (kind is limits.Head))
+            )
 
 
-# In version 5, the fingerprint of a function with options included the code of one of these generators. They never run, but editing them
-# would change those fingerprints.
+# In version 5, the fingerprint of a function with options included the code of one of these
+# generators. They never run, but editing them would change those fingerprints.
 GENERATORS = """
 def mapped(function, records):
     for record in records:
@@ -122,5 +186,9 @@ def identity_of(function: Function) -> tuple[object, ...]:
     """The values that version 5 hashed into the fingerprint of a function's saved calls."""
     namespace = {"__name__": "gristmill", "__spec__": __spec__}
     exec(compile(GENERATORS, __file__, "exec"), namespace)
-    name = next(name for name, kind in NAMES.items() if isinstance(kind, type) and METHODS.get(kind) == function.method)
+    name = next(
+        name
+        for name, kind in NAMES.items()
+        if isinstance(kind, type) and METHODS.get(kind) == function.method
+    )
     return function.call, namespace[name], function.format, function.arguments

@@ -14,7 +14,8 @@ from gristmill._task.task import Description
 from gristmill._task.tracebacks import described
 from gristmill._worker.input import Input, Program
 
-# Frames that are acknowledged with `PROCESSED`. The program counts the acknowledgements to know how much input has been processed.
+# Frames that are acknowledged with `PROCESSED`. The program counts the acknowledgements to know how
+# much input has been processed.
 COUNTED = {Down.LINES, Down.RECORDS, Down.ROWS, Down.COLUMNS, Down.BATCH, Down.VIEW}
 
 
@@ -27,7 +28,8 @@ class Server:
     def serve(self, program_of: Callable[[str | None], Program]) -> None:
         """Serves tasks until a function raises an error, or the stream ends with `Closed`.
 
-        `program_of` is called with the path of each task's plan, or with None if the task names no plan.
+        `program_of` is called with the path of each task's plan, or with None if the task names no
+        plan.
         """
         own: dict[str, str] = {}
         while True:
@@ -49,7 +51,13 @@ class Server:
     def run(self, input_: Input) -> None:
         streams, self.input, kind, payload = self.streams, input_, Down.TASK, b""
         streams.progress = input_.progress
-        profile.shuffling = profile.WRITING if input_.output.is_shuffled else profile.READING if input_.told.stage == "reduce" else ""
+        profile.shuffling = (
+            profile.WRITING
+            if input_.output.is_shuffled
+            else profile.READING
+            if input_.told.stage == "reduce"
+            else ""
+        )
         with context.using(input_.task.scope), input_.task.cleanups:
             while kind is not Down.END:
                 input_.handle(kind, payload)
@@ -66,5 +74,10 @@ class Server:
         streams.write(Up.DONE, as_json(counts))
 
     def describe(self, error: BaseException, name: str) -> Failure:
-        """Describes an error, whether or not a task is running. `name` is the name of the job file."""
-        return self.input.describe(error) if self.input else described(error, None, name, self.raises)
+        """Describes an error, whether or not a task is running.
+
+        `name` is the name of the job file.
+        """
+        return (
+            self.input.describe(error) if self.input else described(error, None, name, self.raises)
+        )

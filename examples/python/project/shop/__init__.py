@@ -20,4 +20,9 @@ def parse(row: dict[str, str]) -> Order:
 
 def revenue(rows: gm.Dataset[dict[str, str]], least: Decimal) -> gm.Dataset[tuple[str, Decimal]]:
     """The sum of each city's orders from the price `least` on."""
-    return rows.map(parse).filter(lambda order: order.price >= least).map(lambda order: (order.city, order.price)).sum_by_key()
+    return (
+        rows.map(parse)
+        .filter(lambda order: order.price >= least)
+        .map(lambda order: (order.city, order.price))
+        .sum_by_key()
+    )

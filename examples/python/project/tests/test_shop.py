@@ -8,7 +8,11 @@ from shop import revenue
 
 
 def test_cities_are_summed_whatever_their_spelling() -> None:
-    rows = [{"city": "oslo ", "price": "1.10"}, {"city": "Oslo", "price": "2.25"}, {"city": "Lima", "price": "0.50"}]
+    rows = [
+        {"city": "oslo ", "price": "1.10"},
+        {"city": "Oslo", "price": "2.25"},
+        {"city": "Lima", "price": "0.50"},
+    ]
     with gm.in_process():
         assert dict(revenue(gm.from_list(rows), Decimal(1))) == {"Oslo": Decimal("3.35")}
 
