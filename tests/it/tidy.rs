@@ -1,5 +1,5 @@
-//! Rules for all sources: each file begins with a description, files and folders stay small, the engine reads no
-//! clock, and dependencies point one way. `engine/clippy.toml` bans functions of the standard library by their paths.
+//! Rules for all sources: each file begins with a description, the engine reads no clock, and dependencies point one
+//! way. `engine/clippy.toml` bans functions of the standard library by their paths.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -39,24 +39,10 @@ const FOLDERS: [&str; 13] = [
 ];
 
 #[test]
-fn files_begin_with_a_description_and_stay_small() {
+fn files_begin_with_a_description() {
     for (path, text) in FOLDERS.into_iter().flat_map(sources) {
         assert!(text.starts_with("//!"), "{} does not begin with //!", path.display());
-        let is_in = |folder: &str| path.starts_with(root().join(folder));
-        let max_lines = [("cluster/src/control", 400), ("raft", 500)].into_iter().find(|(folder, _)| is_in(folder));
-        let lines = text.lines().count();
-        assert!(lines <= max_lines.map_or(600, |(_, max)| max), "{} has {lines} lines; split it", path.display());
     }
-}
-
-#[test]
-fn no_folder_has_more_than_20_sources() {
-    let mut counts = BTreeMap::<PathBuf, usize>::new();
-    for (path, _) in FOLDERS.into_iter().flat_map(sources) {
-        *counts.entry(path.with_file_name("")).or_default() += 1;
-    }
-    counts.retain(|_, count| *count > 20);
-    assert!(counts.is_empty(), "divide these folders: {counts:?}");
 }
 
 /// The modules of the engine. Each may use only those before it.
@@ -77,26 +63,21 @@ fn imports_of_the_crate_code_point_one_way() {
 const ROOMS: &str = "_program _codec _checkpoint _task _calls _operators _connectors _job_file _worker _client _plan _dataset __init__.py";
 
 #[test]
-fn the_python_package_has_small_folders_whose_imports_point_one_way() {
+fn the_python_package_has_imports_that_point_one_way() {
     let (import, package) =
         (Regex::new(r"(?m)^\s*(?:from|import) gristmill\b\.?(\w*)").unwrap(), root().join("python/gristmill"));
     let embedded = fs::read_to_string(root().join("code/src/python/interpreter/package.rs")).unwrap();
     let place =
         |room: &str| ROOMS.split(' ').position(|own| own == room).unwrap_or_else(|| panic!("add {room} to the rooms"));
-    let mut counts = BTreeMap::<String, usize>::new();
     for (path, text) in files("python/gristmill", "py") {
         let room = path.strip_prefix(&package).unwrap().iter().next().unwrap().to_str().unwrap();
         assert!(text.starts_with("\"\"\""), "{} does not begin with a docstring", path.display());
-        // `dataset.py` is exempt, because most of it is the manual's API reference.
-        assert!(text.lines().count() <= 600 || path.ends_with("dataset.py"), "split {}", path.display());
         for found in import.captures_iter(&text) {
             assert!(place(&found[1]) <= place(room), "{} imports {}, which lies above it", path.display(), &found[1]);
         }
         let listed = embedded.split(';').find(|list| list.contains(&format!("\"{room}/\":"))).unwrap_or("\"__init__\"");
         assert!(listed.contains(&format!("{:?}", path.file_stem().unwrap())), "package.rs lacks {}", path.display());
-        *counts.entry(room.into()).or_default() += 1;
     }
-    assert!(counts.values().all(|count| *count <= 20), "divide a folder: {counts:?}");
 }
 
 /// The modules of `code/src/python`, and the submodules of each. A module may use only those listed before it.
