@@ -32,7 +32,11 @@ JOBS = {
     "start": ("Start of the tool, not counted in the jobs", False),
 }
 # In pixels: a panel, the names before its bars, its longest bar, and a row.
-WIDTH, HEIGHT, NAMES, BAR, ROW = 440, 150, 120, 240, 21
+WIDTH = 440
+HEIGHT = 150
+NAMES = 120
+BAR = 240
+ROW = 21
 
 
 def measure(data: str, *pythons: str) -> None:
@@ -53,6 +57,7 @@ def measure(data: str, *pythons: str) -> None:
                 if line.startswith(f"{tool} "):
                     print(line, flush=True)
                     seconds[line.split()[1]][tool].append(float(line.split()[2]))
+
     (HERE / "chart.json").write_text(
         "{\n"
         + ",\n".join(f'  "{job}": {json.dumps(tools)}' for job, tools in seconds.items())
@@ -70,11 +75,9 @@ def panel(job: str, seconds: dict[str, list[float]]) -> str:
             26 + n * ROW,
             "#c2620a" if tool == "gristmill" else "#aab4c0",
         )
-        median, least, most = (
-            statistics.median(times),
-            NAMES + min(times) * scale,
-            NAMES + max(times) * scale,
-        )
+        median = statistics.median(times)
+        least = NAMES + min(times) * scale
+        most = NAMES + max(times) * scale
         shapes += [
             f'<text y="{y + 12}">{TOOLS[tool]}{", in SQL" * (has_function and tool == "duckdb")}</text>',
             f'<rect x="{NAMES}" y="{y}" width="{median * scale:.1f}" height="15" fill="{colour}"/>',
@@ -91,7 +94,8 @@ def draw() -> None:
         f'<g transform="translate({place})">\n{panel(job, seconds[job])}\n</g>'
         for job, place in zip(JOBS, places)
     )
-    width, height = 2 * WIDTH + 20, (len(JOBS) + 1) // 2 * HEIGHT + 20
+    width = 2 * WIDTH + 20
+    height = (len(JOBS) + 1) // 2 * HEIGHT + 20
     head = f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}" font-family="sans-serif" font-size="14" fill="#1f2933">'
     ground = f'<rect width="{width}" height="{height}" rx="10" fill="#fbfaf7" stroke="#d9d6cf"/>'
     (HERE / "chart.svg").write_text(f"{head}\n{ground}\n{panels}\n</svg>\n")

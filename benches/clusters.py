@@ -18,7 +18,8 @@ from threading import Event, Thread
 
 CLONE_NEWNET = 0x4000_0000
 LATENCY_SECONDS = 0.03
-MINIO, PROXY = ("127.0.0.1", 9000), ("127.0.0.1", 9001)
+MINIO = ("127.0.0.1", 9000)
+PROXY = ("127.0.0.1", 9001)
 # Without credentials, a client would ask the cloud's metadata address.
 BUCKET = {
     "AWS_ENDPOINT_URL": f"http://{PROXY[0]}:{PROXY[1]}",
@@ -47,7 +48,8 @@ class Servers(ExitStack):
         ).resolve()
         self.nodes: list[subprocess.Popen[bytes]] = []
         # Requests to the bucket, and bytes of its answers.
-        self.requests, self.fetched = 0, 0
+        self.requests = 0
+        self.fetched = 0
 
     def start(self, command: list[str]) -> subprocess.Popen[bytes]:
         with open(self.folder / "log", "ab") as log:
@@ -112,6 +114,7 @@ def one_node(gristmill: str) -> Iterator[Servers]:
     """A master and a worker on loopback, whose store is the current folder."""
     with socket.create_server(("127.0.0.1", 0)) as free:
         address = os.environ["GRISTMILL_MASTER"] = f"127.0.0.1:{free.getsockname()[1]}"
+
     with Servers() as servers:
         servers.node(
             [gristmill, "serve"],
@@ -172,6 +175,7 @@ def fleet(gristmill: str, workers: int = 20) -> Iterator[Servers]:
             while f"port{n}" not in dict(socket.if_nameindex()).values():
                 time.sleep(0.01)
             ip(f"link set port{n} master hub up")
+
         servers.await_workers(gristmill, workers)
         # The first password must be changed.
         passwords = f"{secret.read_text()}\n{os.urandom(16).hex()}\n"
@@ -202,8 +206,10 @@ def relay(
                 time.sleep(LATENCY_SECONDS)
             while left:
                 left -= os.splice(out, target.fileno(), left)
+
     with suppress(OSError):
         target.shutdown(socket.SHUT_RDWR)
+
     os.close(out)
     os.close(into)
 
@@ -211,11 +217,9 @@ def relay(
 def proxy(listener: socket.socket, servers: Servers) -> None:
     with suppress(OSError):
         while True:
-            client, server, answered = (
-                listener.accept()[0],
-                socket.create_connection(MINIO),
-                Event(),
-            )
+            client = listener.accept()[0]
+            server = socket.create_connection(MINIO)
+            answered = Event()
             answered.set()
             for source, target in ((client, server), (server, client)):
                 source.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, True)
@@ -249,6 +253,7 @@ def bucket(gristmill: str, inputs: list[str], workers: int) -> Iterator[Servers]
             capture_output=True,
         ).returncode:
             time.sleep(0.1)
+
         Thread(
             target=proxy,
             args=(servers.enter_context(socket.create_server(PROXY, backlog=1024)), servers),
@@ -256,6 +261,7 @@ def bucket(gristmill: str, inputs: list[str], workers: int) -> Iterator[Servers]
         ).start()
         for name in inputs:
             subprocess.run(["rclone", "-q", "copy", name, ":s3:bench"], check=True)
+
         if workers:
             shared = ["--store", "s3://bench", "--node-secret", str(servers.folder / "secret")]
             (servers.folder / "secret").touch(0o600)

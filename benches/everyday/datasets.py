@@ -85,7 +85,8 @@ def kmeans() -> gm.Dataset[Any]:
 
 def tiny() -> gm.Dataset[Any]:
     """The median of 200 actions on a cached Dataset, in milliseconds."""
-    numbers, times = gm.from_list(range(100)).map(lambda n: n + 1).cache(), []
+    numbers = gm.from_list(range(100)).map(lambda n: n + 1).cache()
+    times = []
     for _ in range(200):
         begun = time.perf_counter()
         numbers.map(lambda n: n * random.random()).collect()

@@ -19,13 +19,15 @@ import pyarrow.parquet
 import warcio
 from deltalake import DeltaTable, write_deltalake
 
-PAGES, PAGE_BYTES = 40_000, 50_000
+PAGES = 40_000
+PAGE_BYTES = 50_000
 
 
 def make(_: str) -> None:
     events = pyarrow.parquet.read_table("events.parquet")
     for start in range(0, len(events), 200_000):
         write_deltalake("delta", events.slice(start, 200_000), mode="append")
+
     with open("crawl.warc", "wb") as file:
         writer = warcio.WARCWriter(file, gzip=False)
         for n in range(PAGES):

@@ -35,18 +35,14 @@ class Embed:
         )
         options = onnxruntime.SessionOptions()
         options.intra_op_num_threads = 1
-        self.model, self.tokenizer = (
-            onnxruntime.InferenceSession(model, options),
-            Tokenizer.from_file(tokenizer).compile(),
-        )
+        self.model = onnxruntime.InferenceSession(model, options)
+        self.tokenizer = Tokenizer.from_file(tokenizer).compile()
         self.padding = Padding()
 
     def __call__(self, texts: list[str]) -> dict[str, Any]:
         tokens = self.tokenizer.encode_batch(texts, padding=self.padding)
-        ids, mask = (
-            np.array([one.ids for one in tokens]),
-            np.array([one.attention_mask for one in tokens]),
-        )
+        ids = np.array([one.ids for one in tokens])
+        mask = np.array([one.attention_mask for one in tokens])
         states = self.model.run(
             None, {"input_ids": ids, "attention_mask": mask, "token_type_ids": np.zeros_like(ids)}
         )[0]
@@ -104,6 +100,7 @@ def by_pool(job: str, path: str, out: str) -> None:
             ]
         else:
             rows = pool.map(of_path, sorted(entry.path for entry in os.scandir(path)), 16)
+
     import pyarrow.parquet
 
     pyarrow.parquet.write_table(pyarrow.Table.from_pylist(rows), out)
@@ -155,7 +152,8 @@ def by_daft(job: str, path: str, out: str) -> None:
 
 def serve(listener: socket.socket, most: Any) -> None:
     """A server of HTTP that leaves the cores to its client. It answers with the request's path."""
-    loop, running = asyncio.new_event_loop(), set()
+    loop = asyncio.new_event_loop()
+    running = set()
 
     class Connection(asyncio.Protocol):
         def connection_made(self, transport: Any) -> None:
@@ -197,7 +195,8 @@ def service(tool: str, records: int) -> None:
             await self.session.close()
 
     async def by_hand(port: int) -> list[int]:
-        ask, slots = Ask(port), asyncio.Semaphore(200)
+        ask = Ask(port)
+        slots = asyncio.Semaphore(200)
 
         async def until_answered(n: int) -> int:
             async with slots:
@@ -208,18 +207,18 @@ def service(tool: str, records: int) -> None:
         async with ask.session:
             return await asyncio.gather(*map(until_answered, range(records)))
 
-    listener, most = (
-        socket.create_server(("127.0.0.1", 0), backlog=1024),
-        multiprocessing.RawValue("i"),
-    )
+    listener = socket.create_server(("127.0.0.1", 0), backlog=1024)
+    most = multiprocessing.RawValue("i")
     multiprocessing.Process(target=serve, args=(listener, most), daemon=True).start()
-    start, port = time.perf_counter(), listener.getsockname()[1]
+    start = time.perf_counter()
+    port = listener.getsockname()[1]
     if tool == "asyncio":
         answers: Any = asyncio.run(by_hand(port))
     else:
         answers = (
             gm.from_list(range(records)).map(Ask, args=[port], concurrency=200, retries=5).collect()
         )
+
     print(
         f"{time.perf_counter() - start:.2f} s, at most {most.value} at once, all in order: {answers == list(range(records))}"
     )

@@ -6,7 +6,8 @@ from typing import Any, Callable, Iterable
 
 import numpy as np
 
-K, ROUNDS = 8, 20
+K = 8
+ROUNDS = 20
 
 
 def parsed(lines: Iterable[str]) -> list[Any]:

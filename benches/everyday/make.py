@@ -11,7 +11,11 @@ import shutil
 
 import duckdb
 
-USERS, EVENTS, PAGES, LINKS, POINTS = 300_000, 3_000_000, 100_000, 1_000_000, 1_000_000
+USERS = 300_000
+EVENTS = 3_000_000
+PAGES = 100_000
+LINKS = 1_000_000
+POINTS = 1_000_000
 CITIES = [f"city{n}" for n in range(2000)]
 PATHS = [f"/{area}/{n}" for area in "shop blog help api account".split() for n in range(400)]
 chance = random.Random(7)

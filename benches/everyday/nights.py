@@ -12,7 +12,8 @@ import time
 
 import gristmill as gm
 
-FILES, ROWS = 50, 2000
+FILES = 50
+ROWS = 2000
 
 
 def arrive(day: int, rows: int) -> None:

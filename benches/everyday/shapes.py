@@ -20,7 +20,11 @@ import pyarrow.parquet
 
 # Each job gets the path of its output.
 Jobs = dict[str, Callable[[str], Any]]
-WIDE_ROWS, FACTS, USERS, VECTORS, DIMENSIONS = 500_000, 3_000_000, 300_000, 100_000, 384
+WIDE_ROWS = 500_000
+FACTS = 3_000_000
+USERS = 300_000
+VECTORS = 100_000
+DIMENSIONS = 384
 
 
 def is_wanted(tag: str) -> bool:
@@ -58,6 +62,7 @@ def make(data: str) -> None:
         duckdb.sql(f"select {columns} from range({rows}) t(i)").write_parquet(
             f"{data}/{name}.parquet"
         )
+
     floats = numpy.random.default_rng(1).random(VECTORS * DIMENSIONS, numpy.float32)
     tags = [hashlib.md5(str(n).encode()).hexdigest() for n in range(VECTORS)]
     table = pyarrow.table(
@@ -90,6 +95,7 @@ def of_daft(paths: list[str]) -> Jobs:
 
     daft.from_pydict({"a": [1]}).collect()
     wide, vectors, facts, users = map(daft.read_parquet, paths)
+
     # Without use_process, Daft's threads compete for one interpreter.
     wanted = daft.func(return_dtype=daft.DataType.bool(), use_process=True)(is_wanted)(
         daft.col("tag")
@@ -115,6 +121,7 @@ def of_daft(paths: list[str]) -> Jobs:
 def main(tool: str, data: str, *names: str) -> None:
     if tool == "make":
         return make(data)
+
     paths = [f"{data}/{name}.parquet" for name in ("wide", "vectors", "facts", "users")]
     jobs = {"gristmill": of_gristmill, "daft": of_daft}[tool](paths)
     for name in names or jobs:

@@ -33,8 +33,10 @@ Totals = tuple[Any, ...]
 TABLES = ("customer", "lineitem", "nation", "orders", "region", "supplier")
 LAST_SHIPMENT = date(1998, 9, 2)
 IDES_OF_MARCH = date(1995, 3, 15)
-YEAR_START, YEAR_END = date(1994, 1, 1), date(1995, 1, 1)
-LEAST_DISCOUNT, MOST_DISCOUNT = Decimal("0.05"), Decimal("0.07")
+YEAR_START = date(1994, 1, 1)
+YEAR_END = date(1995, 1, 1)
+LEAST_DISCOUNT = Decimal("0.05")
+MOST_DISCOUNT = Decimal("0.07")
 PRICING_COLUMNS = (
     "l_returnflag",
     "l_linestatus",
@@ -114,6 +116,7 @@ def pricing_in_batches(folder: str) -> Answer:
             batch.cast(schema).filter(pc.less_equal(batch["l_shipdate"], LAST_SHIPMENT))
         )
         one = pa.scalar(Decimal(1))
+
         # Without the cast, the next product would need more than 38 digits.
         net = pc.multiply(lines["l_extendedprice"], pc.subtract(one, lines["l_discount"])).cast(
             pa.decimal128(20, 4)
@@ -230,7 +233,8 @@ def forecast_in_batches(folder: str) -> Answer:
     def total(batch: Any) -> list[Decimal]:
         import pyarrow.compute as pc
 
-        day, discount = batch["l_shipdate"], batch["l_discount"]
+        day = batch["l_shipdate"]
+        discount = batch["l_discount"]
         in_year = pc.and_(pc.greater_equal(day, YEAR_START), pc.less(day, YEAR_END))
         in_range = pc.and_(
             pc.greater_equal(discount, LEAST_DISCOUNT), pc.less_equal(discount, MOST_DISCOUNT)
@@ -397,19 +401,23 @@ def main() -> int:
             else gm.local(memory=given.memory)
         ):
             answer = QUERIES[given.query](given.folder)
+
     seconds = time.perf_counter() - start
     for row in answer:
         print(*row, sep="\t")
+
     print(
         f"query {given.query} by {given.peer or 'gristmill'}: {len(answer)} rows in {seconds:.2f} s",
         file=sys.stderr,
     )
     if given.peer or given.no_check:
         return 0
+
     wanted = by_duckdb(given.folder, given.query)
     if len(answer) == len(wanted) and all(map(is_same, answer, wanted)):
         print("equal to DuckDB's result", file=sys.stderr)
         return 0
+
     print("differs from DuckDB's result:", *wanted, sep="\n", file=sys.stderr)
     return 1
 

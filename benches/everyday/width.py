@@ -19,7 +19,8 @@ import gristmill as gm
 import pyarrow
 import pyarrow.parquet
 
-WIDTH, RECORDS = 16, 3200
+WIDTH = 16
+RECORDS = 3200
 
 
 def write_inputs() -> None:

@@ -22,7 +22,9 @@ import generated
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
-CONTENTS, COMMANDS, CHART = "docs/README.md", "docs/reference/cli.md", "docs/reference/chart.md"
+CONTENTS = "docs/README.md"
+COMMANDS = "docs/reference/cli.md"
+CHART = "docs/reference/chart.md"
 LINK = re.compile(r'(\]\(|src="|srcset=")([^)":#\s]+)(?=[)"#])')
 FENCE = re.compile(r"(^ *```.*?^ *```$)", re.MULTILINE | re.DOTALL)
 # A line that is only a comment, or that ends in the mark for readers of the Markdown.
@@ -54,7 +56,8 @@ def source_page(path: str) -> str:
 
 def copy_pages(pages: Path, additions: dict[str, str]) -> None:
     """Copies the README and all that can be reached from it."""
-    waiting, seen = ["README.md"], {"README.md"}
+    waiting = ["README.md"]
+    seen = {"README.md"}
 
     def relinked(link: re.Match[str]) -> str:
         target = posixpath.normpath(posixpath.join(posixpath.dirname(path), link[2]))
@@ -109,9 +112,11 @@ def main(folder: str, program: str = "gristmill") -> None:
         sys.exit(f"{folder} has other files than an earlier site; name another folder")
     if not (found := shutil.which(program)):
         sys.exit(f"{program} is not installed; see docs/install.md")
+
     overview, commands = generated.command_line(found)
     with tempfile.TemporaryDirectory() as scratch:
-        pages, settings = Path(scratch, "pages"), Path(scratch, "mkdocs.yml")
+        pages = Path(scratch, "pages")
+        settings = Path(scratch, "mkdocs.yml")
         copy_pages(
             pages,
             {
@@ -122,6 +127,7 @@ def main(folder: str, program: str = "gristmill") -> None:
         (pages / "reference/cli").mkdir()
         for name, text in commands.items():
             (pages / f"reference/cli/{name}.md").write_text(text)
+
         shutil.copy(HERE / "style.css", pages)
         Path(scratch, "python").symlink_to(ROOT / "python")
         settings.write_text(
@@ -131,6 +137,7 @@ def main(folder: str, program: str = "gristmill") -> None:
             [sys.executable, "-m", "zensical", "build", "--strict"], cwd=scratch
         ).returncode:
             sys.exit(1)
+
         shutil.rmtree(site, ignore_errors=True)
         shutil.copytree(Path(scratch, "site"), site)
 

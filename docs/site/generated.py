@@ -55,12 +55,14 @@ def read_command(program: str, words: list[str]) -> Command:
     ).stdout
     if not (parts := HELP.match(text)):
         sys.exit(f"the help of {' '.join(words)} has no usage")
+
     lists = parts["lists"]
     entries = [
         Entry(group, syntax, about.strip())
         for group, body in GROUP.findall(lists)
         for syntax, about in ENTRY.findall(body)
     ]
+
     # A looser search than the parser's, so that a change of the layout cannot lose a flag silently.
     flags = {
         "help",
@@ -72,6 +74,7 @@ def read_command(program: str, words: list[str]) -> Command:
         sys.exit(
             f"the help of {' '.join(words)} gives no entry, or several, for: {', '.join(wrong)}"
         )
+
     below = [
         (read_command(program, [*words, name]), about)
         for listed in LIST.findall(lists)
@@ -116,10 +119,8 @@ def listing(
     for group, members in itertools.groupby(entries, lambda entry: entry.group):
         yield f"<h4 data-search-exclude>{html.escape(group)}</h4>"
         for entry in members:
-            anchor, mark = (
-                f"{'-'.join(words)}--{entry.name}",
-                " data-search-exclude" if entry in unsearched else "",
-            )
+            anchor = f"{'-'.join(words)}--{entry.name}"
+            mark = " data-search-exclude" if entry in unsearched else ""
             link = f'<a href="#{anchor}"><code>{html.escape(entry.syntax)}</code></a>'
             yield f'<h5 class="flag" id="{anchor}"{mark}><span hidden>{" ".join(words)} </span>{link}</h5>'
             yield f'<div class="flag"{mark}>{paragraphs(entry.about)}</div>'
@@ -158,10 +159,12 @@ def blocks(command: Command, unsearched: Sequence[Entry] = ()) -> Iterator[str]:
     yield from (code(text) for text in (command.usage, command.examples) if text)
     if command.below:
         yield table(command, lambda words: f"#{'-'.join(words)}")
+
     yield from listing(command.words, command.entries, unsearched)
     if shared:
         yield "## Flags of every app\n\nThese flags come after the name of the app."
         yield from listing(command.words, shared)
+
     for one, _ in command.below:
         yield from blocks(one, shared)
 
@@ -199,6 +202,7 @@ def chart(values: str) -> str:
         if line.lstrip().startswith("#"):
             comment.append(line.lstrip("# "))
             continue
+
         if key := re.match(r"( *)(\w+):(.*)", line):
             path[len(key[1]) // 2 :] = [key[2]]
             table = "General" if len(path) == 1 and key[3] else path[0]
@@ -206,6 +210,7 @@ def chart(values: str) -> str:
                 [f"| `{'.'.join(path)}` | {escaped(' '.join(comment))} |\n"] if comment else []
             )
         comment = []
+
     return "".join(
         f"\n## {name}\n\n| value | meaning |\n|---|---|\n{''.join(rows)}"
         for name, rows in tables.items()

@@ -36,7 +36,8 @@ TIMEOUT_SECONDS = 30
 # Largest piece of an upload.
 PIECE_BYTES = 1 << 20
 # Attempts of a call that is safe to repeat, and the pause between them.
-ATTEMPTS, PAUSE_SECONDS = 30, 1
+ATTEMPTS = 30
+PAUSE_SECONDS = 1
 TEMPORARY = (
     grpc.StatusCode.UNAVAILABLE,
     grpc.StatusCode.ABORTED,
@@ -65,10 +66,8 @@ def login(channel: grpc.Channel, user: str, password: str) -> Metadata:
 
     Its token is valid for 30 minutes; `Access.Refresh` gives the next one.
     """
-    access, request = (
-        access_pb2_grpc.AccessStub(channel),
-        access_pb2.LoginRequest(user=user, password=password, label="example"),
-    )
+    access = access_pb2_grpc.AccessStub(channel)
+    request = access_pb2.LoginRequest(user=user, password=password, label="example")
     tokens: access_pb2.TokenResponse = retried(
         lambda: access.Login(request, timeout=TIMEOUT_SECONDS)
     )
@@ -107,6 +106,7 @@ def count_words(channel: grpc.Channel, token: Metadata, folder: str, file: Binar
     spec = job_pb2.JobSpec(
         app=job_pb2.App(name="wordcount"), inputs=[f"{folder}/input"], output=f"{folder}/words"
     )
+
     # All attempts have the same key, so the job is created once.
     request = jobs_pb2.SubmitRequest(key=uuid.uuid4().hex, spec=spec)
     submitted: jobs_pb2.SubmitResponse = retried(
@@ -145,6 +145,7 @@ def main() -> None:
         )
     else:
         channel = grpc.insecure_channel(args.address)
+
     with channel, args.file.open("rb") as file:
         try:
             # The files of a user are below the user's name.

@@ -33,6 +33,7 @@ def open_table() -> DeltaTable:
     table = DeltaTable(TABLE)
     protocol = table.protocol()
     unsupported = set(protocol.writer_features or ()) - FEATURES
+
     # Only version 7 lists its features. Versions 3 to 6 imply constraints, generated columns and
     # column mapping.
     if protocol.min_writer_version not in (1, 2, 7):

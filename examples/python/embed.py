@@ -20,17 +20,13 @@ class Embed:
     def __init__(self, model: bytes, tokenizer: bytes) -> None:
         options = onnxruntime.SessionOptions()
         options.intra_op_num_threads = gm.interpreter().threads
-        self.model, self.tokenizer = (
-            onnxruntime.InferenceSession(model, options),
-            Tokenizer.from_str(tokenizer.decode()).compile(),
-        )
+        self.model = onnxruntime.InferenceSession(model, options)
+        self.tokenizer = Tokenizer.from_str(tokenizer.decode()).compile()
 
     def __call__(self, texts: list[str]) -> dict[str, Any]:
         tokens = self.tokenizer.encode_batch(texts, padding=Padding())
-        ids, mask = (
-            np.array([one.ids for one in tokens]),
-            np.array([one.attention_mask for one in tokens]),
-        )
+        ids = np.array([one.ids for one in tokens])
+        mask = np.array([one.attention_mask for one in tokens])
         states = self.model.run(
             None, {"input_ids": ids, "attention_mask": mask, "token_type_ids": np.zeros_like(ids)}
         )[0]

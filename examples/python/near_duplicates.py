@@ -13,7 +13,8 @@ import gristmill as gm
 
 # Two documents whose shingles have a Jaccard similarity of s share a band with a probability of 1 -
 # (1 - s^ROWS)^BANDS.
-BANDS, ROWS = 8, 6
+BANDS = 8
+ROWS = 6
 
 
 def bands(text: str) -> list[tuple[int, ...]]:

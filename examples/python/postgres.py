@@ -13,7 +13,8 @@ from uuid import UUID, uuid4
 import gristmill as gm
 import psycopg
 
-URL, RANGE = sys.argv[1], 100_000
+URL = sys.argv[1]
+RANGE = 100_000
 
 
 def sql(query: str, *values: object) -> list[Any]:

@@ -14,9 +14,9 @@ import gristmill as gm
 
 class Translate:
     def __init__(self, url: str) -> None:
-        self.url, self.session = (
-            url,
-            aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0), raise_for_status=True),
+        self.url = url
+        self.session = aiohttp.ClientSession(
+            connector=aiohttp.TCPConnector(limit=0), raise_for_status=True
         )
 
     async def __call__(self, row: dict[str, Any]) -> dict[str, Any]:

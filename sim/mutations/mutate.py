@@ -48,7 +48,8 @@ SPARED += [f"raft/src/disk/{name}.rs" for name in ("folder", "generation", "sled
 # About half of all mutations do not compile, so more are drawn.
 SURPLUS = 2.5
 # A run that needs more has found its mutation too.
-MAX_SECONDS, MAX_BYTES = 60, 4 << 30
+MAX_SECONDS = 60
+MAX_BYTES = 4 << 30
 
 
 @dataclass(frozen=True)
@@ -93,6 +94,7 @@ def drawn(count: int, seed: int) -> list[Any]:
         sys.exit(
             "cargo-mutants is missing; install it with: cargo install --locked cargo-mutants@27.1.0"
         )
+
     words = [
         "cargo-mutants",
         "mutants",
@@ -105,6 +107,7 @@ def drawn(count: int, seed: int) -> list[Any]:
     every = sorted(set(output(*words).splitlines()))
     print(f"seed {seed}: drawing from {len(every)} mutations", flush=True)
     names = random.Random(seed).sample(every, count)
+
     # The description of all would take minutes.
     places = [f"--re=^{re.escape(name.split(' ')[0])}" for name in names]
     described = {one["name"]: one for one in json.loads(output(*words, "--json", *places))}
@@ -140,7 +143,9 @@ def located(number: int, one: Any) -> Mutation:
 
 def switched(text: str, mutations: list[Mutation]) -> tuple[str, dict[int, list[Mutation]]]:
     """A file with these mutations, and those to blame for an error in each of its lines."""
-    made, blamed, done = "", {}, 0
+    made = ""
+    blamed = {}
+    done = 0
 
     def add(more: str, suspects: list[Mutation]) -> None:
         nonlocal made
@@ -154,6 +159,7 @@ def switched(text: str, mutations: list[Mutation]) -> tuple[str, dict[int, list[
             raise ValueError(
                 f"{own[0].name} is inside another mutated function; choose another seed"
             )
+
         signature = text.rfind("fn ", 0, start)
         add(text[done:signature], [])
         add(text[signature:start] + "{\n", own)
@@ -162,6 +168,7 @@ def switched(text: str, mutations: list[Mutation]) -> tuple[str, dict[int, list[
                 f"if gristmill_mutation::is!({mutation.number}) {mutation.applied(text, start, end)} else\n",
                 [mutation],
             )
+
         add(text[start:end] + "\n}", own)
         done = end
     return made + text[done:], blamed
@@ -189,6 +196,7 @@ def copy_sources(folder: Path, mutations: list[Mutation]) -> dict[str, dict[int,
         elif name in {f"{path.split('/')[0]}/Cargo.toml" for path in MUTATED}:
             content += b'\n[dependencies.gristmill-mutation]\npath = "../sim/mutations"\n'
         write(folder / name, content)
+
     crate = '[package]\nname = "gristmill-mutation"\nedition = "2024"\n[lib]\npath = "switch.rs"\n'
     write(folder / "sim/mutations/Cargo.toml", crate.encode())
     return blamed
@@ -228,6 +236,7 @@ def build(folder: Path, mutations: list[Mutation]) -> tuple[str, list[Mutation]]
         messages = [json.loads(line) for line in built.stdout.splitlines()]
         if built.returncode == 0:
             return next(one["executable"] for one in messages if one.get("executable")), mutations
+
         errors = [
             one["message"] for one in messages if one.get("message", {}).get("level") == "error"
         ]
@@ -237,6 +246,7 @@ def build(folder: Path, mutations: list[Mutation]) -> tuple[str, list[Mutation]]
         broken = {mutation for some in suspects for mutation in next(filter(None, some), [])}
         if not broken:
             sys.exit("".join(error["rendered"] for error in errors) + "the copy does not compile")
+
         names.update(mutation.name for mutation in broken)
         dropped.write_text("\n".join(sorted(names)))
 
@@ -266,21 +276,26 @@ def try_seed(program: str, seed: int, trials: list[Trial]) -> None:
     if not passes:
         print(f"seed {seed} fails without a mutation, and is left out", flush=True)
         return
+
     called = [
         trial for trial in trials if not trial.found and f"calls {trial.mutation.number}\n" in usual
     ]
+
     # Mutations that seldom change a trace share a run. Only if its trace differs, each half gets a
     # run of its own.
     quiet = [trial for trial in called if trial.changed * 10 < trial.runs]
     groups = [quiet, *([trial] for trial in called if trial not in quiet)]
     for trial in called:
         trial.runs += 1
+
     while groups:
         if not (group := [trial for trial in groups.pop() if not trial.found]):
             continue
+
         passes, printed = simulate(program, seed, group)
         if passes and printed in usual:
             continue
+
         if len(group) > 1:
             groups += [group[::2], group[1::2]]
         elif passes:
@@ -292,7 +307,8 @@ def try_seed(program: str, seed: int, trials: list[Trial]) -> None:
 
 def excerpt(mutation: Mutation) -> str:
     text = (ROOT / mutation.file).read_text()
-    start, end = text.rfind("\n", 0, mutation.span[0]) + 1, text.find("\n", mutation.span[1])
+    start = text.rfind("\n", 0, mutation.span[0]) + 1
+    end = text.find("\n", mutation.span[1])
     return f"- {text[start:end].strip()}\n+ {mutation.applied(text, start, end).strip()}\n"
 
 
@@ -315,9 +331,11 @@ def main() -> None:
         help="run only these mutations of the seed's sample",
     )
     options = parser.parse_args()
-    folder, sample = options.folder.resolve(), drawn(round(options.count * SURPLUS), options.seed)
+    folder = options.folder.resolve()
+    sample = drawn(round(options.count * SURPLUS), options.seed)
     program, mutations = build(folder, [located(number, one) for number, one in enumerate(sample)])
-    program, mutations = shutil.copy(program, folder / "mutated-sim"), mutations[: options.count]
+    program = shutil.copy(program, folder / "mutated-sim")
+    mutations = mutations[: options.count]
     trials = [
         Trial(mutation)
         for mutation in mutations

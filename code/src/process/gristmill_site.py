@@ -18,7 +18,8 @@ if TYPE_CHECKING:
     from typing import Any
 
 # The modules of `multiprocessing` that create all locks, and that choose how processes start.
-LOCKS, CONTEXT = "multiprocessing.synchronize", "multiprocessing.context"
+LOCKS = "multiprocessing.synchronize"
+CONTEXT = "multiprocessing.context"
 
 
 def install() -> None:
@@ -37,7 +38,9 @@ def denied_folders(error: BaseException) -> list[str]:
     """For a missing module, a line for each unreadable folder of `sys.path` that has it."""
     if not isinstance(error, ModuleNotFoundError) or not error.name:
         return []
-    name, lines = error.name.partition(".")[0], []
+
+    name = error.name.partition(".")[0]
+    lines = []
     for folder in sys.path:
         if any(os.path.exists(os.path.join(folder, name + end)) for end in ("", ".py")):
             try:
@@ -58,6 +61,7 @@ class MultiprocessingFinder:
     def find_spec(self, name: str, path: Any, target: Any = None) -> Any:
         if name not in (LOCKS, CONTEXT):
             return None
+
         from importlib.machinery import PathFinder
 
         spec: Any = PathFinder.find_spec(name, path)

@@ -44,12 +44,16 @@ def actor_of(
     # Compare the classes too: an edited module is imported again, so its classes are new objects
     # and the kept actor is stale.
     if kept and kept.instance == instance and kept.function.call is function.call:
-        kept.function, kept.seeds, kept.has_changed = function, seeds, False
+        kept.function = function
+        kept.seeds = seeds
+        kept.has_changed = False
         if kept.concurrent:
             kept.concurrent.use(function)
         return kept
+
     if kept:
         kept.close()
+
     # Free the old model before the new one is loaded.
     del kept
     return Actor(function, seeds, number, count, instance)
@@ -68,10 +72,14 @@ class Actor:
 
         For `instance`, see `Staff.instances`.
         """
-        self.function, self.seeds, self.instance = function, seeds, instance
+        self.function = function
+        self.seeds = seeds
+        self.instance = instance
+
         # The number of finished calls, and whether any call has mutated an object that several
         # records share.
-        self.ended, self.has_changed = 0, False
+        self.ended = 0
+        self.has_changed = False
         self.concurrent: Concurrent | None = None
         if function.is_concurrent:
             from gristmill._calls import concurrent
@@ -137,7 +145,8 @@ class Actor:
             )
 
         def ended(item: Item, call: Ended) -> Iterable[Outcome]:
-            self.ended, self.has_changed = self.ended + 1, self.has_changed or call.has_changed
+            self.ended = self.ended + 1
+            self.has_changed = self.has_changed or call.has_changed
             if type(call.results) is not list:
                 return self.outcomes(
                     item, call.scope, iter(call.results), lambda data: bytes(data), save
@@ -163,16 +172,16 @@ class Actor:
         return lambda waits: next(found[0])[0] if is_done.wait(None if waits else 0) else None
 
     def serially(self, item: Item, save: Save) -> Iterator[Outcome]:
-        scope, record = Scope(item.file), unpacked(item.data)
-        changes, results = (
-            Changes(record, item.shared),
-            Attempts(self.function, self.call, scope, False).results((record,), None),
-        )
+        scope = Scope(item.file)
+        record = unpacked(item.data)
+        changes = Changes(record, item.shared)
+        results = Attempts(self.function, self.call, scope, False).results((record,), None)
         outcomes = self.outcomes(item, scope, results, packed, save)
         if self.seeds:
             with generators.restored(self.seeds):
                 generators.seed(self.seeds, item.position)
                 outcomes = iter(list(outcomes))
+
         for outcome in outcomes:
             self.ended, self.has_changed = (
                 self.ended + 1,
@@ -193,7 +202,9 @@ class Actor:
         The journal saves them as a single outcome.
         """
         whole: list[bytes] = []
-        total, room, is_last = Scope(None), MAX_RESULT_BYTES if item.key else -1, False
+        total = Scope(None)
+        room = MAX_RESULT_BYTES if item.key else -1
+        is_last = False
         while not is_last:
             part: list[bytes] = []
             failure = None
@@ -201,11 +212,11 @@ class Actor:
                 with context.using(scope):
                     is_last = gather(results, pack, REPLY_BYTES, part) is None
             except BaseException as error:
-                failure, is_last = described(error) if process.is_supervised else error, True
-            outcome, room = (
-                Outcome(part, scope.take(), failure, is_last),
-                room - sum(map(len, part)),
-            )
+                failure = described(error) if process.is_supervised else error
+                is_last = True
+
+            outcome = Outcome(part, scope.take(), failure, is_last)
+            room = room - sum(map(len, part))
             whole = whole + part if room >= 0 else []
             total.add(outcome.tally)
             if is_last and room >= 0:
@@ -218,13 +229,13 @@ class Actor:
 
     def replies(self, calls: int, outcomes: Iterator[Outcome]) -> Iterator[tuple[Reply, bool]]:
         """Groups outcomes into replies, until `calls` calls have finished or one has failed."""
-        group, size, started = [], 0, perf_counter()
+        group = []
+        size = 0
+        started = perf_counter()
         for outcome in outcomes:
             group.append(outcome)
-            calls, size = (
-                0 if outcome.failure is not None else calls - outcome.is_last,
-                size + sum(map(len, outcome.results)),
-            )
+            calls = 0 if outcome.failure is not None else calls - outcome.is_last
+            size = size + sum(map(len, outcome.results))
             if not calls or size > REPLY_BYTES:
                 yield (
                     Reply(
@@ -235,6 +246,9 @@ class Actor:
                     ),
                     not calls,
                 )
-                group, size, started = [], 0, perf_counter()
+                group = []
+                size = 0
+                started = perf_counter()
+
             if not calls:
                 return

@@ -32,7 +32,8 @@ if TYPE_CHECKING:
 # Window size: `PIECES` pieces per actor or, with `concurrency`, `RECORDS` records per concurrent
 # call. The window is larger than the concurrency so that later calls can continue while one call
 # retries.
-PIECES, RECORDS = 4, 64
+PIECES = 4
+RECORDS = 64
 # Maximum bytes of the window's records and expected results. A single piece may exceed it.
 MAX_BYTES = 64 << 20
 
@@ -73,12 +74,15 @@ class Actors(Window):
             kept,
             is_fresh,
         )
-        self.called, self.staff, told = function, staff, task.told
+        self.called = function
+        self.staff = staff
+        told = task.told
         self.label = (
             f"{told.pass_ and (told.pass_['step'], told.pass_['source'])} {told.number}"
             if staff.seeds
             else ""
         )
+
         # Tasks on a cluster cannot coordinate, so each gets a fixed share of the concurrency.
         own, units = (
             (told.share or (1, min(max(told.maps, 1), staff.most_tasks)))
@@ -87,12 +91,18 @@ class Actors(Window):
         )
         self.lane = (told.number, own) if units else ()
         self.limit = (function.concurrency or 0) * own // (units or 1) * function.is_concurrent
+
         # Counts of records added so far, records in the window, and actors.
-        self.added, self.records, self.actors = 0, 0, 1
+        self.added = 0
+        self.records = 0
+        self.actors = 1
+
         # Recent estimates of the seconds and the result bytes per record. `result_bytes` is None
         # until the first reply.
-        self.seconds, self.begun = PIECE, 0.0
+        self.seconds = PIECE
+        self.begun = 0.0
         self.result_bytes: float | None = None
+
         # With `in_process`: the poll functions from `Actor.begin_here`, by piece number.
         self.begun_here: dict[int, Callable[[bool], Reply | None]] = {}
         # Numbers of the pieces whose actor crashed.
@@ -102,15 +112,18 @@ class Actors(Window):
         for record in records:
             if type(record) is Empty:
                 continue
+
             self.begun = self.begun if self.current.items else perf_counter()
             self.add(
                 record,
                 packed(record, self.called.is_batched),
                 self.label and f"{self.label} {self.added}",
             )
-            self.added, self.records = self.added + 1, self.records + 1
+            self.added = self.added + 1
+            self.records = self.records + 1
             if saved := self.current.saved.get(len(self.current.items) - 1):
                 self.measure([saved])
+
             n = len(self.current.items)
             is_long = (
                 n >= min(self.limit // 8, RECORDS) if self.limit else n * self.seconds >= PIECE
@@ -135,15 +148,18 @@ class Actors(Window):
         return len(self.pending) >= self.actors * (1 if self.result_bytes is None else PIECES)
 
     def offer(self, pending: Pending, site: Site = Site.ACTORS) -> None:
-        piece, here = Piece(pending.unsaved(), lane=self.lane, limit=self.limit), self.staff.here
+        piece = Piece(pending.unsaved(), lane=self.lane, limit=self.limit)
+        here = self.staff.here
         if here is None:
             return self.send(site, pending.number, piece)
+
         if self.function not in here:
             from gristmill._calls.actor import actor_of
 
             here[self.function] = actor_of(
                 self.called, self.staff.seeds, 0, 1, self.staff.instances.get(self.function)
             )
+
         self.begun_here[pending.number] = here[self.function].begin_here(
             piece, functools.partial(journal.save, self.task.streams, 0)
         )
@@ -161,6 +177,7 @@ class Actors(Window):
                 self.abandon()
                 raise Forwarded(json.loads(bytes(answer.payload)))
             reply = reply_of(answer.payload) if answer.kind is Answer.OUTCOMES else None
+
         if reply:
             profile.merge(reply.times)
             self.measure(reply.outcomes)
@@ -186,6 +203,7 @@ class Actors(Window):
                 return False
         except Crash as crash:
             self.after(crash, pending)
+
         self.records -= len(pending.items)
         self.pass_on()
         self.begun_here.pop(pending.number, None)
@@ -237,14 +255,17 @@ class Actors(Window):
                 return self.streamed(pending, self.next_outcome(pending))
             except Crash as crash:
                 reason = f"the function has crashed its interpreter{', or exceeded its time' * bool(self.called.timeout)}: {crash}"
+
         record = self.task.position.at = unpacked(item.data)
         if not self.called.skips:
             raise Wrong(reason)
+
         if self.called.is_divisible and len(record) > 1:
             return (
                 result
                 for half, _ in halves(record)
                 for result in self.alone(Item(packed(half, True), item.file, b""))
             )
+
         self.task.scope.skip(skip_of(self.called, reason, item.file, record))
         return ()

@@ -34,7 +34,8 @@ from gristmill._task.writer import Record, Records, UserFunction
 
 # The delay before the first retry, and the maximum delay, in seconds. The delay doubles with each
 # retry, and jitter shortens it by up to half.
-BACKOFF, MAX_BACKOFF = 0.1, 30.0
+BACKOFF = 0.1
+MAX_BACKOFF = 30.0
 JITTER = random.Random()
 # Seconds that a call may run beyond its time limit before its interpreter exits.
 GRACE = 2.0
@@ -75,15 +76,15 @@ def skip_of(function: Function, reason: str, file: str | None, record: Record) -
     reads.
     """
     record = formatted(record, "list") if function.is_batched else record
-    record, kept = record[0] if function.is_divisible else record, b""
+    record = record[0] if function.is_divisible else record
+    kept = b""
     with contextlib.suppress(Exception):
         kept = zlib.compress(masked(dumps((file or None, record))), 1)
+
     if not 0 < len(kept) <= MAX_SKIPPED:
         why = f"exceeds {MAX_SKIPPED >> 10} KiB" if kept else "cannot be pickled"
-        reason, kept = (
-            f"{reason}; the record is not kept, as it {why}",
-            zlib.compress(dumps((file, None))),
-        )
+        reason = f"{reason}; the record is not kept, as it {why}"
+        kept = zlib.compress(dumps((file, None)))
     return BY_FUNCTION + reason, f"{shown(record)}\0{base64.b64encode(kept).decode()}", None
 
 
@@ -96,8 +97,12 @@ class Attempts:
         With `may_restart`, large results are streamed before the call ends. If the call then fails,
         the task restarts.
         """
-        self.function, self.call, self.scope, self.may_restart = function, call, scope, may_restart
-        self.results_of, self.is_flat = function.results_of, function.method in FLAT
+        self.function = function
+        self.call = call
+        self.scope = scope
+        self.may_restart = may_restart
+        self.results_of = function.results_of
+        self.is_flat = function.method in FLAT
         self.may_fail = bool(function.retries or function.skips)
 
     def apply(self, records: Records, position: Position | None = None) -> Iterator[Record]:
@@ -116,7 +121,9 @@ class Attempts:
         return iter(())
 
     def results(self, records: Records, position: Position | None) -> Iterator[Record]:
-        function, counts, may_fail = self.call, self.scope.counts, self.may_fail
+        function = self.call
+        counts = self.scope.counts
+        may_fail = self.may_fail
         is_simple = self.function.method == "map" and not self.function.timeout
         needs_snapshot = may_fail and not position
         for record in records:
@@ -206,11 +213,13 @@ class Attempts:
                     raise
                 self.scope.reset(before)
                 error = again
+
         record = restored(original)
         if not self.function.skips:
             raise error
         if self.function.is_divisible and len(record) > 1:
             return self.held(self.apply(half for half, _ in halves(record)), False)
+
         self.scope.skip(skip_of(self.function, reason_of(error), self.scope.file, record))
         return ()
 

@@ -61,7 +61,8 @@ class Lane:
 
     def __init__(self, free: int, threads: Lane | None = None) -> None:
         """Each call also needs a slot in `threads`, which several lanes share."""
-        self.free, self.threads = free, threads
+        self.free = free
+        self.threads = threads
         self.waiting: deque[Callable[[], object]] = deque()
 
     def advance(self, freed: int = 0) -> None:
@@ -92,20 +93,25 @@ class Deadline:
     """
 
     def __init__(self, owner: Concurrent, seconds: float, calls: int) -> None:
-        self.owner, self.task, self.blocked = owner, asyncio.current_task(), owner.blocked
-        self.spare, self.cancels = seconds * calls, 0
+        self.owner = owner
+        self.task = asyncio.current_task()
+        self.blocked = owner.blocked
+        self.spare = seconds * calls
+        self.cancels = 0
         self.timer = owner.loop.call_later(seconds, self.expire)
 
     def expire(self) -> None:
         blocked = self.owner.blocked_by_now()
-        more, self.blocked = min(blocked - self.blocked, self.spare), blocked
+        more = min(blocked - self.blocked, self.spare)
+        self.blocked = blocked
         self.spare -= more
         if self.task and more < TICK / 2:
             if self.cancels > 1 and process.is_supervised:
                 # The function has ignored two cancellations, so only exiting can stop it.
                 os._exit(1)
             self.task.cancel()
-            self.cancels, more = self.cancels + 1, GRACE
+            self.cancels = self.cancels + 1
+            more = GRACE
         self.timer = self.owner.loop.call_later(more, self.expire)
 
 
@@ -115,7 +121,9 @@ class Calls(Generic[T]):
     def __init__(
         self, size: int, ended: Callable[[Item, Ended], T], done: Callable[[list[T]], None]
     ) -> None:
-        self.size, self.ended, self.done = size, ended, done
+        self.size = size
+        self.ended = ended
+        self.done = done
         self.finished: dict[int, T] = {}
 
     def add(self, n: int, item: Item, call: Ended) -> bool:
@@ -131,17 +139,23 @@ def failing(error: BaseException) -> Iterator[bytes]:
 
 class Concurrent:
     def __init__(self, function: Function, number: int, count: int) -> None:
-        self.number, self.count = number, count
+        self.number = number
+        self.count = count
         self.use(function)
         self.threads = ThreadPoolExecutor((function.concurrency or 0) + MAX_ABANDONED)
         self.tasks: set[asyncio.Task[Ended]] = set()
+
         # The number of pieces in progress, and the time up to which their duration has been added
         # to the profile.
-        self.pieces, self.since = 0, 0.0
+        self.pieces = 0
+        self.since = 0.0
+
         # Total seconds for which the event loop was blocked, and the time of the last check.
-        self.blocked, self.looked = 0.0, perf_counter()
+        self.blocked = 0.0
+        self.looked = perf_counter()
         self.is_ticking = self.is_cancelled = self.is_stopped = False
-        self.loop, self.nowhere = asyncio.new_event_loop(), open(os.devnull, "w")
+        self.loop = asyncio.new_event_loop()
+        self.nowhere = open(os.devnull, "w")
         self.thread = threading.Thread(target=self.serve, daemon=True)
         self.thread.start()
 
@@ -150,11 +164,9 @@ class Concurrent:
 
         A kept actor calls this again for each job.
         """
-        self.function, self.results_of, self.is_flat = (
-            function,
-            function.results_of,
-            function.method in FLAT,
-        )
+        self.function = function
+        self.results_of = function.results_of
+        self.is_flat = function.method in FLAT
         self.lanes: dict[tuple[int, ...], Lane] = {}
         self.all_threads = Lane(MAX_THREADS)
 
@@ -201,10 +213,8 @@ class Concurrent:
 
     def blocked_by_now(self) -> float:
         now = perf_counter()
-        self.blocked, self.looked = (
-            self.blocked + (now - self.looked) * (now - self.looked > 1.5 * TICK),
-            now,
-        )
+        self.blocked = self.blocked + (now - self.looked) * (now - self.looked > 1.5 * TICK)
+        self.looked = now
         return self.blocked
 
     def tick(self, timeout: float) -> None:
@@ -221,6 +231,7 @@ class Concurrent:
             )
         elif process.is_supervised:
             faulthandler.cancel_dump_traceback_later()
+
         self.is_ticking = bool(self.pieces)
         if self.is_ticking:
             self.loop.call_later(TICK, self.tick, timeout)
@@ -248,6 +259,7 @@ class Concurrent:
             self.lanes[piece.lane] = Lane(
                 piece.limit // self.count + (self.number < piece.limit % self.count), threads
             )
+
         lane = self.lanes[piece.lane]
 
         def start(n: int, item: Item) -> None:
@@ -258,6 +270,7 @@ class Concurrent:
             self.tasks.discard(task)
             if self.is_cancelled:
                 return
+
             lane.advance(1)
             # The task may have been cancelled before it started, because a user function can cancel
             # all asyncio tasks.
@@ -268,11 +281,14 @@ class Concurrent:
                 if task.cancelled()
                 else task.result(),
             ):
-                before, self.since, self.pieces = self.since, perf_counter(), self.pieces - 1
+                before = self.since
+                self.since = perf_counter()
+                self.pieces = self.pieces - 1
                 profile.add(profile.name_of(call), "", self.since - before)
                 calls.done([calls.finished[n] for n in range(calls.size)])
 
-        self.since, self.pieces = self.since if self.pieces else perf_counter(), self.pieces + 1
+        self.since = self.since if self.pieces else perf_counter()
+        self.pieces = self.pieces + 1
         lane.waiting.extend(functools.partial(start, n, item) for n, item in enumerate(piece.items))
         lane.advance()
         if self.all_threads.waiting:
@@ -280,6 +296,7 @@ class Concurrent:
             note(
                 f"makes only {MAX_THREADS} calls of {profile.name_of(call)} at once in an interpreter of a cluster; {advice}"
             )
+
         if self.function.timeout and not self.is_ticking:
             self.looked = perf_counter()
             self.tick(self.function.timeout)
@@ -306,15 +323,18 @@ class Concurrent:
                     ):
                         raise
                     reason = reason_of(error) if retry == function.retries else ""
+
                 if reason:
                     break
                 await lane.pause(backoff(retry))
+
             scope, record, parts = Scope(item.file), unpacked(item.data), []
             for half, _ in halves(record) if function.is_divisible else ():
                 parts.append(
                     await self.attempts(call, lane, Item(packed(half, True), item.file, b""))
                 )
                 scope.add(parts[-1].scope.take())
+
             if not parts:
                 scope.skip(skip_of(function, reason, item.file, record))
             return Ended(itertools.chain.from_iterable(part.results for part in parts), scope)
@@ -347,12 +367,15 @@ class Concurrent:
                 raise error
             if results is not None:
                 return results
+
         while type(made) not in READY and is_awaitable(made):
             made = await made
+
         if type(made) is not AsyncGeneratorType:
             return held(self.results_of(record, made))
         if not self.is_flat:
             return held(self.results_of(record, [item async for item in made]))
+
         results = Held()
         async for item in made:
             for result in self.results_of(record, iter((item,))):
@@ -382,6 +405,7 @@ def held(results: Records) -> Iterable[bytes]:
         and len(data := packed(results[0])) < REPLY_BYTES
     ):
         return [data]
+
     kept = Held()
     for result in results:
         kept.add(packed(result))

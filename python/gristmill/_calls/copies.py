@@ -27,11 +27,13 @@ from gristmill._task.writer import Record
 
 # Prefixes that mark an Arrow stream and a pickle from `NamingPickler`. No plain pickle starts with
 # either.
-ARROW, WITH_NAMES = b"A", b"N"
+ARROW = b"A"
+WITH_NAMES = b"N"
 PICKLED_NAN = b"G" + struct.pack(">d", math.nan)
 # Maximum bytes of results that are buffered in memory, and the estimated size in bytes of a small
 # value.
-HELD_BYTES, SMALL = 4 << 20, 200
+HELD_BYTES = 4 << 20
+SMALL = 200
 # Maximum number of a record's items that are checked for objects shared with other records.
 MAX_PARTS = 64
 
@@ -142,12 +144,14 @@ def snapshot(value: Record, is_strict: bool = False) -> Record:
     kind = type(value)
     if kind is dict and IMMUTABLE.issuperset(map(type, value.values())):
         return value.copy()
+
     if (
         kind in IMMUTABLE
         or (kind is tuple and IMMUTABLE.issuperset(map(type, value)))
         or kind.__name__ == "RecordBatch"
     ):
         return value
+
     try:
         return Packed(with_names(value, pickled(value, Pickler, is_strict)))
     except BoundToTask:
@@ -181,7 +185,9 @@ class Held:
         if self.room < 0:
             self.file = self.file or tempfile.TemporaryFile(dir=process.temporary)
             self.sizes.append(self.file.write(packed(self.results)))
-            self.results, self.room = [], HELD_BYTES
+            self.results = []
+            self.room = HELD_BYTES
+
         # Copy the result, because the function may mutate and reuse it.
         self.results.append(kept := snapshot(result, True))
         parts = kept.values() if type(kept) is dict else kept if type(kept) is tuple else (kept,)
@@ -228,13 +234,16 @@ class Aliases:
 
     def shared(self, record: Record, size: int) -> list[int]:
         """The positions of the shared objects in `parts_of(record)`."""
-        parts, found = parts_of(record), []
+        parts = parts_of(record)
+        found = []
         for n, part in enumerate(parts):
             found += [n] * (id(part) in self.recent)
             self.recent[id(part)] = part
+
         self.room -= size + SMALL
         if self.room < 0:
-            self.recent, self.room = {id(part): part for part in parts}, HELD_BYTES
+            self.recent = {id(part): part for part in parts}
+            self.room = HELD_BYTES
         return found
 
 

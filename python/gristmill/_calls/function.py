@@ -82,6 +82,7 @@ class Function(NamedTuple):
     def argument_of(self, record: Record) -> Any:
         if not self.is_batched:
             return as_pair(record)[1] if self.method == "map_values" else record
+
         # Convert only the columns that the function reads, to save time.
         reads = (
             fields_read(self.call) if type(record) is not list and self.format != "list" else None

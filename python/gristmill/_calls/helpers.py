@@ -41,28 +41,37 @@ from gristmill._task.writer import Record, Records, UserFunction, Writer
 
 # The estimated overhead of sending work to a helper, in seconds: per record, per result, and per
 # byte of either. Records are shared only if a call takes longer than this overhead.
-PER_RECORD, PER_RESULT, PER_BYTE = 1e-4, 5e-6, 2e-9
+PER_RECORD = 1e-4
+PER_RESULT = 5e-6
+PER_BYTE = 2e-9
 # Two multiples of the time that pickling a sample takes. A call must take `PER_PACKING` times as
 # long to be worth sharing. After pickling a sample, the task waits `PAUSE_PER_PACKING` times as
 # long before the next trial.
-PER_PACKING, PAUSE_PER_PACKING = 4, 50
+PER_PACKING = 4
+PAUSE_PER_PACKING = 50
 # The task decides whether to share after each stretch of records. These are a stretch's target
 # seconds and maximum records.
-STRETCH, MAX_STRETCH = 0.005, 2048
+STRETCH = 0.005
+MAX_STRETCH = 2048
 # A trial is a stretch in which the functions are timed. These are the maximum records and results
 # of a trial, and the maximum seconds between trials.
-TRIAL_RECORDS, TRIAL_RESULTS, MAX_PAUSE = 64, 1000, 0.25
+TRIAL_RECORDS = 64
+TRIAL_RESULTS = 1000
+MAX_PAUSE = 0.25
 # If a single trial takes more than this many seconds, the function is considered slow. A shorter
 # time needs a second trial, because the first call may have spent it on imports.
 CERTAIN = 0.5
 # Maximum pending pieces per helper, and maximum bytes of all their records.
-MAX_PIECES, MAX_BYTES = 16, 32 << 20
+MAX_PIECES = 16
+MAX_BYTES = 32 << 20
 # Once helpers have returned `MAX_REFUSALS` pieces without any result, sharing pauses for `REST`
 # seconds. Each further pause is twice as long.
-MAX_REFUSALS, REST = 3, 2.0
+MAX_REFUSALS = 3
+REST = 2.0
 # The estimated cost of saving a call in the journal, in seconds: a fixed part, and a part per byte.
 # For a function without options, a call is saved only if it took longer than that.
-KEPT, KEPT_PER_BYTE = 1e-3, 2e-8
+KEPT = 1e-3
+KEPT_PER_BYTE = 2e-8
 
 
 class Stage(NamedTuple):
@@ -97,27 +106,32 @@ class Helpers(Window):
         super().__init__(
             task, out, len(task.windows), kept if may_share or stage.is_paid else None, is_fresh
         )
-        self.stage, self.may_share, self.has_doubted = stage, may_share, False
-        self.stretch, self.pause, self.next_trial, self.refusals, self.rest = (
-            1,
-            STRETCH,
-            0.0,
-            0,
-            REST,
-        )
+        self.stage = stage
+        self.may_share = may_share
+        self.has_doubted = False
+        self.stretch = 1
+        self.pause = STRETCH
+        self.next_trial = 0.0
+        self.refusals = 0
+        self.rest = REST
+
         # Total seconds and number of the consecutive trials that have found the stage slow.
-        self.slow_seconds, self.slow_trials = 0.0, 0
+        self.slow_seconds = 0.0
+        self.slow_trials = 0
+
         # Recent averages per record: seconds of the call, pickled bytes, and seconds of pickling.
         self.seconds = self.bytes = self.packing = 0.0
         # A sample from the last trial: its last record, its last result, and the average number of
         # results per record.
         self.sample: tuple[Record, Record, float] | None = None
+
         # The number of helpers (0 unless the task is sharing), and the number of offered pieces
         # that no helper has taken.
         self.helpers = self.waiting = 0
         # Minimum seconds that a call must take to be worth saving, estimated from the size of the
         # last call.
         self.worth = 0.0 if stage.is_paid else KEPT
+
         # The last summary of the variables that the functions can mutate, to detect a function that
         # keeps state between calls.
         self.state: Summary | None = None
@@ -146,6 +160,7 @@ class Helpers(Window):
                         )
                     )
                     self.begin()
+
                 self.stretch = min(
                     int(self.stretch * min(4, STRETCH / (perf_counter() - started + 1e-9))) + 1,
                     MAX_STRETCH,
@@ -170,7 +185,8 @@ class Helpers(Window):
             return self.stage.apply((record,))
         outcome, doubt = self.call(record, Item(data, self.task.scope.file, self.key(data)), {})
         if doubt:
-            self.journal, self.may_share = None, False
+            self.journal = None
+            self.may_share = False
         return self.results(outcome)
 
     def replay(self, own: journal.Journal, record: Record) -> bool:
@@ -184,8 +200,10 @@ class Helpers(Window):
         if key in own.unused and self.has_called and not self.stage.is_paid:
             self.has_called = False
             if self.change_since(self.state):
-                self.journal, self.may_share = None, False
+                self.journal = None
+                self.may_share = False
                 return False
+
         if outcome := key and own.take(key):
             self.out.write(self.results(outcome))
         return bool(outcome)
@@ -198,23 +216,20 @@ class Helpers(Window):
         """
         if not (item.key or item.shared):
             return self.outcome_of(record, item.file), None
+
         # A later run replays a saved call without running it, so any side effects would be lost.
         # For a function without options, save the call only if it changed no state.
         is_checked = bool(item.key) and not self.stage.is_paid
-        shared, any_part = (
-            Changes(record, item.shared),
-            Changes(record, range(MAX_PARTS + 1) if is_checked and self.aliases else ()),
-        )
+        shared = Changes(record, item.shared)
+        any_part = Changes(record, range(MAX_PARTS + 1) if is_checked and self.aliases else ())
         self.state = self.watch.summary() if self.state is None and is_checked else self.state
         started = perf_counter()
         outcome = self.outcome_of(record, item.file)
         self.worth = self.worth and KEPT + KEPT_PER_BYTE * (
             len(item.data) + sum(map(len, outcome.results))
         )
-        doubt, is_saved = (
-            SHARED if shared else None,
-            bool(item.key) and not outcome.rest and perf_counter() - started > self.worth,
-        )
+        doubt = SHARED if shared else None
+        is_saved = bool(item.key) and not outcome.rest and perf_counter() - started > self.worth
         if is_saved and is_checked:
             before = self.state or {}
             self.state = self.watch.learn(before, record)
@@ -222,6 +237,7 @@ class Helpers(Window):
             is_saved = not (doubt or any_part) and all(
                 before.get(path, text) == text for path, text in self.state.items()
             )
+
         if is_saved:
             journal.save(self.task.streams, 0, item.key, outcome)
         return outcome, doubt
@@ -231,28 +247,32 @@ class Helpers(Window):
 
         Its counters and skipped records go into the outcome, not to the task.
         """
-        scope, is_strict, rest, failure = self.task.scope, not self.stage.is_last, None, None
+        scope = self.task.scope
+        is_strict = not self.stage.is_last
+        rest = None
+        failure = None
         results: list[bytes] = []
+
         # Each mutable result and its index in `results`, keyed by `id`.
         seen: dict[int, tuple[Record, int]] = {}
         kept: list[Record] = []
 
         def pack(result: Record) -> bytes | None:
-            data, (_, first) = (
-                packed_if_exact(result, is_strict),
-                seen.get(id(result), (None, None)),
-            )
+            data = packed_if_exact(result, is_strict)
+            (_, first) = seen.get(id(result), (None, None))
             if first is not None and results[first] == data:
                 # The function yielded the same object twice. Separate pickles would turn it into
                 # two objects.
                 kept[:], results[first:] = [result, *map(unpacked, results[first + 1 :])], []
                 return None
+
             if is_strict and type(result) not in IMMUTABLE and type(result) is not tuple:
                 seen[id(result)] = result, len(results)
             return data
 
         before = scope.take(), scope.report, scope.file
-        scope.report, scope.file = None, file
+        scope.report = None
+        scope.file = file
         try:
             rest = gather(iter(self.stage.apply((record,))), pack, MAX_RESULT_BYTES, results)
         except (KeyboardInterrupt, Restart):
@@ -270,13 +290,17 @@ class Helpers(Window):
         outcomes: list[Outcome] = []
         # Skip the summary if the functions have no state, as is usual.
         before = self.watch.summary() if piece.state else None
-        doubt, size, at, started = None, 0, self.task.position.at, perf_counter()
+        doubt = None
+        size = 0
+        at = self.task.position.at
+        started = perf_counter()
         for item in piece.items:
             place = self.move_cursor(places.get(id(item)))
             outcome, doubt = self.call(record := unpacked(item.data), item, piece.state)
             self.move_cursor(place)
             if before is not None and not outcomes:
                 doubt = doubt or remembers(changed(piece.state, self.watch.learn(before, record)))
+
             outcomes.append(outcome)
             if (
                 doubt
@@ -285,7 +309,9 @@ class Helpers(Window):
                 or (size := size + sum(map(len, outcome.results))) > REPLY_BYTES
             ):
                 break
-        seconds, self.task.position.at = perf_counter() - started, at
+
+        seconds = perf_counter() - started
+        self.task.position.at = at
         return Reply(outcomes, seconds, profile.take(), doubt or self.change_since(piece.state))
 
     def change_since(self, state: Summary | None) -> str | None:
@@ -296,6 +322,7 @@ class Helpers(Window):
             reply = self.compute(piece_of(piece), {})
         except Restart:
             reply = Reply([], 0.0, [])
+
         # Drop the last outcome, so that the task repeats that call. A function may fail only in the
         # helper, for example because its model does not fit on the GPU a second time.
         if reply.outcomes and (
@@ -311,18 +338,25 @@ class Helpers(Window):
 
     def trial(self, records: Records) -> Iterator[Record]:
         """Runs the stage and times it, excluding the time spent in later operators."""
-        seconds, n, results, result = 0.0, 0, 0, None
+        seconds = 0.0
+        n = 0
+        results = 0
+        result = None
         for record in records:
-            n, started = n + 1, perf_counter()
+            n = n + 1
+            started = perf_counter()
             for result in (made := iter(self.here((record,)))):
-                seconds, results = seconds + perf_counter() - started, results + 1
+                seconds = seconds + perf_counter() - started
+                results = results + 1
                 yield result
                 if results > TRIAL_RESULTS:
                     yield from made
                 started = perf_counter()
             seconds += perf_counter() - started
+
         seconds -= PER_RESULT * results
-        self.seconds, self.sample = seconds / n, (record, result, results / n)
+        self.seconds = seconds / n
+        self.sample = (record, result, results / n)
         is_slow = self.seconds > PER_RECORD
         self.slow_seconds, self.slow_trials = (
             (self.slow_seconds + seconds, self.slow_trials + 1) if is_slow else (0.0, 0)
@@ -330,7 +364,9 @@ class Helpers(Window):
 
     def begin(self) -> None:
         """After a trial, starts sharing or schedules the next trial."""
-        sample, self.sample, started = self.sample, None, perf_counter()
+        sample = self.sample
+        self.sample = None
+        started = perf_counter()
         if sample and self.slow_seconds > (2 * STRETCH if self.slow_trials > 1 else CERTAIN):
             helpers = self.ask(Site.HELPERS, 0, 1).interpreters
             started = perf_counter()
@@ -346,11 +382,13 @@ class Helpers(Window):
                 else self.state
             )
             return
+
         self.pause = min(2 * self.pause, MAX_PAUSE)
         self.next_trial = started + max(self.pause, PAUSE_PER_PACKING * (perf_counter() - started))
 
     def is_stateless(self) -> bool:
-        before, self.state = self.state, self.watch.summary()
+        before = self.state
+        self.state = self.watch.summary()
         if doubt := before and remembers(changed(before, self.state)):
             self.may_share = False
             note(f"gives {self.name()} no helpers, because it {doubt}")
@@ -382,7 +420,9 @@ class Helpers(Window):
     def end(self) -> None:
         self.drain()
         if self.refusals >= MAX_REFUSALS:
-            self.next_trial, self.refusals, self.rest = perf_counter() + self.rest, 0, 2 * self.rest
+            self.next_trial = perf_counter() + self.rest
+            self.refusals = 0
+            self.rest = 2 * self.rest
         self.helpers = self.slow_trials = 0
         self.slow_seconds, self.next_trial = 0.0, max(self.next_trial, perf_counter() + self.pause)
 
@@ -392,7 +432,8 @@ class Helpers(Window):
         Restarts the task without helpers. If calls may cost money, it only warns, to avoid
         repeating them.
         """
-        self.may_share, self.has_doubted = False, True
+        self.may_share = False
+        self.has_doubted = True
         if not self.stage.is_task_paid:
             self.abandon()
             raise Restart("no_helpers", f"{self.name()} {doubt}")
@@ -408,19 +449,24 @@ class Helpers(Window):
         ) is None:
             self.end()
             return self.out.write(self.stage.apply((record,)))
+
         self.add(record, data)
         # Each piece costs the task some overhead, so use larger pieces when there are many helpers.
-        n, seconds = len(self.current.items), PIECE * max(1, self.helpers / 8)
+        n = len(self.current.items)
+        seconds = PIECE * max(1, self.helpers / 8)
         if n * self.seconds < seconds and max(self.current.bytes, n * self.bytes) < PIECE_BYTES:
             return
+
         self.end_piece()
         while self.waiting > 2 * self.helpers and self.take(2 * self.helpers + 1):
             pass
+
         while (
             len(self.pending) > MAX_PIECES * (self.helpers + 1)
             or sum(pending.bytes for pending in self.pending) > MAX_BYTES
         ):
             self.advance()
+
         if not (self.helpers and self.pays()):
             self.end()
 
@@ -441,12 +487,14 @@ class Helpers(Window):
         Returns whether it did either.
         """
         answer = self.ask(Site.HELPERS, 0, least)
-        self.helpers, self.waiting = answer.interpreters, answer.waiting
+        self.helpers = answer.interpreters
+        self.waiting = answer.waiting
         pending = next(
             (pending for pending in self.pending if pending.number == answer.piece), None
         )
         if answer.kind is Answer.NOTHING or not pending:
             return False
+
         if answer.kind is Answer.TAKE_BACK:
             pending.outcomes = deque()
             if pending is not self.pending[0]:
@@ -459,26 +507,24 @@ class Helpers(Window):
         else:
             note("repeats calls in their task, because a helper has ended")
             self.receive(pending, Reply([], 0.0, []))
+
         while self.pending and self.pending[0].outcomes is not None:
             self.pass_on()
         return True
 
     def receive(self, pending: Pending, reply: Reply) -> None:
         profile.merge(reply.times)
-        pending.outcomes, self.refusals = (
-            deque(reply.outcomes),
-            self.refusals + (not reply.outcomes),
-        )
+        pending.outcomes = deque(reply.outcomes)
+        self.refusals = self.refusals + (not reply.outcomes)
         if reply.doubt and not self.has_doubted:
             self.doubt(reply.doubt)
+
         if calls := len(reply.outcomes):
             size = sum(
                 sum(map(len, outcome.results)) for outcome in reply.outcomes
             ) / calls + pending.bytes / len(pending.items)
-            self.seconds, self.bytes = (
-                self.seconds + (reply.seconds / calls - self.seconds) / 4,
-                self.bytes + (size - self.bytes) / 4,
-            )
+            self.seconds = self.seconds + (reply.seconds / calls - self.seconds) / 4
+            self.bytes = self.bytes + (size - self.bytes) / 4
 
     def computed(self, pending: Pending, item: Item) -> Records:
         return (

@@ -41,11 +41,11 @@ class Journal:
         If `name` is given and the journal has only calls with other fingerprints, the user gets a
         note that names the function.
         """
-        self.streams, self.function = (
-            streams,
-            hashlib.blake2b(function.encode(), digest_size=8).digest(),
-        )
-        self.is_batched, self.name, self.has_told = is_batched, name, False
+        self.streams = streams
+        self.function = hashlib.blake2b(function.encode(), digest_size=8).digest()
+        self.is_batched = is_batched
+        self.name = name
+        self.has_told = False
 
     @functools.cached_property
     def unused(self) -> dict[bytes, list[bytes]]:
@@ -71,12 +71,15 @@ class Journal:
         """A saved outcome for this key. Each entry is used once."""
         if not (positions := self.unused.get(key)):
             return None
+
         if not self.has_told:
             self.has_told = True
             self.streams.write(Up.NOTE, REUSING.encode())
+
         position = positions.pop()
         if not positions:
             del self.unused[key]
+
         version, results, counts, *skips = marshal.loads(self.streams.ask(Up.LOAD, position))
         return Outcome(
             [packed(Whole(unpacked(one))) for one in results]

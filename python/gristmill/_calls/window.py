@@ -23,7 +23,8 @@ from gristmill._task.task import Task
 from gristmill._task.writer import Record, Records, Writer
 
 # Target duration in seconds, and target size in bytes, of a piece.
-PIECE, PIECE_BYTES = 0.02, 256 << 10
+PIECE = 0.02
+PIECE_BYTES = 256 << 10
 SHARED = "changes an object that several of its records share"
 
 
@@ -31,17 +32,21 @@ class Pending:
     """A piece whose results have not been written yet."""
 
     def __init__(self, number: int) -> None:
-        self.number, self.bytes = number, 0
+        self.number = number
+        self.bytes = 0
         self.items: list[Item] = []
+
         # The offset of each record in the task's input, and the task's progress at the first
         # record.
         self.offsets: list[int] = []
         self.progress: Progress = 0, 0.0
+
         # With a cursor: the table row of each record, by `id` of its item.
         self.places: dict[int, Place] = {}
         # Callbacks to run between records, such as at the end of a frame. Each is stored with the
         # index of the record that follows it.
         self.events: list[tuple[int, Callable[[], None]]] = []
+
         # The outcomes found in the journal, by record index. `outcomes` holds the outcomes received
         # for the other records.
         self.saved: dict[int, Outcome] = {}
@@ -73,8 +78,12 @@ class Window(Writer):
 
         `is_fresh` means that no two records share an object.
         """
-        self.task, self.out, self.function, self.journal = task, out, function, journal
-        self.aliases, self.numbers = None if is_fresh else Aliases(), itertools.count()
+        self.task = task
+        self.out = out
+        self.function = function
+        self.journal = journal
+        self.aliases = None if is_fresh else Aliases()
+        self.numbers = itertools.count()
         self.current = Pending(next(self.numbers))
         self.pending: deque[Pending] = deque()
         task.windows.append(self)
@@ -103,11 +112,13 @@ class Window(Writer):
 
     def add(self, record: Record, data: bytes, position: str = "") -> None:
         """Adds a record to the current piece. `data` is the packed record."""
-        task, current = self.task, self.current
+        task = self.task
+        current = self.current
         current.events += self.tally(len(current.items))
         key = self.key(data, position)
         if self.journal and (saved := self.journal.take(key)):
             current.saved[len(current.items)] = saved
+
         current.progress = current.progress if current.items else task.position.progress()
         current.items.append(
             Item(
@@ -146,7 +157,8 @@ class Window(Writer):
         )
 
     def end_piece(self) -> None:
-        pending, self.current = self.current, Pending(next(self.numbers))
+        pending = self.current
+        self.current = Pending(next(self.numbers))
         if len(pending.saved) < len(pending.items):
             self.offer(pending)
         else:
@@ -211,23 +223,21 @@ class Window(Writer):
 
     def pass_on(self) -> None:
         """Writes the results of the oldest piece."""
-        pending, position, scope, start = (
-            self.pending.popleft(),
-            self.task.position,
-            self.task.scope,
-            0,
-        )
-        before, place = (scope.file, position.of_piece, position.at), self.move_cursor(None)
+        pending = self.pending.popleft()
+        position = self.task.position
+        scope = self.task.scope
+        start = 0
+        before = (scope.file, position.of_piece, position.at)
+        place = self.move_cursor(None)
 
         def results(start: int, end: int) -> Iterator[Record]:
             for n in range(start, end):
-                scope.file, position.of_piece, position.at = (
-                    pending.items[n].file,
-                    (pending.offsets[n], pending.progress),
-                    None,
-                )
+                scope.file = pending.items[n].file
+                position.of_piece = (pending.offsets[n], pending.progress)
+                position.at = None
                 if self.cursor:
                     self.cursor.of_piece = pending.places[id(pending.items[n])]
+
                 yield from (
                     self.results(pending.saved[n])
                     if n in pending.saved
@@ -243,6 +253,7 @@ class Window(Writer):
         except BaseException:
             self.abandon()
             raise
+
         scope.file, position.of_piece, position.at = before
         self.move_cursor(place)
         if self.pending or self.current.items:

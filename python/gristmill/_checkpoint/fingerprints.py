@@ -91,6 +91,7 @@ class Walk:
         self.main = main
         self.parts: dict[str, str] = {}
         self.waiting: dict[str, Any] = {}
+
         # The globals of the main module that were reached.
         self.globals: dict[str, Any] = {}
         # Seen so far: the names in the code, its strings, and the top-level names of the modules
@@ -98,18 +99,22 @@ class Walk:
         self.names: set[str] = set()
         self.strings: set[str] = set()
         self.modules: set[str] = set()
+
         # The subset of `modules` that the user wrote.
         self.own: set[str] = set()
         self.is_opaque = self.reflects = False
+
         # Whether the walk found functions or classes that a later step may call: a record can hold
         # a function, or be an instance of a class.
         self.has_definitions = False
         self.hash = hashlib.blake2b(digest_size=16)
+
         # The sequence number of each visited object, by `id`. `seen` numbers objects within the
         # current part, and `objects` across all parts. `objects` also holds references, so that
         # Python does not reuse the ids.
         self.seen: dict[int, int] = {}
         self.objects: dict[int, tuple[int, object]] = {}
+
         # The numbers from `objects` in visiting order. They show whether two variables refer to the
         # same object.
         self.order: list[int] | None = []
@@ -122,7 +127,9 @@ class Walk:
         """Hashes all waiting parts and, transitively, their dependencies."""
         while self.waiting:
             for name in sorted(self.waiting):
-                self.hash, self.seen, self.parts[name] = hashlib.blake2b(digest_size=16), {}, ""
+                self.hash = hashlib.blake2b(digest_size=16)
+                self.seen = {}
+                self.parts[name] = ""
                 try:
                     self.add(self.waiting.pop(name))
                 except RecursionError:
@@ -146,6 +153,7 @@ class Walk:
             and not isinstance(value, (str, types.FunctionType))
         ):
             return
+
         self.has_definitions |= callable(value) and not is_installed(
             getattr(value, "__module__", None)
         )
@@ -164,20 +172,24 @@ class Walk:
         """
         size = -1
         while (self.is_opaque or self.reflects) and size < len(self.parts):
-            size, words = len(self.parts), set(source_files.WORD.findall(" ".join(self.strings)))
+            size = len(self.parts)
+            words = set(source_files.WORD.findall(" ".join(self.strings)))
             self.reflects |= len(self.strings) >= MAX_STRINGS
             for name, value in namespace.items():
                 if not name.startswith("__") and (
                     self.reflects or name in words or not (is_function(value) or name == "steps")
                 ):
                     self.add_global({name: value}, name)
+
             if self.reflects and self.main.path:
                 self.depend(
                     f"the file {os.path.basename(self.main.path)}",
                     source_files.source_of(self.main.path).digest,
                 )
+
             for name, value in source_files.variables(words).items():
                 self.depend(f"the variable {name}", value)
+
             self.depend("the parameters", dict(params))
             self.depend("the installed packages", installed())
             files = list(islice(source_files.importable(words), source_files.MAX_FILES + 1))
@@ -187,6 +199,7 @@ class Walk:
                     os.urandom(16),
                 )
                 files = []
+
             for name, path in files:
                 if not (
                     self.main.path and os.path.realpath(path) == os.path.realpath(self.main.path)
@@ -240,7 +253,8 @@ class Walk:
     def apart(self, item: Any) -> bytes:
         """Hashes a set item separately, so that its digest does not depend on iteration order."""
         before = self.hash, self.seen, self.order
-        self.hash, self.order = hashlib.blake2b(digest_size=16), None
+        self.hash = hashlib.blake2b(digest_size=16)
+        self.order = None
         self.seen = self.seen if type(item) in (str, bytes, int) else dict(self.seen)
         try:
             self.add(item)
@@ -297,6 +311,7 @@ class Walk:
         )
         if "__firstlineno__" not in code.co_names:
             return self.add(code.co_code, code.co_consts, getattr(code, "co_exceptiontable", b""))
+
         # Since Python 3.13, a class body stores its line number. Leave it out of the hash.
         ops = [op for op in dis.get_instructions(code) if op.opname != "EXTENDED_ARG"]
         self.add(
@@ -315,6 +330,7 @@ class Walk:
         )
         if is_listed and is_installed(cls.__module__):
             return self.add_module(cls.__module__)
+
         self.has_definitions = True
         attributes = [item for item in vars(cls).items() if item[0] not in IGNORED]
         if is_imported(getattr(sys.modules.get(cls.__module__), "__dict__", {})):
@@ -335,6 +351,7 @@ class Walk:
         except Exception:
             self.reflects = True
             return self.add(type(value).__qualname__, self.main.pickled(value))
+
         if isinstance(parts, str):
             # `__reduce__` returned the name of a module global, such as a cached function.
             self.add(parts, type(value), getattr(value, "__wrapped__", None))
@@ -342,12 +359,15 @@ class Walk:
                 self.add_module(module or "builtins")
         else:
             self.add(*parts[:3], *(tuple(items or ()) for items in parts[3:5]))
+
         if isinstance(value, enum.Enum) or not is_installed(type(value).__module__):
             # Also hash `__dict__`, because the pickled state may omit attributes.
             self.add(type(value), getattr(value, "__dict__", None))
 
     def add_function(self, function: types.FunctionType) -> None:
-        namespace, code = function.__globals__, function.__code__
+        namespace = function.__globals__
+        code = function.__code__
+
         # Since Python 3.14, annotations are evaluated lazily and may raise, so hash the function
         # that computes them.
         annotations = (
@@ -372,11 +392,13 @@ class Walk:
                 return
         else:
             self.add(annotations)
+
         names = {name for inner in all_code(code) for name in inner.co_names}
         self.add_names(names)
         self.reflects |= not REFLECTION.isdisjoint(names)
         for name in sorted(names.intersection(namespace)):
             self.add_global(namespace, name)
+
         for name in filter(None, operands(code, "IMPORT_NAME")):
             self.add_module(name)
 
@@ -398,16 +420,19 @@ class Walk:
             and (top not in sys.modules or is_installed(top))
         ):
             return
+
         self.modules.add(top)
         try:
             spec = None if top == "__main__" else importlib.util.find_spec(top)
         except (ImportError, ValueError):
             spec = None
+
         paths = (
             list(spec.submodule_search_locations or [spec.origin or "built-in"])
             if spec
             else ["missing"]
         )
+
         # The walk becomes opaque for a library, a module in an archive, or a missing module, which
         # might be installed later.
         self.is_opaque |= not all(is_own(path + os.sep) and os.path.exists(path) for path in paths)
@@ -436,6 +461,7 @@ class Walk:
                     os.path.isfile, (text, os.path.join(os.path.dirname(path), text))
                 ):
                     self.depend(f"the file {text}", source_files.source_of(file).digest)
+
         for imported in sorted(source.imports):
             self.add_module(imported)
 
@@ -483,9 +509,11 @@ def of_functions(
         for name, value in ({functions[key].name: functions[key].code} if key else common).items():
             walk.depend(name, value)
         walk.run()
+
     named = {name: value for walk in walks.values() for name, value in walk.globals.items()}
     installed = functools.lru_cache(maxsize=1)(lambda: source_files.installed(main.shipped))
     digests: dict[str, str] = {}
+
     # For each function, digests of the code that its output records may carry to later functions,
     # such as the methods of their classes.
     brought: dict[str, set[str]] = {}
@@ -500,6 +528,7 @@ def of_functions(
         brought[key] = (
             {digests[key]} if walk.has_definitions or walk.is_opaque or walk.reflects else earlier
         )
+
     # These digests are stored on disk and may be hashes of secrets. Truncate them, so that they
     # reveal little about a secret.
     dependencies = {

@@ -70,6 +70,7 @@ def parsed(text: bytes) -> Source:
         dumped = ast.dump(tree)
     except (SyntaxError, ValueError, RecursionError):
         return Source(digest(text), frozenset({"exec"}))
+
     nodes = list(ast.walk(tree))
     imports = {alias.name for node in nodes if isinstance(node, ast.Import) for alias in node.names}
     imports.update(
@@ -146,6 +147,7 @@ def importable(words: Container[str]) -> Iterator[tuple[str, str]]:
     ]:
         if os.path.isfile(root) and is_own(root):
             yield os.path.basename(root), root
+
         folders = [root] if is_own(root + os.sep) else []
         while folders:
             folder = folders.pop()
@@ -179,10 +181,8 @@ def installed(shipped: str | None) -> str:
         for root in roots
         if root.endswith("-packages") or not (root + os.sep).startswith(STANDARD)
     ]
-    found, folders = (
-        [],
-        [root for root in dict.fromkeys(roots) if not (shipped and root.startswith(shipped))],
-    )
+    found = []
+    folders = [root for root in dict.fromkeys(roots) if not (shipped and root.startswith(shipped))]
     while folders:
         for entry in entries_of(folders.pop()):
             if entry.is_dir(follow_symlinks=False):

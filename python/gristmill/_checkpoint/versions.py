@@ -77,6 +77,7 @@ class Identities:
         if isinstance(value, types.ModuleType):
             is_implied = ALIASES.get(variable, variable) == value.__name__
             return name_of(value) if is_implied else ("module", value.__name__)
+
         if id(value) in self.open:
             return name_of(value)
 
@@ -101,6 +102,7 @@ class Identities:
             is_installed(base.__module__) for base in type(value).__mro__[:-1]
         ):
             return value
+
         return (
             self.of(type(value)),
             list(vars(value)),
@@ -110,6 +112,7 @@ class Identities:
     def of_function(self, function: types.FunctionType) -> object:
         code = function.__code__
         values = captured_by(function)
+
         # A lambda has no name, so identify it by its code and the globals that it reads.
         is_lambda = code.co_name == "<lambda>"
         if is_lambda:
@@ -128,6 +131,7 @@ class Identities:
         found: Any = sys.modules.get(cls.__module__)
         for name in cls.__qualname__.split("."):
             found = getattr(found, name, None)
+
         is_unique = found is cls and cls.__qualname__ not in self.looped
         if is_unique or not cls.__flags__ & fingerprints.HEAP_TYPE:
             return name_of(cls)
@@ -163,12 +167,14 @@ def values_in(cls: type) -> Iterator[tuple[str, Any]]:
         )
         if is_special or name.startswith("__annotate"):
             continue
+
         if not (
             isinstance(attribute, types.FunctionType)
             and attribute.__qualname__.startswith(f"{cls.__qualname__}.")
         ):
             yield name, attribute
             continue
+
         for variable, value in sorted(captured_by(attribute).items()):
             if value is not None and value is not cls:
                 yield variable, value

@@ -21,7 +21,8 @@ if TYPE_CHECKING:
 
 # The header of a frame (length and kind), and the alignment of frames in bytes. See
 # code/src/python/output/outlet.rs.
-HEAD, ALIGNMENT = struct.Struct("<Qc"), 64
+HEAD = struct.Struct("<Qc")
+ALIGNMENT = 64
 OF_COLUMN = b"gristmill.column"
 UNFIT = (
     "a column has types that do not fit together; convert its values to one type, or use collect"
@@ -30,7 +31,8 @@ UNFIT = (
 
 class Results:
     def __init__(self, stored: Stored, columns: Sequence[str]) -> None:
-        self.stored, self.columns = stored, list(columns)
+        self.stored = stored
+        self.columns = list(columns)
         # Merged metadata of the batches so far. As in the writers, a key maps to None if batches
         # disagree on its value.
         self.metadata: dict[bytes, bytes | None] = {}
@@ -41,22 +43,24 @@ class Results:
 
         for path in self.stored.files():
             with pyarrow.memory_map(path) as file:
-                part, at = file.read_buffer(), 0
+                part = file.read_buffer()
+                at = 0
+
             while at < part.size:
                 length, kind = HEAD.unpack_from(part, at)
-                content, at = (
-                    part.slice(at + ALIGNMENT, length),
-                    at + ALIGNMENT + length + -length % ALIGNMENT,
-                )
+                content = part.slice(at + ALIGNMENT, length)
+                at = at + ALIGNMENT + length + -length % ALIGNMENT
                 if kind == b"W":
                     yield [
                         as_row(self.columns, value)
                         for value in unpickled(tags.loads(content.to_pybytes(), 2)[1::2])
                     ]
                     continue
+
                 batch = arrow.parsed(content)
                 for key, value in (batch.schema.metadata or {}).items():
                     self.metadata[key] = value if self.metadata.get(key, value) == value else None
+
                 if batch.num_columns or len(batch):
                     yield batch.select(self.columns) if self.columns else batch
 
@@ -100,6 +104,7 @@ class Results:
         whole = self.whole()
         if type(whole) is not list:
             return whole
+
         return (
             pyarrow.Table.from_batches([as_arrow(whole)])
             if whole
@@ -116,6 +121,7 @@ class Results:
             return as_frame(
                 [row for piece in pieces for row in formatted(piece, "list")], self.columns or None
             )
+
         whole = self.whole()
         return (
             as_frame(whole, self.columns or None)
@@ -213,6 +219,7 @@ def are_alike(pieces: list[Any]) -> bool:
         field for batch in batches for field in batch.schema if arrow.name_of(field.type) != "null"
     ):
         types.setdefault(field.name, set()).add(str(field.type))
+
     cells = (
         cell
         for piece in pieces
@@ -225,6 +232,7 @@ def are_alike(pieces: list[Any]) -> bool:
         for cell in cells
     ):
         return False
+
     return not any(
         len(own) > 1 and any("<" in one or "decimal" in one for one in own)
         for own in types.values()

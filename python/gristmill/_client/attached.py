@@ -30,10 +30,8 @@ NUMBERS = itertools.count(1)
 def attached(connection: socket.socket) -> Iterator[tuple[Server, str]]:
     """Yields the server for a job that has connected, and the job's folder of shipped files."""
     folder = os.fsdecode(b"".join(iter(lambda: connection.recv(1) or b"\0", b"\0")))
-    process.temporary, server = (
-        os.path.join(folder, ".tmp"),
-        Server(Streams(connection.fileno(), connection.fileno()), True),
-    )
+    process.temporary = os.path.join(folder, ".tmp")
+    server = Server(Streams(connection.fileno(), connection.fileno()), True)
     context.EARLY.take()
     user_warnings.notes.clear()
     try:

@@ -40,7 +40,9 @@ def digest(*values: object) -> str:
 
 class Checkpoint:
     def __init__(self, folder: str, cluster: Cluster | None) -> None:
-        self.folder, self.cluster, self.numbers = folder, cluster, itertools.count(1)
+        self.folder = folder
+        self.cluster = cluster
+        self.numbers = itertools.count(1)
         # The job of each task folder, by folder number.
         self.jobs: dict[int, Identity] = {}
 
@@ -70,6 +72,7 @@ class Checkpoint:
                 os.path.join(path, JOB)
             ) as file:
                 self.jobs[number] = Identity(*file.read().split())
+
         same = (n for n, other in self.jobs.items() if other == job)
         similar = (
             n
@@ -78,6 +81,7 @@ class Checkpoint:
         )
         path = self.path(number := next(itertools.chain(same, similar), number))
         self.jobs[number] = job
+
         # Ignore a write error here. The job will report it.
         with contextlib.suppress(OSError):
             os.makedirs(path, exist_ok=True)

@@ -15,7 +15,8 @@ from gristmill._client.session import LOCK, Report, Session, current_folder
 
 # How many parts a stream may compute ahead of its reader: `AHEAD` per worker slot, but at least
 # `MIN_AHEAD`.
-AHEAD, MIN_AHEAD = 2, 16
+AHEAD = 2
+MIN_AHEAD = 16
 # The cluster feature level that supports streams. Matches cluster/src/control/limits.rs.
 STREAMS_LEVEL = 7
 
@@ -32,15 +33,19 @@ def choosing(variables: Mapping[str, str]) -> dict[str, str]:
 class Cluster:
     def __init__(self, flags: tuple[str, ...]) -> None:
         """`flags` are the command-line flags that select the cluster."""
-        self.flags, self.variables = flags, dict(os.environ)
+        self.flags = flags
+        self.variables = dict(os.environ)
+
         # Notes about shipped files that were already printed. Every job would otherwise repeat
         # them.
         self.told: set[str] = set()
         # References that keep the inputs of detached jobs from being deleted.
         self.kept: list[object] = []
+
         # Extra sessions. Each serves one stream at a time.
         self.spares: list[Session] = []
         self.level: int | None = None
+
         # The cluster's address and the user's name, which all sessions must share.
         self.identity: list[str] | None = None
         self.begin()
@@ -113,6 +118,7 @@ class Cluster:
         for session in self.spares:
             if not session.is_lent:
                 session.close()
+
         self.spares = []
         return True
 
@@ -131,7 +137,8 @@ class Cluster:
     def path(self, purpose: str) -> str:
         """Returns a new folder path in the store, and removes the folders in `garbage`."""
         self.revive()
-        garbage, self.garbage = self.garbage, []
+        garbage = self.garbage
+        self.garbage = []
         if garbage:
             self.ask({"remove": garbage})
         self.folders += 1
@@ -185,7 +192,8 @@ class Cluster:
         Only workers in pods report their versions. Other workers are assumed to have the right
         version.
         """
-        told, needed = self.ask("workers"), set(requires)
+        told = self.ask("workers")
+        needed = set(requires)
         able = [
             one["capabilities"]
             for one in told["workers"]
@@ -242,8 +250,10 @@ class Cluster:
 def completed(report: Report, progress: Progress) -> Report:
     for note in filter(None, (step["note"] for step in report.get("steps", ()))):
         progress.note(note)
+
     if not (error := report.get("error")):
         return dict(report)
+
     message = "; ".join(
         filter(
             None, (f"job {report['job']} has not completed: {error['message']}", error["next_step"])

@@ -50,6 +50,7 @@ def as_html(cells: list[list[str]]) -> str:
         "".join(f"<{tag}>{html.escape(text)}</{tag}>" for text in row)
         for row, tag in zip(cells, ["th", *["td"] * len(cells)])
     )
+
     # The CSS classes stop MathJax from treating dollar signs as math.
     return (
         '<table class="tex2jax_ignore mathjax_ignore">'
@@ -60,10 +61,8 @@ def as_html(cells: list[list[str]]) -> str:
 
 def show(records: Sequence[Any], n: int) -> None:
     """Shows the first n records, and whether there are more."""
-    cells, more = (
-        table(records[:n]),
-        f"(the first {n} records)" if len(records) > n else "" if records else "(no records)",
-    )
+    cells = table(records[:n])
+    more = f"(the first {n} records)" if len(records) > n else "" if records else "(no records)"
     text = "\n".join(filter(None, (as_text(cells).strip("\n"), more)))
     if getattr(getattr(sys.modules.get("IPython"), "get_ipython", lambda: None)(), "kernel", None):
         sys.modules["IPython.display"].display(

@@ -193,13 +193,15 @@ def failure(told: Mapping[str, Any]) -> BaseException:
 
     `told` has the message, the exit code, the kind, and possibly the exception of a user function.
     """
-    message, exception = told["error"], json.loads(told.get("exception") or "{}")
+    message = told["error"]
+    exception = json.loads(told.get("exception") or "{}")
     own = KINDS.get(told["kind"], JobError)(
         FLAGS.sub(as_argument, CSV_OPTION.sub(AS_OPTION, message)), told["code"]
     )
     own._caused_by = exception.get("caused_by", "")
     if "traceback" not in exception:
         return own
+
     error = raised.unpacked(exception["error"])
     error = error if isinstance(error, Exception) and not isinstance(error, SILENT) else own
     error.__cause__ = TaskTraceback(
@@ -222,10 +224,12 @@ def raise_as_elsewhere(error: BaseException, at: object = None, file: str | None
     # Python turns a StopIteration that leaves a generator into a RuntimeError.
     if type(error) is RuntimeError and isinstance(error.__cause__, StopIteration):
         error = error.__cause__
+
     if isinstance(error, SILENT) or type(error).__name__ == "CancelledError":
         raise with_record(
             TaskError(f"a function has raised {error!r}", 3), raised.record_of(error, at)
         ) from error
+
     if isinstance(error, Exception):
         with_record(error, raised.record_of(error, at))
         if file:
@@ -270,10 +274,12 @@ def without_our_frames(function: F) -> F:
 
 
 def users_part(traceback: TracebackType | None) -> TracebackType | None:
-    entries, own = [], None
+    entries = []
+    own = None
     while traceback:
         entries.append(traceback)
         traceback = traceback.tb_next
+
     for entry in reversed(entries):
         own = (
             own

@@ -59,18 +59,17 @@ class Place:
         is_attached: bool = False,
         checkpoint: Path | None = None,
     ) -> None:
-        self._cluster, self._flags, self._shows_progress, self._is_attached = (
-            cluster,
-            flags_,
-            progress,
-            is_attached,
-        )
+        self._cluster = cluster
+        self._flags = flags_
+        self._shows_progress = progress
+        self._is_attached = is_attached
         self._checkpoint = (
             Checkpoint(os.fsdecode(checkpoint) if cluster else absolute(checkpoint), cluster)
             if checkpoint
             else None
         )
         self._was_entered = False
+
         # For a cluster. `_detaches`: whether writes return as soon as they are submitted.
         # `_unchecked`: the required worker capabilities, or None once `_checked` has verified the
         # Python version of those workers.
@@ -82,6 +81,7 @@ class Place:
         # would follow. Undo that.
         if not self._was_entered and self in PLACES:
             PLACES.remove(self)
+
         within = WITHIN.get()
         WITHIN.set(
             (
@@ -103,6 +103,7 @@ class Place:
             [block for block in own if block.thread is threading.current_thread()] or own
         )[-1:]:
             OPEN.remove(block)
+
         within = WITHIN.get()
         WITHIN.set(
             within[
@@ -166,10 +167,12 @@ class Place:
 def refuse_nesting() -> None:
     if context.CALL.get():
         raise RuntimeError(NESTED)
+
     if process.is_supervised and not context.running:
         raise RuntimeError(
             "a job file cannot start jobs; start a script that uses Datasets with python"
         )
+
     # Wait for the lock, which any other thread's job holds while it runs. After that, `running` can
     # only refer to this thread's own job.
     with LOCK:
@@ -202,12 +205,14 @@ def current(made_within: Iterable[Sequence[Place]] = ()) -> Place:
     `made_within` has, for each flow of the Dataset, the places that were active when it was created
     (see `within`), newest first.
     """
-    thread, blocks = threading.current_thread(), list(OPEN)
+    thread = threading.current_thread()
+    blocks = list(OPEN)
     places: Sequence[Place] = WITHIN.get()
     if blocks and not places:
         places = next(
             (own for own in made_within if any(block.place in own for block in blocks)), ()
         )
+
     if (
         not places
         and isinstance(thread, threading._DummyThread)
@@ -216,10 +221,12 @@ def current(made_within: Iterable[Sequence[Place]] = ()) -> Place:
         # This is a native thread of a library such as DuckDB. Assume that it works on behalf of the
         # thread that entered the `with` statement.
         places = [blocks[-1].place]
+
     if not places and any(thread not in block.earlier for block in blocks):
         warn(
             "this thread does not get the place of the `with` statement that it was started in; write `with place:` in the thread too"
         )
+
     places = places or PLACES[-1:]
     return (
         places[-1]
@@ -373,6 +380,7 @@ def connect(
     with LOCK:
         if address not in CLUSTERS or not CLUSTERS[address].is_current():
             CLUSTERS[address] = Cluster(address)
+
     words = capabilities(require, pool)
     own = flags(
         python=python or (sys.executable if sys.prefix != sys.base_prefix else VERSION),
@@ -387,5 +395,6 @@ def connect(
         ),
     )
     place = Place(CLUSTERS[address], own, progress, checkpoint=checkpoint)
-    place._detaches, place._unchecked = detach, None if python and "/" in python else words
+    place._detaches = detach
+    place._unchecked = None if python and "/" in python else words
     return chosen(place)

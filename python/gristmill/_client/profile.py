@@ -38,6 +38,7 @@ class Profile:
     def _add(self, report: Report) -> None:
         for function, line, seconds in report["times"]:
             self._times[function][line] += seconds
+
         self.records += [(step["name"], step["records"]) for step in report["steps"]]
         # Leave out the key None, which records without a key have.
         hot = [

@@ -63,6 +63,7 @@ class Progress:
     def show(self, line: str) -> None:
         if line == self.line:
             return
+
         self.line = line
         if not is_notebook():
             # Truncate to the terminal's width, because a wrapped line could not be erased.

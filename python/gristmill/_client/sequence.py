@@ -20,7 +20,8 @@ T = TypeVar("T")
 # (name, pickle) by token.
 State = Tuple[List[str], List[int], Dict[str, Tuple[str, bytes]]]
 # The number of offsets written to the index at a time, and the bytes per offset.
-OFFSETS, WIDTH = 1 << 16, 8
+OFFSETS = 1 << 16
+WIDTH = 8
 
 
 class StoredSequence(Sequence[T]):
@@ -33,7 +34,9 @@ class StoredSequence(Sequence[T]):
     def __init__(self, stored: Stored) -> None:
         # Only the original sequence has `_stored`; unpickled copies do not. The files are deleted
         # when `_stored` is freed.
-        self._stored, self._classes, self._parts = stored, stored.classes, list(stored.files())
+        self._stored = stored
+        self._classes = stored.classes
+        self._parts = list(stored.files())
         # The index of each part's first record, followed by the total number of records.
         self._starts = [0, *accumulate(map(write_index, self._parts))]
 
@@ -52,8 +55,10 @@ class StoredSequence(Sequence[T]):
             n = range(len(self))[index]
         except IndexError:
             raise IndexError(f"{self!r} has no index {index}") from None
+
         if isinstance(n, range):
             return [self[own] for own in n]
+
         part = bisect.bisect(self._starts, n) - 1
         start, end = array(
             "Q", read(self._parts[part] + ".index", WIDTH * (n - self._starts[part]), 2 * WIDTH)
@@ -117,6 +122,7 @@ def read(path: str, offset: int, length: int) -> bytes:
         raise FileNotFoundError(
             "a copy of a sequence works only on the machine of its original, while that exists"
         ) from None
+
     try:
         return os.pread(descriptor, length, offset)
     finally:

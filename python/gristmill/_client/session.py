@@ -45,7 +45,8 @@ class Lock:
         if self.lock.acquire(blocking=False):
             self.lock.release()
         else:
-            self.lock, context.running = threading.RLock(), None
+            self.lock = threading.RLock()
+            context.running = None
 
     def __enter__(self) -> None:
         self.lock.acquire()
@@ -121,12 +122,17 @@ class Session:
             start_new_session=True,
         )
         assert self.process.stdin and self.process.stdout
-        self.requests, self.answers = self.process.stdin, self.process.stdout
-        self.owner, self.unread, self.numbers = os.getpid(), b"", itertools.count(1)
+        self.requests = self.process.stdin
+        self.answers = self.process.stdout
+        self.owner = os.getpid()
+        self.unread = b""
+        self.numbers = itertools.count(1)
+
         # Whether a job may still be running. It is set before the request is sent, because Ctrl-C
         # can interrupt at any point.
         self.may_run = False
         self.variables = dict(os.environ if variables is None else variables)
+
         # Whether an open stream occupies this session, so that it cannot run another job.
         self.is_lent = False
         # The argument of the last `prepare`, the size of `sys.modules` at that time, and the spec
@@ -170,11 +176,10 @@ class Session:
         )
         if is_reloaded or given != self.prepared:
             self.send("restart")
+
         if is_reloaded or len(sys.modules) != self.imported:
-            self.imported, self.specs = (
-                len(sys.modules),
-                {name: sys.modules[name].__spec__ for name, _ in own_modules()},
-            )
+            self.imported = len(sys.modules)
+            self.specs = {name: sys.modules[name].__spec__ for name, _ in own_modules()}
         self.prepared = given
 
     def send(self, request: object) -> None:
@@ -197,8 +202,10 @@ class Session:
             poll = select.poll()
             for source in [self.answers.fileno(), *([listener.fileno()] if listener else [])]:
                 poll.register(source, select.POLLIN)
+
             if self.answers.fileno() not in dict(poll.poll(milliseconds)):
                 return b""
+
             more = self.answers.read(1 << 16)
             if not more:
                 self.may_run = False
@@ -206,6 +213,7 @@ class Session:
                     f"{program()} has ended with status {self.process.wait()}; it must be of this package's release"
                 )
             self.unread += more
+
         line, self.unread = self.unread.split(b"\n", 1)
         return line
 
@@ -222,6 +230,7 @@ class Session:
 
         if not serve:
             return run()
+
         # A socket's path is limited to 107 bytes, so refer to the folder by a short path in /proc.
         folder = os.open(self.folder, os.O_RDONLY)
         name = os.path.basename(self.path("socket"))

@@ -25,9 +25,11 @@ from gristmill._task.output import UNCHANGED, converted, has_got_tags
 if TYPE_CHECKING:
     import pyarrow as pa
 
-END, ESCAPE = b"\xf5", b"\xf6"
+END = b"\xf5"
+ESCAPE = b"\xf6"
 # Records that are encoded at a time, and bytes that are decoded at a time.
-BATCH, BLOCK = 1000, 1 << 20
+BATCH = 1000
+BLOCK = 1 << 20
 # A table above this many bytes is stored as one part, which tasks split by size.
 LARGE = 64 << 20
 # Has one entry for each fork by this process or its ancestors. Only its length matters.
@@ -58,14 +60,17 @@ class Stored:
         self.classes = needed
         # See `Action.reports`.
         self.reports = {} if reports is None else reports
+
         # Whether all records are known to consist of Python's plain types.
         self.is_plain = False
         # Identifies these records. It is stable across runs of the user's script.
         self.origin = ""
+
         # See `_operators/limits.py`.
         self.has_events = False
         # The folder in each cluster's store. The local folder has the key None.
         self.folders: dict[Cluster | None, str] = {}
+
         # The size of each part, by its name.
         self.sizes: dict[str, int] = {}
         weakref.finalize(self, remove, self.folders, len(FORKS)).atexit = False
@@ -87,6 +92,7 @@ class Stored:
                 (source, folder) for source, folder in self.folders.items() if source
             )
             self.folders[None] = source.get(folder, list(self.sizes), shared().path("result"))
+
         if sizes_in(store, self.folders[store]) != self.sizes:
             raise InputNotFoundError(
                 f"files of a cached Dataset are gone from {self.folders[store]}: they were removed, or the program gristmill was killed"
@@ -193,13 +199,15 @@ def of_iterator(values: Iterator[Any], parts: int) -> Stored:
 
     Values are spooled to a file, because the split depends on their count.
     """
-    stored, n = Stored({}), 0
+    stored = Stored({})
+    n = 0
     stored.is_plain = True
     with tempfile.TemporaryFile(dir=shared().folder) as file:
         # Iterate without holding the lock: the iterator may run jobs, or wait for threads that do.
         for value in values:
             file.write(alone(value, stored))
             n += 1
+
         file.seek(0)
         records = records_in(file)
         return filled(
@@ -220,8 +228,10 @@ def alone(value: Any, stored: Stored) -> bytes:
     )
     if UNCHANGED.issuperset(map(type, cells)):
         return b"N" + escaped(marshal.dumps(value, 2)) + END
+
     with LOCK, meeting_classes() as met:
         record = encoded([value], stored)
+
     stored.classes.update(met)
     return record
 
@@ -237,11 +247,13 @@ def of_batches(batches: Iterator[pa.RecordBatch], parts: int) -> Stored:
             for stream in arrow.streams_of(batch)
         )
 
-    first, size = [], 0
+    first = []
+    size = 0
     for batch in batches:
         first.append(batch)
         if (size := size + batch.nbytes) > LARGE:
             return filled(Stored({}), [records(chain(first, batches))])
+
     table = pyarrow.Table.from_batches(first)
     slices = (
         table.slice(start, end - start).to_batches() or first
@@ -265,6 +277,7 @@ def filled(stored: Stored, parts: list[Iterator[bytes]], is_plain: bool = True) 
             for block in records:
                 file.write(block)
                 checksum = zlib.crc32(block, checksum)
+
     stored.add(None, folder)
     stored.origin = f"list {checksum}"
     return stored

@@ -30,12 +30,10 @@ class Stream(Stored):
     def __init__(self, inputs: object) -> None:
         """Holds the job's `inputs`, because freeing a stored input deletes its files."""
         super().__init__({})
-        self.inputs, self.chunks, self.cleanups, self.owner = (
-            inputs,
-            shared().path("chunks"),
-            contextlib.ExitStack(),
-            os.getpid(),
-        )
+        self.inputs = inputs
+        self.chunks = shared().path("chunks")
+        self.cleanups = contextlib.ExitStack()
+        self.owner = os.getpid()
         # The last message of the job, and its report once it has completed.
         self.message: Mapping[str, Any] = {}
         self.report: Report = {}
@@ -52,7 +50,9 @@ class Stream(Stored):
 
         `checked` prints the notes in the job's report, and raises its error.
         """
-        self.session, self.progress, self.checked = session, progress, checked
+        self.session = session
+        self.progress = progress
+        self.checked = checked
         try:
             os.mkdir(self.chunks)
             self.cleanups.callback(shutil.rmtree, self.chunks, ignore_errors=True)
@@ -64,6 +64,7 @@ class Stream(Stored):
         except BaseException:
             self.close()
             raise
+
         # Hide the progress line, because the user's loop may print.
         progress.is_shown = False
 
@@ -75,15 +76,19 @@ class Stream(Stored):
         """
         if self.owner != os.getpid():
             raise RuntimeError("a stream can be read only by the process that has started it")
-        path, session = os.path.join(self.chunks, f"{task}-{number}"), self.session
+
+        path = os.path.join(self.chunks, f"{task}-{number}")
+        session = self.session
         while session.may_run:
             exists = os.path.exists(path)
             if line := session.receive(None, 0 if exists else PERIOD):
                 self.message = session.handle(line, self.progress)
             elif exists:
                 break
+
         if os.path.exists(path):
             return path
+
         self.report = self.report or self.checked(report_in(self.message), self.progress)
         return None
 
@@ -95,8 +100,10 @@ class Stream(Stored):
                 yield path
             os.unlink(path)
             task, number = (task, number + 1) if size else (task + 1, 0)
+
         if number or os.listdir(self.chunks):
             raise FileNotFoundError(f"records of a stream are gone from {self.chunks}")
+
         self.complete(self, {**self.report, "times": self.progress.times})
         # Read any records that were stored instead of streamed. On this machine, that happens if
         # the last step has no functions, as with a union. It also happens on a cluster whose

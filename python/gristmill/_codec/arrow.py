@@ -10,7 +10,8 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 # Target bytes and maximum rows of a batch that is sent or stored.
-BYTES, ROWS = 2 << 20, 1 << 16
+BYTES = 2 << 20
+ROWS = 1 << 16
 # Unused values are not removed from a dictionary of up to this many bytes. Matches `SMALL` in
 # engine/src/row/parquet/dictionary.rs.
 SMALL_DICTIONARY = 64 << 10
@@ -159,6 +160,7 @@ def streams_of(batch: pa.RecordBatch) -> Iterator[pa.Buffer]:
     )
     if len(batch) <= ROWS and batch.get_total_buffer_size() <= BYTES:
         return iter([serialised(batch)])
+
     size = sum(
         (column.indices if hasattr(column, "indices") else column).nbytes
         for column in batch.columns
@@ -183,12 +185,14 @@ def compact(batch: pa.RecordBatch) -> pa.RecordBatch:
             return array.cast(
                 pyarrow.large_string() if name == "string_view" else pyarrow.large_binary()
             ).cast(array.type)
+
         if (
             name != "dictionary"
             or array.type.ordered
             or array.dictionary.nbytes <= SMALL_DICTIONARY
         ):
             return array
+
         used = array.indices.drop_null().unique().sort()
         indices = pyarrow.compute.index_in(array.indices, used).cast(array.type.index_type)
         return pyarrow.DictionaryArray.from_arrays(indices, array.dictionary.take(used))
@@ -272,6 +276,7 @@ def with_common_decimals(tables: list[pa.Table]) -> list[pa.Table]:
         if name_of(field.type) in ("decimal", "int", "uint")
     ):
         types.setdefault(field.name, set()).add(field.type)
+
     places = {
         name: max(getattr(of, "scale", -1) for of in own)
         for name, own in types.items()

@@ -23,7 +23,9 @@ class Rebatcher:
     """Regroups Arrow batches into batches of `size` rows."""
 
     def __init__(self, size: int) -> None:
-        self.size, self.rows, self.bytes = size, 0, 0
+        self.size = size
+        self.rows = 0
+        self.bytes = 0
         self.pieces: list[pa.RecordBatch] = []
 
     def add(self, batch: pa.RecordBatch, may_widen: bool) -> Iterator[pa.RecordBatch]:
@@ -33,11 +35,10 @@ class Rebatcher:
         """
         if self.pieces and not may_widen and not batch.schema.equals(self.pieces[0].schema):
             yield from self.take()
+
         while len(batch):
-            piece, batch = (
-                batch.slice(0, self.size - self.rows),
-                batch.slice(min(len(batch), self.size - self.rows)),
-            )
+            piece = batch.slice(0, self.size - self.rows)
+            batch = batch.slice(min(len(batch), self.size - self.rows))
             self.pieces.append(piece)
             self.rows += len(piece)
             self.bytes += piece.get_total_buffer_size() if self.rows < self.size else 0
@@ -45,7 +46,10 @@ class Rebatcher:
                 yield from self.take()
 
     def take(self) -> list[pa.RecordBatch]:
-        pieces, self.pieces, self.rows, self.bytes = self.pieces, [], 0, 0
+        pieces = self.pieces
+        self.pieces = []
+        self.rows = 0
+        self.bytes = 0
         whole = arrow.combined(pieces) if pieces else None
         return pieces if whole is None else [whole]
 

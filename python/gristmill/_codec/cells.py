@@ -45,6 +45,7 @@ def packable(value: Any) -> Any:
     kind = type(value)
     if kind in PLAIN:
         return value
+
     if kind is dict:
         if set(map(type, value)) <= {str}:
             if set(map(type, value.values())) <= PLAIN:
@@ -53,18 +54,22 @@ def packable(value: Any) -> Any:
                 name: item if type(item) in PLAIN else packable(item)
                 for name, item in value.items()
             }
+
         if None in value:
             raise Unknown(
                 "a field with the name None, as a row of CSV has for cells beyond its header"
             )
+
         named = {name_of(name): packable(item) for name, item in value.items()}
         if len(named) < len(value):
             raise Unknown("two keys of a dictionary that have the same text")
         return named
+
     if kind is date:
         return ..., b"d", value.toordinal() - FIRST_DAY
     if kind is list or kind is tuple:
         return value if set(map(type, value)) <= PLAIN else kind(map(packable, value))
+
     found = tagged(value)
     if found:
         return (..., *found)
@@ -79,16 +84,19 @@ def are_read_back(cells: Sequence[Any], depth: int = 0) -> bool:
         return False
     if kind is list:
         return are_read_back(list(chain.from_iterable(present)), depth + 1)
+
     if kind is dict:
         names = list(present[0])
         is_struct = set(map(type, names)) == {str} and all(list(cell) == names for cell in present)
         return is_struct and all(
             are_read_back(column, depth + 1) for column in zip(*map(dict.values, present))
         )
+
     if kind is Decimal and len({cell.as_tuple().exponent for cell in present}) > 1:
         return False
     if kind in (Decimal, datetime, time, timedelta):
         return with_tags(present) is not None
+
     return (
         min(present) in INT64 and max(present) in INT64
         if kind is int
@@ -196,17 +204,18 @@ def as_numbers(cells: Sequence[Any], stacks: bool) -> Numbers | None:
     """
     if not all(cell is None or is_array(cell) for cell in cells):
         return None
+
     arrays = [None if cell is None else as_array(cell) for cell in cells]
     forms = {(one.dtype, one.ndim) for one in arrays if one is not None}
     if len(forms) != 1:
         return None
+
     ((dtype, dimensions),) = forms
     if dtype.kind not in "iuf" or dtype.itemsize > 8 or not dtype.isnative:
         return None
-    missing, nothing = (
-        array("I", [n for n, one in enumerate(arrays) if one is None]),
-        bytes(0 if dimensions else dtype.itemsize),
-    )
+
+    missing = array("I", [n for n, one in enumerate(arrays) if one is None])
+    nothing = bytes(0 if dimensions else dtype.itemsize)
     shapes = [(0,) * dimensions if one is None else one.shape for one in arrays]
     levels: list[int | bytes] = list(shapes[0])
     if not (stacks and len(set(shapes)) == 1 and all(shapes[0])):
@@ -216,5 +225,6 @@ def as_numbers(cells: Sequence[Any], stacks: bool) -> Numbers | None:
             ).tobytes()
             for n in range(dimensions)
         ]
+
     data = b"".join(nothing if one is None else one.tobytes() for one in arrays)
     return Numbers(f"{dtype.kind}{dtype.itemsize}", data, levels, missing.tobytes())

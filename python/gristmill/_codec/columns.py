@@ -29,7 +29,8 @@ def decimals(numbers: Any, places: int) -> Iterable[Decimal]:
 
     If the first 256 values have many duplicates, each distinct Decimal is built only once.
     """
-    unit, distinct = Decimal((0, (1,), -places)), len(set(numbers[:256])) > 128
+    unit = Decimal((0, (1,), -places))
+    distinct = len(set(numbers[:256])) > 128
     own = numbers if distinct else list(set(numbers))
     made = map(EXACT.multiply, own, repeat(unit))
     return made if distinct else map(dict(zip(own, made)).__getitem__, numbers)
@@ -44,9 +45,11 @@ def cells_of(form: str, data: Any) -> Any:
     """
     if form in ("", "s"):
         return data.decode("utf-8", "surrogateescape").split("\0")[:-1] if form else data
+
     numbers: Any = array("d" if form == "f" else "q", data)
     if form in ("l", "z"):
         return map(add, repeat(UTC_EPOCH if form == "z" else EPOCH), spans_of(numbers))
+
     return (
         map(date.fromordinal, numbers)
         if form == "d"
@@ -71,7 +74,8 @@ def maker(width: int) -> Callable[..., list[dict[str, Any]]]:
 
 def columns_in(content: memoryview) -> tuple[list[str], list[Iterable[Any]]]:
     """The names of the columns, and the cells of each."""
-    names, columns = [], []
+    names = []
+    columns = []
     for name, form, data, missing in pickle.loads(content[8:]):
         cells: Any = list(cells_of(form, data)) if missing else cells_of(form, data)
         for row in missing:
@@ -83,11 +87,9 @@ def columns_in(content: memoryview) -> tuple[list[str], list[Iterable[Any]]]:
 
 def lists_of_rows(content: memoryview) -> Iterator[list[dict[str, Any]]]:
     (n,), (names, columns) = struct.unpack_from("<I", content), columns_in(content)
-    rows, make, most = (
-        zip(*columns) if columns else repeat((), n),
-        maker(len(names)),
-        CELLS // (len(names) + 1) + 1,
-    )
+    rows = zip(*columns) if columns else repeat((), n)
+    make = maker(len(names))
+    most = CELLS // (len(names) + 1) + 1
     while made := make(islice(rows, most), *names):
         yield made
 

@@ -38,13 +38,16 @@ def sent(key: Any, sorts: bool = False) -> Any:
     """
     if type(key) in PLAIN:
         return key
+
     changed: list[object] = []
     classes: set[type] = set()
     plain = sortable(key, changed, classes)
     for cls in () if sorts else classes:
         refuse_own_equality(cls)
+
     if not changed:
         return plain
+
     try:
         return StopIteration, plain, dumps(key)
     except Exception as error:
@@ -68,23 +71,28 @@ def sortable(key: Any, changed: list[object], classes: set[type]) -> Any:
     """
     if type(key) in PLAIN:
         return key
+
     cls: Any = type(key)
     if cls is not tuple and (isinstance(key, BASES) or hasattr(cls, "__dataclass_fields__")):
         classes.add(cls)
+
     if isinstance(key, tuple):
         changed += [key] if cls is not tuple and (is_named(key) or keeps_class(cls)) else []
         return tuple(sortable(item, changed, classes) for item in key)
+
     if isinstance(key, (str, bytes, int, float)):
         changed += [key] if keeps_class(cls) else []
         if isinstance(key, (str, int)):
             return str.__str__(key) if isinstance(key, str) else int.__index__(key)
         return bytes(key) if isinstance(key, bytes) else float(key)
+
     if is_missing(key):
         return None
     if hasattr(key, "dtype") and hasattr(key, "item"):
         return sortable(simpler(key), changed, classes)
     if hasattr(key, "__index__"):
         return key.__index__()
+
     changed.append(key)
     return of_decimal(key) if isinstance(key, Decimal) else (..., *typed(key, changed, classes))
 
@@ -111,6 +119,7 @@ def has_own(cls: Any, method: str) -> bool:
         "decimal",
     ):
         return False
+
     # Ignore methods that `dataclasses` generated.
     return not (
         function.__code__.co_filename == "<string>"
@@ -131,6 +140,7 @@ def with_own_order(key: Any) -> type | None:
     cls: type = type(key)
     if has_own(cls, "__lt__"):
         return cls
+
     parts = (
         key
         if isinstance(key, tuple)
@@ -153,6 +163,7 @@ def check_order(last: Any, key: Any, descends: bool | list[bool]) -> None:
             if fields_of(items[0]) != fields_of(items[1])
         )
         return check_order(*next(differing, (0, 0, False)))
+
     cls = with_own_order(key)
     if cls and not (key < last if descends else last < key) and fields_of(last) != fields_of(key):
         raise Wrong(
@@ -183,24 +194,30 @@ def typed(key: Any, changed: list[object], classes: set[type]) -> tuple[Any, ...
         return type(key).__qualname__, members.index(key) if key in members else (
             sortable(key.value, changed, classes),
         )
+
     if isinstance(key, frozenset):
         return "frozenset", tuple(
             sorted((sortable(item, changed, classes) for item in key), key=rank)
         )
+
     if hasattr(type(key), "__dataclass_fields__"):
         return type(key).__qualname__, tuple(
             sortable(value, changed, classes) for value in compared_fields(key)
         )
+
     if isinstance(key, date) and not isinstance(key, datetime):
         return "date", key.isoformat()
+
     try:
         found = (
             tagged(key) if isinstance(key, (datetime, time, timedelta)) or is_uuid(key) else None
         )
     except Unknown:
         found = None
+
     if not found:
         raise Wrong(f"keys must be {TYPES}, not {type(key).__name__}: {shown(key)}")
+
     return {
         b"l": "datetime",
         b"z": "datetime with a zone",
@@ -216,6 +233,7 @@ def rank(plain: Any) -> tuple[Any, ...]:
         return 4, [rank(item) for item in plain]
     if isinstance(plain, (int, float)):
         return (1, plain) if plain == plain else (1.5,)
+
     return (
         (2, plain)
         if isinstance(plain, bytes)
@@ -233,15 +251,18 @@ def of_decimal(key: Decimal) -> Any:
     """
     if not key.is_finite():
         return math.nan if key.is_nan() else float(key)
+
     places = -int(key.as_tuple().exponent)
     if max(places, key.adjusted()) > MAX_DIGITS:
         raise Wrong(
             f"a Decimal in a key may have {MAX_DIGITS} digits on each side of its point, unlike {shown(key)}"
         )
+
     numerator, denominator = key.as_integer_ratio()
     whole, rest = divmod(numerator, denominator)
     if not rest:
         return whole
+
     below: float = whole
     if abs(whole) < 2**53:
         below = float(key)
@@ -267,6 +288,7 @@ def frozen(record: Any) -> Any:
     """
     if type(record) in PLAIN:
         return record
+
     is_taken_apart = isinstance(record, (dict, list, tuple, set)) or hasattr(
         type(record), "__dataclass_fields__"
     )
@@ -274,13 +296,16 @@ def frozen(record: Any) -> Any:
         refuse_own_equality(type(record))
     if isinstance(record, dict):
         return b"\0dict", frozenset((name, frozen(value)) for name, value in record.items())
+
     if isinstance(record, (list, tuple)):
         items = tuple(map(frozen, record))
         return (b"\0list", items) if isinstance(record, list) else items
+
     if hasattr(type(record), "__dataclass_fields__"):
         return b"\0" + type(record).__qualname__.encode(), tuple(
             map(frozen, compared_fields(record))
         )
+
     return (
         frozenset(record)
         if isinstance(record, set)

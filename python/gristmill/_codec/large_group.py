@@ -59,15 +59,18 @@ class LargeGroup(Sequence[Any]):
         self.may_change = may_change
         # Hash of the loaded frame's pickle, to detect mutation. None if its values cannot change.
         self.hash: int | None = None
+
         # The first value of each evicted frame, and its hash. It detects a function that mutates a
         # value after its frame was evicted.
         self.samples: dict[int, tuple[list[Any], int]] = {}
         self.files: list[IO[bytes]] = []
+
         # The file, offset and length of each frame. `counts` has each frame's number of values, or
         # None until it has been loaded.
         self.frames: list[tuple[IO[bytes], int, int]] = []
         self.counts: list[int | None] = []
         self.room = 0
+
         # The number of the frame in memory, and its values.
         self.last: int | None = None
         self.values: list[Any] = []
@@ -86,8 +89,11 @@ class LargeGroup(Sequence[Any]):
             os.unlink(path)
             weakref.finalize(self, self.files[-1].close)
             self.room = MAX_FILE
-        file, left = self.files[-1], memoryview(frame)
-        place, self.room = (file, file.tell(), len(frame)), self.room - len(frame)
+
+        file = self.files[-1]
+        left = memoryview(frame)
+        place = (file, file.tell(), len(frame))
+        self.room = self.room - len(frame)
         while left:
             left = left[file.write(left) :]
         return place
@@ -122,6 +128,7 @@ class LargeGroup(Sequence[Any]):
             self.keep_changes()
             if n in self.samples and hash(pickle_of(self.samples[n][0])) != self.samples[n][1]:
                 warn(LOST)
+
             file, at, length = self.frames[n]
             frame = b""
             while len(frame) < length:
@@ -129,7 +136,10 @@ class LargeGroup(Sequence[Any]):
                 if not more:
                     raise Wrong("the stored values of a large group were cut short")
                 frame += more
-            self.last, self.values, self.hash = None, [], None
+
+            self.last = None
+            self.values = []
+            self.hash = None
             self.values = list(unpacked(tags.loads(frame)))
             self.last, self.counts[n] = n, len(self.values)
             LargeGroup.read += 1
@@ -154,6 +164,7 @@ class LargeGroup(Sequence[Any]):
             return self.whole[index]
         if isinstance(index, slice):
             return [self[at] for at in range(*index.indices(len(self)))]
+
         at = operator.index(index)
         at += len(self) if at < 0 else 0
         for n, count in enumerate(self.counts) if at >= 0 else ():

@@ -43,6 +43,7 @@ def batches_of(
     """
     if not is_installed():
         return None
+
     import pyarrow
 
     cls = type(table)
@@ -61,14 +62,17 @@ def batches_of(
             if hasattr(cls, "__arrow_c_stream__")
             else None
         )
+
     if (
         table is None
         or not distinct_names(table.schema.names)
         or not all_types(table.schema, is_storable)
     ):
         return None
+
     if is_foreign and keeps_rows and not all_types(table.schema, is_alike):
         return None
+
     own = (
         [table]
         if isinstance(table, pyarrow.RecordBatch)
@@ -111,6 +115,7 @@ def with_short_strings(batch: pa.RecordBatch) -> pa.RecordBatch:
     is_long = [of == pyarrow.large_string() for of in batch.schema.types]
     if not any(is_long) or batch.get_total_buffer_size() >= 1 << 31:
         return batch
+
     arrays = [
         array.cast(pyarrow.string()) if long else array
         for array, long in zip(batch.columns, is_long)
@@ -147,6 +152,7 @@ def of_series(series: pd.Series, keeps_rows: bool, like: pa.DataType | None) -> 
         or hasattr(series.dtype, "subtype")
     ):
         return None
+
     kinds = set(map(type, series.dropna())) if series.dtype == object else set()
     if like is not None and not (
         kinds <= {str, bytes, bool}
@@ -154,15 +160,18 @@ def of_series(series: pd.Series, keeps_rows: bool, like: pa.DataType | None) -> 
     ):
         if (column := exactly(series.where(series.notna(), None).tolist(), like)) is not None:
             return column
+
     are_lists = not keeps_rows and {one.__name__ for one in kinds} <= {"list", "ndarray"}
     if len(kinds) > 1 or not (
         kinds <= {str, bytes, bool, date} or are_lists or (kinds == {Decimal} and not keeps_rows)
     ):
         return None
+
     try:
         column = pyarrow.array(series, from_pandas=True)
     except (pyarrow.ArrowException, TypeError, ValueError, OverflowError):
         return None
+
     names = set(map(name_of, types_in(column.type)))
     if (
         kinds
@@ -170,6 +179,7 @@ def of_series(series: pd.Series, keeps_rows: bool, like: pa.DataType | None) -> 
         and not names <= {"list", "null", "bool", "int", "uint", "float", "double", "string"}
     ):
         return None
+
     # Use 32-bit indices. Batches may have different categories, and the index type must fit all
     # categories of the output file.
     return (
@@ -214,6 +224,7 @@ def layout_of(of: pa.DataType) -> object:
         return name if name == "time" else f"decimal128(38, {of.scale})"
     if "list" in name or name == "dictionary":
         return name == "dictionary", getattr(of, "list_size", None), layout_of(of.value_type)
+
     return next(
         (plain for plain in ("string", "binary") if plain in name), str(of).replace("[s", "[ms")
     )
@@ -242,8 +253,10 @@ def with_fields_of(like: pa.Schema, batch: pa.RecordBatch) -> pa.RecordBatch:
             or layout_of(getattr(of, "storage_type", of)) == layout_of(field.type)
         ):
             return field, array
+
         if is_ordered(of) != is_ordered(field.type) and not is_null:
             return field, array
+
         try:
             # pyarrow cannot cast a list to a map.
             by_values = is_null or (of != field.type and "map" in map(name_of, types_in(of)))
@@ -256,6 +269,7 @@ def with_fields_of(like: pa.Schema, batch: pa.RecordBatch) -> pa.RecordBatch:
             )
         except (pyarrow.ArrowException, TypeError, ValueError):
             return field, array
+
         return like.field(field.name).with_nullable(
             like.field(field.name).nullable or array.null_count > 0
         ), array
@@ -290,15 +304,19 @@ def of_array(name: str, values: Any, like: pa.Array | None = None) -> pa.Array:
     if hasattr(values, "iloc") and not hasattr(values, "columns"):
         column = of_series(values, False, None)
         values = values.tolist() if column is None else column
+
     values = values.to_arrow() if hasattr(values, "to_arrow") else values
     if isinstance(values, (pyarrow.Array, pyarrow.ChunkedArray)):
         column = values if isinstance(values, pyarrow.Array) else values.combine_chunks()
         return with_short_strings(pyarrow.RecordBatch.from_arrays([column], [name])).column(0)
+
     if like is not None and name_of(like.type) == "dictionary":
         return in_dictionary(of_array(name, values, like.dictionary_decode()), like)
+
     values = as_array(values) if is_array(values) else values
     if not hasattr(values, "flat") or (values.dtype == object and values.ndim == 1):
         return of_objects(name, list(values), like)
+
     if values.ndim > 1:
         items = (
             like.flatten() if like is not None and name_of(like.type) == "fixed_size_list" else None
@@ -316,11 +334,13 @@ def of_objects(name: str, values: list[Any], like: pa.Array | None) -> pa.Array:
         and (column := exactly(values, like.type)) is not None
     ):
         return column
+
     try:
         column = arrow_column(name, values)
     except (TypeError, ValueError):
         if like is None or (column := exactly(values, like.type)) is None:
             raise
+
     if like is None or layout_of(column.type) == layout_of(like.type):
         return column
     return column if (exact := exactly(values, like.type)) is None else exact
@@ -339,6 +359,7 @@ def of_numbers(array: np.ndarray, like: pa.Array) -> pa.Array:
         return pyarrow.array(array)
     if given.tobytes() == array.tobytes():
         return like
+
     if array.dtype.kind == "M":
         return (
             pyarrow.array(array).cast(like.type)
@@ -358,11 +379,13 @@ def in_dictionary(column: pa.Array, like: pa.Array) -> pa.Array:
 
     if layout_of(column.type) != layout_of(like.type.value_type):
         return column
+
     indices = pyarrow.compute.index_in(
         column.cast(like.type.value_type), like.dictionary, skip_nulls=True
     )
     if indices.null_count > column.null_count:
         return column
+
     return pyarrow.DictionaryArray.from_arrays(
         indices.cast(like.type.index_type), like.dictionary, ordered=like.type.ordered
     )
@@ -381,8 +404,10 @@ def as_arrays(batch: pa.RecordBatch) -> dict[str, np.ndarray]:
         if name == "fixed_size_list" and not column.null_count:
             inner = array(column.flatten())
             return inner.reshape(len(column), column.type.list_size, *inner.shape[1:])
+
         if name == "dictionary":
             return array(column.dictionary_decode())
+
         is_changed = (
             any(map(is_changed_by_numpy, parts_of(column)))
             if column.type.num_fields
@@ -458,6 +483,7 @@ def as_polars(batch: pa.RecordBatch) -> pl.DataFrame:
             for name, one in named
         ]
         batch = pyarrow.RecordBatch.from_arrays(columns, batch.schema.names)
+
     frame = polars.from_arrow(batch)
     ordered = {
         name: one

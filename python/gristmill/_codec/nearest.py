@@ -81,6 +81,7 @@ def with_times(of: pa.DataType, value: Any) -> Any:
         return time_of(value)
     if isinstance(value, dict):
         return {field.name: with_times(field.type, value[field.name]) for field in of}
+
     if name_of(of) == "map":
         return [
             (with_times(of.key_type, key), with_times(of.item_type, item)) for key, item in value

@@ -48,10 +48,12 @@ def of_batch(format_: str, column: str | None, given: Any, made: Any) -> Iterabl
         return (Whole(with_column(given, column, made)),)
     if isinstance(made, Mapping) and made:
         return (Whole(of_columns(made, like if format_ == "numpy" else None)),)
+
     if made is None or isinstance(made, (Mapping, str, bytes, int, float)) or is_record(made):
         raise TypeError(
             f"a function over batches must return a list of records or a table, not {shown(made)}; for one record, return [record]"
         )
+
     if series.has_named_cells(made):
         raise TypeError(
             "the function has returned a Series with text labels, which would be lost; "
@@ -162,6 +164,7 @@ def with_column(given: Any, name: str, made: Any) -> Any:
         raise ValueError(
             f"the function has returned {len(made)} values for the column {name!r} of {len(given)} rows"
         )
+
     if series.is_series(made):
         made = series.aligned_with_batch(name, made, given)
 

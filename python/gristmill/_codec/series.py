@@ -110,6 +110,7 @@ def aligned_with_each_other(columns: Mapping[Any, Any]) -> Mapping[Any, Any]:
             f"the Series of the columns {shown(list(indexes))} have different indexes; "
             "return a data frame, or use series.to_numpy() if the values are in the same order"
         )
+
     labels = first.sort_values()
     return {
         name: column.reindex(labels) if name in indexes else column

@@ -17,7 +17,8 @@ if TYPE_CHECKING:
     import pandas as pd
     import pyarrow as pa
 
-UINT64, EXACT_FLOATS = range(2**64), range(-(2**53), 2**53 + 1)
+UINT64 = range(2**64)
+EXACT_FLOATS = range(-(2**53), 2**53 + 1)
 # Common return types of `flat_map` functions that are known not to be tables.
 ITERABLES = {list, tuple, set, str, range, map, zip, GeneratorType}
 # An object is a table if it has `columns` and one of these attributes. They identify pyarrow,
@@ -79,13 +80,16 @@ def rows_of(table: Any) -> list[dict[Any, Any]]:
         return rows_of_frame(table)
     if hasattr(cls, "to_dicts"):
         return list(table.to_dicts())
+
     if hasattr(cls, "fetchall"):
         names = distinct_names(table.columns)
         return [dict(zip(names, row)) for row in table.fetchall()]
+
     if not hasattr(cls, "to_pylist"):
         import pyarrow
 
         table = table.read_all() if hasattr(cls, "read_all") else pyarrow.table(table)
+
     distinct_names(table.schema.names)
     return list(table.to_pylist())
 
@@ -95,7 +99,8 @@ def without_index(frame: pd.DataFrame) -> pd.DataFrame:
 
     As with pyarrow's `Table.from_pandas`, a named index becomes a column.
     """
-    index, names = frame.index, distinct_names(frame.columns)
+    index = frame.index
+    names = distinct_names(frame.columns)
     is_copy = {
         name: index.get_level_values(name).tolist() == frame[name].tolist()
         for name in index.names
@@ -189,6 +194,7 @@ def arrow_column(name: str, values: list[Any], stacks: bool = False) -> pa.Array
     kinds = set(map(type, values)) - {type(None)}
     if any(kind.__module__.startswith("pandas") for kind in kinds):
         values = [None if is_missing(value) else value for value in values]
+
     is_plain = kinds <= {str} or kinds <= {float, bool}
     present = [] if is_plain else [value for value in values if value is not None]
     if (
@@ -198,8 +204,10 @@ def arrow_column(name: str, values: list[Any], stacks: bool = False) -> pa.Array
         and numbers.levels
     ):
         return numbers.to_arrow()
+
     if kinds == {int} and not (min(present) in INT64 and max(present) in INT64):
         return pyarrow.array(values, pyarrow.decimal128(38))
+
     if (
         any(issubclass(kind, (date, bytes)) for kind in kinds)
         and len(found := set(map(kind_of, present))) > 1
@@ -207,6 +215,7 @@ def arrow_column(name: str, values: list[Any], stacks: bool = False) -> pa.Array
         raise TypeError(
             f"the column {name!r} mixes {' and '.join(sorted(found))}; convert its values to one type"
         )
+
     try:
         column = pyarrow.array(values)
     except (pyarrow.ArrowException, TypeError, OverflowError) as error:
@@ -216,10 +225,12 @@ def arrow_column(name: str, values: list[Any], stacks: bool = False) -> pa.Array
         raise kind(
             f"the column {name!r} has values that no one type of Arrow holds: {error}"
         ) from None
+
     if pyarrow.types.is_timestamp(column.type) and any(
         getattr(value, "nanosecond", 0) for value in present
     ):
         return pyarrow.array(values, pyarrow.timestamp("ns", column.type.tz))
+
     if pyarrow.types.is_duration(column.type) and any(
         getattr(value, "nanoseconds", 0) for value in present
     ):
@@ -268,7 +279,8 @@ def pandas_column(values: list[Any]) -> Any:
     """
     import pandas
 
-    kinds, integers = set(map(type, values)), [value for value in values if type(value) is int]
+    kinds = set(map(type, values))
+    integers = [value for value in values if type(value) is int]
     ends = (min(integers), max(integers)) if integers else ()
     if kinds == {int, type(None)}:
         fitting = [
@@ -280,6 +292,7 @@ def pandas_column(values: list[Any]) -> Any:
             # Go through an object Series: given a plain list, older versions of pandas convert to
             # floats first.
             return pandas.array(pandas.Series(values, dtype=object), dtype=fitting[0])
+
     return (
         values
         if len(kinds) == 1 or all(end in EXACT_FLOATS for end in ends)
@@ -291,6 +304,7 @@ def as_row(columns: Sequence[str] | None, record: Any) -> Any:
     if type(record) is dict or is_record(record):
         fields = record if type(record) is dict else simpler(record)
         return {name: fields[name] for name in columns} if columns else fields
+
     cells = (
         record
         if isinstance(record, tuple) or (isinstance(record, list) and len(columns or ()) > 1)

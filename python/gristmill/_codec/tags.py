@@ -23,13 +23,15 @@ CONTAINERS: set[type] = {tuple, list, dict}
 TAGGED = b"(\x03\0\0\0.s\x01\0\0\0"
 # Limits for tagging: the nesting depth of a value, and the average number of items per value on
 # each level. When decoding, allow 4 more levels, for the containers that frames put around values.
-MAX_DEPTH, MAX_ITEMS = 6, 64
+MAX_DEPTH = 6
+MAX_ITEMS = 64
 # Maximum total length of all strings and bytes. marshal repeats a shared string for each reference,
 # so its output could be huge.
 MAX_TEXT = 32 << 20
 # A Decimal's text must be shorter than this, so that it has at most 38 decimal places.
 MAX_DIGITS = 39
-MICROSECOND, FIRST_DAY = timedelta(microseconds=1), EPOCH.toordinal()
+MICROSECOND = timedelta(microseconds=1)
+FIRST_DAY = EPOCH.toordinal()
 
 Values = Any
 
@@ -54,19 +56,23 @@ def with_tags(
             if text[0] > MAX_TEXT:
                 raise Untaggable
             return values
+
         if len(kinds) > 1:
             return by_label(values, list(map(type, values)), lambda own: of_type(own, depth))
+
         kind = kinds.pop()
         if kind not in containers:
             tag, contents = contents_of(kind, values)
             return list(zip(repeat(...), repeat(tag), contents))
+
         if depth == MAX_DEPTH or sum(map(len, values)) > most:
             raise Untaggable
         if kind is dict and not PLAIN.issuperset(map(type, chain.from_iterable(values))):
             raise Untaggable
         return by_column(values, lambda own: of_type(own, depth + 1))
 
-    most, text = room or MAX_ITEMS * len(values), [0]
+    most = room or MAX_ITEMS * len(values)
+    text = [0]
     try:
         return of_type(values, 0)  # type: ignore[no-any-return]
     except Untaggable:
@@ -84,6 +90,7 @@ def contents_of(kind: type, values: list[Any]) -> tuple[bytes, Iterable[Any]]:
         return b"d", map(sub, map(date.toordinal, values), repeat(FIRST_DAY))
     if kind is timedelta:
         return b"p", nanoseconds(values)
+
     if kind in (datetime, time) and not any(map(attrgetter("fold"), values)):
         zones = set(map(id, map(attrgetter("tzinfo"), values)))
         if zones == {id(None)} and kind is time:
@@ -97,10 +104,13 @@ def contents_of(kind: type, values: list[Any]) -> tuple[bytes, Iterable[Any]]:
 def digits_of(values: list[Decimal]) -> list[str]:
     texts = list(map(str, values))
     letters = "".join(texts).encode().translate(None, b"-.0123456789")
+
     # Rewrite negative exponents, such as 1E-7, in fixed-point notation, which parses back to the
     # same Decimal.
     if letters and not letters.strip(b"Ee") and min(map(Decimal.adjusted, values)) > -MAX_DIGITS:
-        texts, letters = list(map(format, values, repeat("f"))), b""
+        texts = list(map(format, values, repeat("f")))
+        letters = b""
+
     if letters or max(map(len, texts)) >= MAX_DIGITS:
         raise Untaggable
     return texts
@@ -132,6 +142,7 @@ def without_tags(values: Values, depth: int = 0) -> Values:
         return values
     if len(kinds) > 1:
         return by_label(values, list(map(type, values)), lambda own: without_tags(own, depth))
+
     if tuple in kinds and 3 in map(len, values):
         tags = [
             value[1] if value and value[0] is ... and type(value[1]) is bytes else None
@@ -175,7 +186,8 @@ def by_column(containers: Values, convert: Callable[[Values], Values]) -> Values
 
     If the containers look like records, converts each position as one column.
     """
-    kind, lengths = type(containers[0]), set(map(len, containers))
+    kind = type(containers[0])
+    lengths = set(map(len, containers))
     items = list(chain.from_iterable(map(dict.values, containers) if kind is dict else containers))
     width = (
         len(containers[0]) if len(lengths) == 1 and kind is not list and len(containers) > 2 else 1
@@ -185,11 +197,14 @@ def by_column(containers: Values, convert: Callable[[Values], Values]) -> Values
         column = items[n::width] if width > 1 else items
         if (made := convert(column)) is not column:
             items[n::width], has_changed = made, True
+
     if not has_changed:
         return containers
+
     rest = iter(items)
     if kind is dict:
         return list(map(dict, map(zip, containers, repeat(rest))))
+
     return list(
         zip(*[rest] * width)
         if width > 1

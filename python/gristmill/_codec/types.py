@@ -63,6 +63,7 @@ def simpler(value: Any) -> Any:
         return value.to_dict("records") if hasattr(type(value), "columns") else value.to_dict()
     if getattr(getattr(value, "dtype", None), "kind", "") in ("M", "m"):
         return numpy_times(value)
+
     for method in ("to_pylist", "as_py", "tolist"):
         if hasattr(value, method) and not isinstance(value, memoryview):
             made = getattr(value, method)()
@@ -81,11 +82,13 @@ def built_in(value: Any) -> Any:
         return bytes(value)
     if isinstance(value, os.PathLike):
         return os.fspath(value)
+
     if isinstance(value, (set, frozenset)):
         try:
             return sorted(value)
         except TypeError:
             return sorted(value, key=repr)
+
     if isinstance(value, (Collection, array.array)):
         return tuple(value) if isinstance(value, tuple) else list(value)
     raise Unknown(f"a value of type {type(value).__name__}")
@@ -116,15 +119,18 @@ def tagged(value: Any) -> tuple[bytes, Any] | None:
     """
     if isinstance(value, Decimal):
         return (b"m", format(value, "f")) if value.is_finite() else None
+
     if isinstance(value, datetime):
         if is_missing(value):
             return None
         tag, epoch = (b"l", EPOCH) if value.utcoffset() is None else (b"z", UTC_EPOCH)
         return tag, nanos(datetime.__sub__(value, epoch), value)
+
     if isinstance(value, date):
         return b"d", value.toordinal() - EPOCH.toordinal()
     if isinstance(value, timedelta):
         return b"p", nanos(value, value)
+
     if isinstance(value, time):
         if value.tzinfo:
             raise Unknown("a time of day with a time zone")

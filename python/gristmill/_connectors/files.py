@@ -29,7 +29,10 @@ class Ranges(io.RawIOBase):
     mode = "rb"
 
     def __init__(self, name: str, size: int, read_at: ReadAt, offset: int = 0) -> None:
-        self.name, self.size, self.read_at, self.offset = name, size, read_at, offset
+        self.name = name
+        self.size = size
+        self.read_at = read_at
+        self.offset = offset
 
     def readable(self) -> bool:
         return True
@@ -86,7 +89,8 @@ class OpenFiles(Each):
     label = "open"
 
     def begin(self) -> None:
-        self.files, self.has_ended = 0, False
+        self.files = 0
+        self.has_ended = False
         self.task.cleanups.callback(setattr, self, "has_ended", True)
 
     def apply(self, records: Records) -> Iterator[OpenFile]:
@@ -95,7 +99,8 @@ class OpenFiles(Each):
             yield OpenFile(self.ranges_of(content, self.files - 1))
 
     def ranges_of(self, content: bytes, number: int) -> Ranges:
-        name, streams = self.task.scope.file or "", self.task.streams
+        name = self.task.scope.file or ""
+        streams = self.task.streams
 
         def read_at(offset: int, length: int) -> bytes:
             # Refuse reads after the task has ended, because later tasks reuse the same file

@@ -23,10 +23,12 @@ if TYPE_CHECKING:
 
 # With fewer than `MIN_TASKS` files, Parquet is split by row group. With more than `MAX_TASKS`,
 # several files share a task.
-MIN_TASKS, MAX_TASKS = 32, 1024
+MIN_TASKS = 32
+MAX_TASKS = 1024
 # Maximum number of rows decoded at a time. For Parquet, also the target size of those rows in
 # bytes.
-ROWS, BYTES = 32_768, 2 << 20
+ROWS = 32_768
+BYTES = 2 << 20
 # Columns that pyarrow offers beside those of the schema, and whose values depend on the whole scan.
 POSITIONS = ("__fragment_index", "__batch_index", "__last_in_fragment")
 
@@ -101,7 +103,8 @@ class Pickler(pickle.Pickler):
         import pyarrow.fs
 
         super().__init__(file)
-        self.kind, self.number = pyarrow.fs.FileSystem, number
+        self.kind = pyarrow.fs.FileSystem
+        self.number = number
 
     def persistent_id(self, value: object) -> int | None:
         return self.number if isinstance(value, self.kind) else None
@@ -139,7 +142,9 @@ class Scan(Operator):
     It takes pairs whose values come from `records_of`, and emits their rows.
     """
 
-    label, gives_tables, is_external = "read_dataset", True, True
+    label = "read_dataset"
+    gives_tables = True
+    is_external = True
     plan_version = 10
 
     def __init__(

@@ -103,7 +103,8 @@ class Write(Batches):
 
     def __init__(self, sink: Sink, size: int, format_: str) -> None:
         super().__init__(size, format_ != "list", format_ == "numpy")
-        self.sink, self.format = sink, format_
+        self.sink = sink
+        self.format = format_
 
     def begin(self) -> None:
         super().begin()

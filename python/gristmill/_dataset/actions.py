@@ -130,6 +130,7 @@ class Actions(Base[T]):
     ) -> Any:
         if key is None:
             return self._reduce(name, choose, None)
+
         function, before = ranking(key)
         return self._reduce(
             name,

@@ -49,5 +49,7 @@ class Base(Generic[T]):
         return stored
 
     def _report(self, action: Action) -> None:
-        self.counters, self.bad_records = action.counters(), action.bad_records()
-        self.profile, self._skipped = action.profile, action.skipped()
+        self.counters = action.counters()
+        self.bad_records = action.bad_records()
+        self.profile = action.profile
+        self._skipped = action.skipped()

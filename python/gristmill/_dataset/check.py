@@ -27,7 +27,8 @@ from gristmill._program.values import shown
 # A list of records, or an Arrow batch.
 Records = Any
 # Maximum shrinking attempts, and maximum records listed in a report.
-MAX_SHRINKS, MAX_SHOWN = 200, 10
+MAX_SHRINKS = 200
+MAX_SHOWN = 10
 # Maximum rows of a table that a function is tested with.
 MAX_ROWS = 1 << 20
 # With at most this many records, each record gets its own split.
@@ -122,6 +123,7 @@ def check(last: Flow, limit: int, allows_splits: bool) -> None:
     # Disable the checkpoint, so that each run really calls the functions.
     place = copy.copy(places.current())
     place._checkpoint = None
+
     # Suppress output, because every run would repeat the functions' counters and printed text.
     with place, contextlib.redirect_stdout(io.StringIO()), contextlib.redirect_stderr(
         io.StringIO()
@@ -129,10 +131,12 @@ def check(last: Flow, limit: int, allows_splits: bool) -> None:
         taken = samples(last, limit)
         if not any(map(len, taken.values())):
             raise UsageError("the input has no records to check the Dataset with", 2)
+
         sample = rebuilt(
             last, {flow: from_list(records, parts=1)._flow for flow, records in taken.items()}
         )._flow
         inputs: list[tuple[Function, Records]] = []
+
         # Test determinism first. A random function would fail the other probes too, and state kept
         # in a module may affect only the first runs.
         for function in functions(sample):
@@ -147,11 +151,13 @@ def check(last: Flow, limit: int, allows_splits: bool) -> None:
             except JobError as error:
                 if error._caused_by != Unstorable.caused_by:
                     raise
+
         for probe in [APART] if allows_splits else [APART, SPLITS]:
             for function, records in inputs:
                 if function.method in probe.methods:
                     compare(function, probe, records, sample)
         is_empty = not Dataset(sample).count()
+
     found = [
         f"found no mistake in {counted(len(inputs), 'function')} over {counted(sum(map(len, taken.values())), 'record')}"
     ]
@@ -159,6 +165,7 @@ def check(last: Flow, limit: int, allows_splits: bool) -> None:
         found.append(
             f"left out {counted(untested, 'function')}, because of input_file or of records that cannot be pickled"
         )
+
     if is_empty:
         found.append("the result is empty, so this shows little")
     print(f"gristmill: {'; '.join(found)}", file=sys.stderr)
@@ -243,9 +250,11 @@ def compare(function: Function, probe: Probe, records: Records, last: Flow) -> N
         return sorted(rebuilt(last, {function.after: from_list(made, parts=1)._flow}), key=repr)
 
     def differences(some: Records) -> tuple[Records, Records] | None:
-        one, other = function.whole(some), probe.run(function, some)
+        one = function.whole(some)
+        other = probe.run(function, some)
         if function.method in BY_KEY:
             one, other = (sorted(pairs, key=lambda pair: repr(pair[0])) for pairs in (one, other))
+
         # Differing results are fine if the final results agree: a batch function may return partial
         # results that a later step adds up.
         is_right = are_same(one, other) or (
@@ -256,17 +265,25 @@ def compare(function: Function, probe: Probe, records: Records, last: Flow) -> N
     two = differences(records)
     if two is None:
         return
-    size, at = len(records) // 2, 0
+
+    size = len(records) // 2
+    at = 0
     for _ in range(MAX_SHRINKS):
         if at >= len(records):
-            size, at = size // 2, 0
+            size = size // 2
+            at = 0
+
         if not size:
             break
-        fewer, found = without(records, at, size), None
+
+        fewer = without(records, at, size)
+        found = None
+
         # An exception on only the smaller input is a different problem, so ignore it.
         with contextlib.suppress(Exception):
             found = differences(fewer) if len(fewer) else None
         records, two, at = (fewer, found, at) if found else (records, two, at + size)
+
     sections = [
         (f"its input, {counted(len(records), 'record')}", records),
         *zip((f"result {title}" for title in probe.titles), two),
@@ -303,15 +320,19 @@ def are_same(one: Any, other: Any, tolerance: float = TOLERANCES[8]) -> bool:
     """
     if hasattr(one, "__array__") and not isinstance(one, type):
         tolerance = TOLERANCES.get(one.__array__().itemsize, tolerance)
-    one, other = content(one), content(other)
+
+    one = content(one)
+    other = content(other)
     if isinstance(one, float) and isinstance(other, float):
         return math.isclose(one, other, rel_tol=tolerance, abs_tol=tolerance) or (
             math.isnan(one) and math.isnan(other)
         )
+
     if isinstance(one, dict) and isinstance(other, dict):
         return one.keys() == other.keys() and all(
             are_same(value, other[key], tolerance) for key, value in one.items()
         )
+
     if isinstance(one, (list, tuple)) and isinstance(other, (list, tuple)):
         return len(one) == len(other) and all(are_same(a, b, tolerance) for a, b in zip(one, other))
     return bool(one is other or one == other)
@@ -322,14 +343,17 @@ def content(value: Any) -> Any:
         value, (dict, list, tuple, set, frozenset, type)
     ):
         return value
+
     if hasattr(value, "__array__"):
         return value.__array__().tolist()
+
     try:
         # Compare the pickled state, because an object without `__eq__` equals only itself.
         made = value.__reduce_ex__(2)
     except TypeError:
         # Functions and regex patterns do not support `__reduce_ex__`, so compare them directly.
         return value
+
     return (
         made
         if isinstance(made, str)

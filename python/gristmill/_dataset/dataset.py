@@ -174,7 +174,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     def _apply(
         self, method: str, plain: type[each.Calling], f: Any, options: Options
     ) -> Dataset[Any]:
-        given, paid = Given(f, method, True), function_of(method, f, options)
+        given = Given(f, method, True)
+        paid = function_of(method, f, options)
         return self._then(Call(paid) if paid else plain(f), given, required(options))
 
     @overload
@@ -352,10 +353,12 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         (name,), given = names_in([name], "with_column"), Given(f, "with_column", True)
         if format is not None:
             return self._in_batches(given, 8192 if size is None else size, format, options, name)
+
         if size is not None:
             raise TypeError(
                 'size is for a function over batches; add a format, as in format="numpy"'
             )
+
         paid = function_of("with_column", f, options, column=name)
         return self._then(
             Call(paid) if paid else columns.WithColumn(f, name), given, required(options)
@@ -372,7 +375,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> gm.from_list([{"item": "rye", "sold": 9, "price": 5}]).select("sold", "item").collect()
             [{'sold': 9, 'item': 'rye'}]
         """
-        own, flow = names_in(names, "select"), self._flow
+        own = names_in(names, "select")
+        flow = self._flow
         if (
             isinstance(source := flow.source, Files)
             and flow.is_table
@@ -409,6 +413,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         """
         if not isinstance(names, Mapping):
             raise TypeError(f"rename takes a dictionary such as {{'old': 'new'}}, not {names!r}")
+
         return self._then(
             columns.Rename(
                 dict(
@@ -606,10 +611,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     ) -> Dataset[Any]:
         if key is None:
             return self._by_key(name, sums.Fold(sign), partial(groups.reduce_group, choose))
-        ranked, choose = (
-            self._then(each.KeyedValues(key), Given(key, name)),
-            partial(combine.by_first, choose),
-        )
+        ranked = self._then(each.KeyedValues(key), Given(key, name))
+        choose = partial(combine.by_first, choose)
         chosen = ranked._by_key(name, combine.Combine(choose), partial(groups.reduce_group, choose))
         return chosen._then(each.MapValues(operator.itemgetter(1)))
 
@@ -685,6 +688,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
                     VALUES
                 )
             keyed_ = keyed._then(each.Unseen())._flow
+
         return Dataset(
             Flow(Step("distinct", (keyed_,), descends=False, keeps_first=True), (VALUES,))
         )
@@ -712,6 +716,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             raise ValueError(
                 f"reverse={reverse!r} needs a list with a column for each direction, not {key!r}"
             )
+
         descends = list(map(bool, reverse)) if isinstance(reverse, (list, tuple)) else bool(reverse)
         if key is None or callable(key):
             return Dataset(
@@ -946,10 +951,8 @@ class Grouped:
             Oslo  9     0.75
             Oslo  3     0.25
         """
-        given, paid = (
-            Given(f, "map_groups", True),
-            function_of("map_groups", f, options, known_format(format)),
-        )
+        given = Given(f, "map_groups", True)
+        paid = function_of("map_groups", f, options, known_format(format))
         call = Call(paid) if paid else batches.MapGroups(f, format)
         operators = batches.Marked(), batches.Groups(format), call, batches.Unpack()
         return Dataset(

@@ -80,6 +80,7 @@ class Iteration(Base[T]):
         size = at_least(1, size, "size")
         if known_format(format) != "list":
             require_arrow()
+
         sink = (
             UNKEYED
             if format == "list"

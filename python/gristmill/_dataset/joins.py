@@ -40,21 +40,23 @@ def by_name(how: str, on: Names, options: JoinOptions) -> JoinRows:
             else f"it has on, {', '.join(JoinOptions.__annotations__)}"
         )
         raise TypeError(f"a join has no option {name!r}; {advice}")
+
     if not (on is None) == ("left_on" in options) == ("right_on" in options):
         raise TypeError("a join of rows needs either on, or both left_on and right_on")
+
     if callable(on):
         raise TypeError(
             "a join takes the names of columns; compute its key first, with with_column"
         )
-    left, right, suffix = (
-        key_names(options.get("left_on", on)),
-        key_names(options.get("right_on", on)),
-        options.get("suffix", "_right"),
-    )
+
+    left = key_names(options.get("left_on", on))
+    right = key_names(options.get("right_on", on))
+    suffix = options.get("suffix", "_right")
     if len(left) != len(right):
         raise ValueError(
             f"left_on and right_on need the same number of columns, unlike {left} and {right}"
         )
+
     if not (isinstance(suffix, str) and suffix):
         raise ValueError(f"suffix must be some text, not {suffix!r}")
     return JoinRows(how, left, right, suffix)

@@ -87,6 +87,7 @@ def is_built(function: Any, options: Options) -> bool:
         raise TypeError(
             "args and kwargs are for a class with a method __call__; for a function, use functools.partial"
         )
+
     try:
         return is_class and bool(
             inspect.signature(function).bind(*options.get("args", ()), **options.get("kwargs", {}))
@@ -105,6 +106,7 @@ def checked(options: Mapping[str, Any]) -> None:
             raise TypeError(
                 f"there is no option {name!r}, but {', '.join(Options.__annotations__)}"
             )
+
         if (
             name in BOUNDS
             and value is not None
@@ -113,10 +115,12 @@ def checked(options: Mapping[str, Any]) -> None:
             raise ValueError(
                 f"{name} must be from {BOUNDS[name][0]} to {BOUNDS[name][1]}, not {value}"
             )
+
     if options.get("timeout") is not None and not 0 < options["timeout"] <= MAX_TIMEOUT:
         raise ValueError(
             f"timeout must be above 0 and at most {MAX_TIMEOUT} seconds, not {options['timeout']}"
         )
+
     if options.get("on_error", "raise") not in ("raise", "skip"):
         raise ValueError(f"on_error must be 'raise' or 'skip', not {options['on_error']!r}")
     if not isinstance(options.get("version"), (str, type(None))):
@@ -150,19 +154,24 @@ def function_of(
         raise TypeError(
             "keep is for a class with a method __call__, whose instances then stay for later actions"
         )
+
     awaits = is_async(function.__call__ if arguments else function)
     if not (options or arguments or awaits):
         return None
-    given, interpreters = options.get("concurrency"), options.get("interpreters")
+
+    given = options.get("concurrency")
+    interpreters = options.get("interpreters")
     concurrency = given or (max(CONCURRENCY, interpreters or 1) if awaits else None)
     if concurrency and concurrency < (interpreters or 1):
         raise ValueError(
             f"concurrency={concurrency} leaves some of interpreters={interpreters} without a call"
         )
+
     if concurrency and not awaits and concurrency > MAX_THREADS * (interpreters or 1):
         raise ValueError(
             f"an interpreter has at most {MAX_THREADS} threads; make the function async, or add interpreters=..."
         )
+
     return Function(
         *(method, function, format_, arguments, awaits),
         needs_actors=bool(arguments or concurrency or interpreters or options.get("timeout")),

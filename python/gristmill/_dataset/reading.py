@@ -38,6 +38,7 @@ DIRECTIVES = {
 def filters_of(given: Filters) -> list[list[Any]]:
     if given is None:
         return []
+
     if (
         not isinstance(given, (list, tuple))
         or not given
@@ -46,6 +47,7 @@ def filters_of(given: Filters) -> list[list[Any]]:
         raise TypeError(
             f"filters must be a list such as [('day', '>=', 7)], or a list of such lists, not {given!r}"
         )
+
     lists: Any = [given] if isinstance(given[0][0], str) else given
     filters = [list(map(condition, conditions)) for conditions in lists]
     if len(json.dumps(filters, separators=(",", ":"))) > MAX_BYTES:
@@ -65,6 +67,7 @@ def condition(given: Any) -> tuple[str, str, list[Any]]:
         raise ValueError(
             f"a filter must be (column, operator, value) with one of {', '.join(OPERATORS)}, not {given!r}"
         )
+
     column, operator, value = given
     if operator.endswith("in") and (
         isinstance(value, (str, bytes)) or not hasattr(value, "__iter__")
@@ -72,6 +75,7 @@ def condition(given: Any) -> tuple[str, str, list[Any]]:
         raise TypeError(
             f"the filter {operator!r} of {column!r} needs a collection of values, not {value!r}"
         )
+
     if not operator.endswith("in") and value is None:
         raise ValueError(
             f"no comparison with None is true; to find missing values, write ({column!r}, 'in', [None])"
@@ -86,6 +90,7 @@ def literal(value: Any) -> Any:
         return type(value).__name__[0], value.hex() if type(value) is bytes else repr(value)
     if found := tagged(value):
         return found[0].decode(), found[1].hex() if type(found[1]) is bytes else str(found[1])
+
     if isinstance(plain := simpler(value), (list, tuple, dict)):
         raise TypeError(
             f"a filter cannot compare with {value!r}; to test for one of several values, use 'in'"
@@ -103,10 +108,12 @@ def spellings_of(types: Types, decimal: str, thousands: str | None) -> dict[str,
         raise ValueError(
             f"decimal and thousands must be two different signs, not {decimal!r} and {thousands!r}"
         )
+
     if not types and (decimal != "." or thousands):
         raise ValueError(
             "decimal and thousands apply to columns with a type; add types={'price': float}"
         )
+
     return {
         name: {**spelling(name, given), "decimal": decimal, "thousands": thousands}
         for name, given in (types or {}).items()

@@ -99,8 +99,10 @@ def result_of(job: str) -> Result:
 def result_at(place: places.Place, job: str) -> Result:
     if not place._cluster:
         raise RuntimeError("only a job on a cluster can be found again; call connect first")
+
     with Progress(place._shows_progress) as progress:
         report = place._cluster.follow(job, progress)
+
     (profile := Profile())._add({**report, "times": progress.times})
     flags = dict(flag.partition("=")[::2] for flag in report["arguments"])
     output = written(

@@ -27,7 +27,8 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 # `from_list` gives each task about `RANGE` numbers of a range, unless that would need more than
 # `MAX_RANGES` tasks.
-RANGE, MAX_RANGES = 1 << 20, 256
+RANGE = 1 << 20
+MAX_RANGES = 256
 
 
 def read_text(
@@ -174,20 +175,20 @@ def read_csv(
     """
     if (columns or types or null_values) and "header=none" in (options or ""):
         raise ValueError("columns, types and null_values need the names of a header")
+
     nulls = [null_values] if isinstance(null_values, str) else list(null_values)
     if not all(isinstance(null, str) for null in nulls):
         raise TypeError(
             f"null_values must be the texts of cells, as in ['NA', '-999'], not {null_values!r}"
         )
+
     own = (
         "csv"
         if separator is None
         else "csv:" + separator.replace("\\", "\\\\").replace("\t", "\\t")
     )
-    format_, spellings = (
-        ",".join(filter(None, (own, options))),
-        spellings_of(types, decimal, thousands),
-    )
+    format_ = ",".join(filter(None, (own, options)))
+    spellings = spellings_of(types, decimal, thousands)
     return files(
         "csv",
         paths,
@@ -252,6 +253,7 @@ def read_dataset(
             else "pyarrow.dataset.dataset(...) makes one"
         )
         raise TypeError(f"expected a dataset of pyarrow, not {type(dataset).__name__}; {advice}")
+
     filter_ = None if filters is None else pyarrow.parquet.filters_to_expression(filters)
     if isinstance(columns, dict):
         raise TypeError(
@@ -270,6 +272,7 @@ def read_dataset(
     leaves = fragments.leaves_of(dataset)
     if not all(isinstance(leaf, pyarrow.dataset.FileSystemDataset) for leaf in leaves):
         return from_list(scanner.to_reader())
+
     # Called only for its error: it raises if the dataset has its own filter, which reading the
     # fragments would ignore.
     dataset.get_fragments()
@@ -286,6 +289,7 @@ def read_dataset(
     listed_ = stored.of_iterator(
         fragments.records_of(pieces, scan), min(len(pieces), fragments.MAX_TASKS)
     )
+
     # Wrap the flow in another one. Its source is a `Stored`, so `cache` would wrongly assume that
     # its records are already stored.
     return Dataset(Flow(Flow(listed_, (scan,), is_table=True, hides_files=True)))
@@ -313,7 +317,8 @@ def from_list(records: Iterable[T], *, parts: int = 8) -> Dataset[T]:
         values: list[Any] = [
             records[n * part // parts : n * (part + 1) // parts] for part in range(parts)
         ]
-        values, chain = [(one.start, one.stop, one.step) for one in values], [VALUES, each.Ranges()]
+        values = [(one.start, one.stop, one.step) for one in values]
+        chain = [VALUES, each.Ranges()]
     elif isinstance(records, Dataset):
         values = records.collect()
     else:
@@ -323,6 +328,7 @@ def from_list(records: Iterable[T], *, parts: int = 8) -> Dataset[T]:
         if not hasattr(rows := records_of(records), "__len__"):
             return Dataset(Flow(stored.of_iterator(iter(rows), parts), (VALUES,)))
         values = list(rows)
+
     with LOCK:
         return Dataset(Flow(stored.of_values(values, parts), tuple(chain)))
 
@@ -353,12 +359,14 @@ def run(
         12
     """
     places.refuse_nesting()
-    place, path = places.current(), places.absolute(file)
+    place = places.current()
+    path = places.absolute(file)
 
     def own_paths(paths: Paths) -> list[str]:
         return [one if place._cluster else located(one) for one in listed(paths)]
 
-    texts, variables = {name: str(value) for name, value in (params or {}).items()}, env or {}
+    texts = {name: str(value) for name, value in (params or {}).items()}
+    variables = env or {}
     named = (
         [f"{name}={one}" for name, paths in inputs.items() for one in own_paths(paths)]
         if isinstance(inputs, Mapping)
@@ -382,6 +390,7 @@ def run(
                 checkpoints.digest(path, named, unnamed, pairs, flags),
             )
             kept = place._checkpoint.calls(path) if place._cluster else place._checkpoint.tasks(job)
+
         own = places.flags(checkpoint=kept) + places.flags(
             input=named, output=folder, pairs=output is None, **pairs, **flags
         )
@@ -396,11 +405,14 @@ def run(
             serve,
         )
         checkpoints.completed.update([kept] if kept else [])
+
     if output is not None and place._detaches:
         return Detached(place, report["job"])
+
     if output is not None:
         read = written(output, flags.get("output_format"), bool(flags.get("partition_by")))
         return Result(read, report["counters"], report["bad_records"], job=report.get("job"))
+
     result = stored.Stored(met)
     result.add(place._cluster, folder)
     return Result(Dataset(Flow(result)), report["counters"], report["bad_records"])

@@ -62,6 +62,7 @@ def flags_of(options: WriteOptions, format_: str | None, is_partitioned: bool) -
         raise TypeError(
             f"this writer has no option {unknown[0]!r}; its options are {', '.join(known)}"
         )
+
     given: dict[str, Any] = dict(options)
     if len(modes := [name for name in MODES if given.get(name)]) > 1:
         raise ValueError(f"choose either {modes[0]} or {modes[1]}")
@@ -69,6 +70,7 @@ def flags_of(options: WriteOptions, format_: str | None, is_partitioned: bool) -
         raise ValueError("replace_partitions needs partition_by")
     if given.pop("only_new", False) is not False and not given.get("append"):
         raise ValueError("only_new needs append=True")
+
     for name in ("max_file_rows", "max_file_size"):
         if not isinstance(given.get(name), (str, type(None))):
             given[name] = at_least(1, given[name], name)
@@ -103,6 +105,7 @@ def sources_read_once(flow: Flow, only_new: object) -> list[Files]:
         raise ValueError(
             "only_new needs files that this job reads, by read_parquet or a similar function, and without a cache between"
         )
+
     if any(files in chosen for earlier in jobs_before(flow, True) for files in files_of(earlier)):
         raise ValueError(
             "with only_new, the job cannot have cache or limit between the new files and the writer"

@@ -46,31 +46,37 @@ class Writers(Base[T]):
         options: WriteOptions,
         **flags: object,
     ) -> Result:
-        names, action, folder = column_names(columns), self._action(), listed(path)[0]
+        names = column_names(columns)
+        action = self._action()
+        folder = listed(path)[0]
         flags.update(flags_of(options, format_, bool(partition_by)))
         action.only_new = sources_read_once(self._flow, options.get("only_new", False))
-        by, flow = (
-            column_names([partition_by] if isinstance(partition_by, str) else partition_by),
-            self._flow,
-        )
+        by = column_names([partition_by] if isinstance(partition_by, str) else partition_by)
+        flow = self._flow
         keeps_rows = format_ != "parquet" or schema is not None
+
         # Sort by the partition columns first. Otherwise every task would write a file into every
         # folder.
         if by and format_:
             keyed = ends.ByColumns(
                 {"groups": by}, names or getattr(schema, "names", ()), by, False, keeps_rows
             )
-            flow, flags["partition_by"] = steps.ordered(Flow(flow, (keyed,))), by
+            flow = steps.ordered(Flow(flow, (keyed,)))
+            flags["partition_by"] = by
         elif by:
             keyed_lines = Flow(flow, (each.AsFolders(*by), each.SortKeyed(operator.itemgetter(0))))
-            flow, flags["split_by_key"] = steps.ordered(keyed_lines), True
+            flow = steps.ordered(keyed_lines)
+            flags["split_by_key"] = True
+
         flow = (
             flow
             if parts is None
             else steps.in_parts(flow, at_least(1, parts, "the number of parts"), keeps_rows)
         )
         if schema is not None:
-            flow, names = Flow(flow, (batches.Cast(storable(schema), names),)), []
+            flow = Flow(flow, (batches.Cast(storable(schema), names),))
+            names = []
+
         route = {"table": {"columns": names, "compress": flags["compress"]}}
         sink = (
             ends.AsRows(route, names, (), True, format_ != "parquet") if format_ else each.AsLines()
@@ -85,6 +91,7 @@ class Writers(Base[T]):
         self._run(action, sink, output=output, flow=flow)
         if action.job and action.place._detaches:
             return Detached(action.place, action.job)
+
         return Result(
             written(folder, format_, bool(by)),
             self.counters,
@@ -268,6 +275,7 @@ class Writers(Base[T]):
             raise TypeError(
                 f"write_to takes an instance of a subclass of gristmill.Sink, not {sink!r}"
             )
+
         try:
             cast = [] if schema is None else [batches.Cast(storable(schema), [])]
             write = Write(sink, at_least(1, size, "size"), known_format(format))
@@ -277,6 +285,7 @@ class Writers(Base[T]):
         except BaseException:
             awaited(sink.abort())  # type: ignore[func-returns-value]
             raise
+
         # A failed commit may still have published the records, so do not call `abort`.
         return awaited(sink.commit(receipts))
 
@@ -297,10 +306,8 @@ class Writers(Base[T]):
         """
         # Always pass at least one option. A cluster starts no backup attempts for a function with
         # options, so side effects are not duplicated.
-        given, function = (
-            Given(f, "foreach", True),
-            function_of("foreach", f, options or Options(retries=0)),
-        )
+        given = Given(f, "foreach", True)
+        function = function_of("foreach", f, options or Options(retries=0))
         assert function, "it has options"
         self._run(
             self._action(),

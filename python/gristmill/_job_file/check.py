@@ -28,8 +28,10 @@ def functions(job: Job) -> Iterator[dict[str, Any]]:
             if function:
                 yield described(function, (kind, 0, 0), "", kind == "map")
         return
+
     for number, step in enumerate(job.graph.steps):
-        sources, where = step.inputs or [], f" of step {step.name}"
+        sources = step.inputs or []
+        where = f" of step {step.name}"
         for index, source in enumerate(sources):
             function = step.map_batch or mapper(step, source)
             if function:
@@ -37,8 +39,10 @@ def functions(job: Job) -> Iterator[dict[str, Any]]:
                 yield described(
                     function, ("map", number, index), of_source, source in job.graph.inputs
                 )
+
         if step.combine:
             yield described(step.combine, ("combine", number, 0), where)
+
         if step.reduce or step.join:
             yield described(
                 step.reduce or step.join,
@@ -51,11 +55,10 @@ def functions(job: Job) -> Iterator[dict[str, Any]]:
 def described(
     function: Any, id_: tuple[str, int, int], where: str, reads_splits: bool = False, role: str = ""
 ) -> dict[str, Any]:
-    role, function = role or id_[0], inspect.unwrap(getattr(function, "func", function))
-    own, code = (
-        getattr(function, "__name__", type(function).__name__),
-        getattr(function, "__code__", None),
-    )
+    role = role or id_[0]
+    function = inspect.unwrap(getattr(function, "func", function))
+    own = getattr(function, "__name__", type(function).__name__)
+    code = getattr(function, "__code__", None)
     name = own if own in (role, f"{role}_batch") else f"{role} function {own}"
     place = f" ({os.path.basename(code.co_filename)}, line {code.co_firstlineno})" if code else ""
     return {
@@ -69,13 +72,15 @@ def vary(job: Job, variation: dict[str, Any]) -> None:
     """Wraps the combine and reduce functions of the varied step, or of all steps if the variation
     names no function.
     """
-    combining, order = variation["combining"], variation["order"]
+    combining = variation["combining"]
+    order = variation["order"]
     if not job.graph:
         job.combine, job.reduce = (
             varied_combine(job.combine, combining, order),
             varied_reduce(job.reduce, order),
         )
         return
+
     for number, step in enumerate(job.graph.steps):
         if not variation["function"] or variation["function"]["step"] == number:
             combine = varied_combine(step.combine, combining, order)

@@ -36,16 +36,19 @@ def has_effects(statement: ast.stmt, used: set[str], own: set[str]) -> bool:
             for node in ast.walk(target)
         ):
             return True
+
         called = names_in(node.func for node in ast.walk(statement) if isinstance(node, ast.Call))
         return (
             bool(called)
             and "steps" not in names_in(targets)
             and bool(called & own or not names_in(targets) & used)
         )
+
     if isinstance(statement, ast.If):
         return bool(statement.orelse) or ast.dump(statement.test) != ast.dump(
             ast.parse("__name__ == '__main__'", mode="eval").body
         )
+
     is_text = isinstance(statement, ast.Expr) and isinstance(statement.value, ast.Constant)
     return not is_text and not isinstance(
         statement, (ast.FunctionDef, ast.ClassDef, ast.Import, ast.ImportFrom)
@@ -66,7 +69,9 @@ def effects_of(job: Job, path: str) -> types.FunctionType:
     can be fingerprinted.
     """
     with open(path, "rb") as file:
-        tree, namespace = ast.parse(file.read()), vars(job.module)
+        tree = ast.parse(file.read())
+        namespace = vars(job.module)
+
     used = {
         node.id
         for node in ast.walk(tree)
@@ -92,6 +97,7 @@ def functions_of(job: Job) -> Iterator[tuple[str, Function]]:
         )
         yield "0/reduce", Function("the reduce function", job.reduce, ["0/0"])
         return
+
     results: dict[str, list[str]] = {}
     for n, step in enumerate(job.graph.steps):
         maps = [f"{n}/{number}" for number in range(len(step.inputs or ()))]
@@ -112,6 +118,7 @@ def functions_of(job: Job) -> Iterator[tuple[str, Function]]:
                 key,
                 Function(f"the map of {name} in step {step.name}", code, results.get(name, ())),
             )
+
         results[str(step.name)] = [f"{n}/reduce"]
         rest = step.reduce, step.join, step.how, step.repeat and step.repeat.condition
         yield f"{n}/reduce", Function(f"the reduce of step {step.name}", rest, maps)
@@ -122,12 +129,14 @@ def of_file(job: Job, path: str) -> dict[str, dict[str, str]]:
 
     `path` is the file's copy in the folder of shipped files.
     """
-    folder, namespace = os.path.dirname(path), vars(job.module)
+    folder = os.path.dirname(path)
+    namespace = vars(job.module)
     shipped = [
         file
         for file in source_files.files_below(folder)
         if file != path and "/.harness/" not in file and os.path.isfile(file)
     ]
+
     # All functions depend on all imported user modules, because importing one module may modify
     # others.
     imported = (

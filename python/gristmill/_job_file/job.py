@@ -33,14 +33,18 @@ class Job:
         stem = stem or (name[:-3] if name.endswith(".py") else name).replace(".", "_")
         while stem in sys.modules:
             stem += "_"
+
         with open(path, "rb") as opened:
             source = opened.read()
-        self.graph, self.notes = None, []
+
+        self.graph = None
+        self.notes = []
         try:
             module = self.module = executed(source, path, file, stem)
         except (AttributeError, NameError, TypeError) as error:
             if not is_of_annotation(error, source, file):
                 raise
+
             # Retry with postponed annotations. Earlier releases loaded all files that way, so
             # existing files may rely on it.
             module = self.module = executed(
@@ -49,9 +53,11 @@ class Job:
             self.notes.append(
                 f"{name} has an annotation that Python rejects ({error}); add `from __future__ import annotations`"
             )
+
         self.batch_format = module.__dict__.get("batch_format", "list")
         if self.batch_format not in ("list", "pyarrow"):
             raise Wrong(f"batch_format must be 'list' or 'pyarrow', not {self.batch_format!r}")
+
         if steps.has_steps(module.__dict__):
             try:
                 self.graph = steps.Graph(module.__dict__)
@@ -60,6 +66,7 @@ class Job:
         else:
             self.find_functions(module, name)
             self.notes += [f"{name} {mistake}" for mistake in reduce_mistakes(source, self.reduce)]
+
         shadowed_builtins.reveal(vars(module))
         setup = self.find(module, "setup")
         if setup:
@@ -74,6 +81,7 @@ class Job:
         self.shuffle = self.find(module, "shuffle_function")
         if not (self.map or self.map_batch):
             raise Wrong(f"{name} has no function map(key, value)")
+
         self.as_written = {
             "map": self.map_batch or self.map,
             "combine": self.combine,
@@ -191,9 +199,11 @@ def reduce_mistakes(source: bytes, reduce: object) -> Iterator[str]:
         # Suppress syntax warnings. Compiling the file has already printed them.
         warnings.simplefilter("ignore")
         statements = ast.parse(source).body
+
     for function in statements:
         if not isinstance(function, ast.FunctionDef):
             continue
+
         if function.name == "reduce" and not any(map(gives_value, ast.walk(function))):
             yield "has no return or yield in reduce, so the job writes nothing"
         elif (
@@ -221,6 +231,7 @@ def with_two(
         parameters = steps.signature_of(function).parameters.values()
     except (TypeError, ValueError):
         return function
+
     positional = [p for p in parameters if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)]
     takes_any = any(p.kind == p.VAR_POSITIONAL for p in parameters)
     needed = sum(p.default is p.empty for p in positional)

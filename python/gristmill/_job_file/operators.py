@@ -63,7 +63,9 @@ class Calling(Each):
     resizes = True
 
     def __init__(self, function: UserFunction, setting: Setting) -> None:
-        self.function, self.functions, self.setting = function, (function,), setting
+        self.function = function
+        self.functions = (function,)
+        self.setting = setting
 
 
 class Map(Calling):
@@ -71,11 +73,9 @@ class Map(Calling):
         return chain.from_iterable(self.results(pairs))
 
     def results(self, pairs: Records) -> Iterator[Records]:
-        function, position, takes_records = (
-            self.whole if self.task.told.skip else self.function,
-            self.task.position,
-            self.setting.takes_records,
-        )
+        function = self.whole if self.task.told.skip else self.function
+        position = self.task.position
+        takes_records = self.setting.takes_records
         for key, value in pairs:
             position.at = value
             made = function(key, value)
@@ -108,7 +108,8 @@ class MapAndShuffle(Map):
 
     def __init__(self, function: UserFunction, setting: Setting, shuffle: UserFunction) -> None:
         super().__init__(function, setting)
-        self.shuffle, self.functions = shuffle, ()
+        self.shuffle = shuffle
+        self.functions = ()
 
     def apply(self, frames: Records) -> Iterator[Record]:
         for values in frames:
@@ -123,13 +124,17 @@ class MapAndShuffle(Map):
 
 
 class MapBatch(Calling):
-    takes, takes_tables, is_batched = "frames", True, True
+    takes = "frames"
+    takes_tables = True
+    is_batched = True
 
     def __init__(
         self, function: UserFunction, setting: Setting, key: str, takes_arrow: bool, skips: bool
     ) -> None:
         super().__init__(function, setting)
-        self.key, self.takes_arrow, self.skips = key, takes_arrow, skips
+        self.key = key
+        self.takes_arrow = takes_arrow
+        self.skips = skips
         # Disable helpers when skipping: only the task knows the offsets of bad records.
         self.functions = () if skips else self.functions
 
@@ -192,11 +197,9 @@ class Reduce(Calling):
     """
 
     def apply(self, calls: Records) -> Iterator[Record]:
-        function, position, takes_records = (
-            self.function,
-            self.task.position,
-            self.setting.takes_records,
-        )
+        function = self.function
+        position = self.task.position
+        takes_records = self.setting.takes_records
         for arguments in calls:
             position.at = key = arguments[0]
             made = function(*arguments)

@@ -112,14 +112,17 @@ def step(
     ):
         if function is not None and not callable(function):
             raise TypeError(f"step takes functions, not {function!r}")
+
     if map and map_batch:
         raise TypeError("step takes map or map_batch, not both")
     if join and (combine or reduce):
         raise TypeError("a step with join has no combine or reduce; add another step for them")
+
     if how not in ("inner", "left", "right"):
         raise TypeError(
             f"how must be 'inner', 'left' or 'right', not {how!r}; for a full join use reduce"
         )
+
     if how != "inner" and not join:
         raise TypeError("a step with how needs join too")
     if combine and not reduce:
@@ -128,6 +131,7 @@ def step(
         repeat = Until(None, repeat)
     if repeat and not (isinstance(repeat.most, int) and repeat.most > 0):
         raise TypeError(f"a repeated step needs a number of rounds from 1, not {repeat.most!r}")
+
     sources = None if inputs is None else names(inputs)
     return Step(
         None if name is None else names(name)[0],
@@ -211,6 +215,7 @@ class Graph:
             raise TypeError("the formats in inputs must be strings, such as 'csv'")
         if not all(isinstance(one, Step) for one in file["steps"]):
             raise TypeError("steps must be a list of calls of step")
+
         self.steps: list[Step] = []
         sources = self.inputs
         for number, one in enumerate(file["steps"], 1):
@@ -228,18 +233,22 @@ class Graph:
             raise TypeError(
                 f"step {one.name} has a map function for {unknown[0]!r}, but reads {', '.join(sources)}"
             )
+
         if one.map_batch and not set(sources) <= set(self.inputs):
             raise TypeError(
                 f"step {one.name} reads the pairs of a step, so it needs map instead of map_batch"
             )
+
         if one.combine and len(sources) > 1:
             raise TypeError(
                 f"step {one.name} is a join, which has no combine; combine in a step before it"
             )
+
         if one.join and len(sources) == 2 and not takes(one.join, 3):
             raise TypeError(
                 f"the join function of step {one.name} must take a key, and a value of each of {', '.join(sources)}"
             )
+
         if one.reduce and not takes(one.reduce, 1 + len(sources)):
             values = ", ".join(sources) if len(sources) > 1 else "values"
             raise TypeError(f"the reduce function of step {one.name} must take (key, {values})")
@@ -257,7 +266,8 @@ class Graph:
                 {"name": name, "maps": bool(mapper(one, name) or one.map_batch)}
                 for name in one.inputs or []
             ]
-            rounds, join = one.repeat and repeat(one.repeat), one.how if one.join else None
+            rounds = one.repeat and repeat(one.repeat)
+            join = one.how if one.join else None
             return {
                 "name": one.name,
                 "sources": sources,
@@ -275,16 +285,20 @@ class Graph:
 
         The reduce function of a join takes the key and a sequence with the values of each source.
         """
-        one, work = self.steps[pass_["step"]], pass_["work"]
+        one = self.steps[pass_["step"]]
+        work = pass_["work"]
         if work == "write":
             return Functions(), None
         if work == "compare":
             return Functions(reduce=comparison(one.repeat)), None
         if one.join and work in ("probe", "reduce"):
             return Functions(join=one.join, how=one.how), None
-        source, reduce = (one.inputs or [])[pass_["source"]], one.reduce
+
+        source = (one.inputs or [])[pass_["source"]]
+        reduce = one.reduce
         if reduce and len(pass_["reads"]) > 1:
             return Functions(reduce=lambda key, sides: reduce(key, *sides)), None
+
         return Functions(
             mapper(one, source), one.map_batch, one.combine, reduce
         ), source if self.is_named else None

@@ -79,7 +79,9 @@ class Operator(Writer):
 
     def started(self: T, task: Task, out: Writer) -> T:
         operator = type(self)(*self.arguments)
-        operator.task, operator.out, operator.cursor = task, out, task.cursor
+        operator.task = task
+        operator.out = out
+        operator.cursor = task.cursor
         operator.begin()
         if task.cursor and (self.takes_views or self.maps_rows):
             task.cursor.operators.insert(0, operator)
@@ -135,11 +137,9 @@ class Beginning(Each):
     is_beginning = True
 
     def begin(self) -> None:
-        self.takes_tables, self.keeps_rows, self.keeps_tables = (
-            self.out.takes_tables,
-            self.out.keeps_rows,
-            self.out.keeps_tables,
-        )
+        self.takes_tables = self.out.takes_tables
+        self.keeps_rows = self.out.keeps_rows
+        self.keeps_tables = self.out.keeps_tables
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
         self.out.write_table(batch, is_borrowed)

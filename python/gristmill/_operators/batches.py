@@ -41,12 +41,10 @@ class Batches(Operator):
         """With `stacks`, a new column of arrays that all have the same shape becomes a column of
         fixed-size lists.
         """
-        self.size, self.takes_tables, self.batch_rows, self.stacks = (
-            size,
-            takes_tables,
-            size,
-            stacks,
-        )
+        self.size = size
+        self.takes_tables = takes_tables
+        self.batch_rows = size
+        self.stacks = stacks
         self.batch: list[Record] = []
         self.tables = Rebatcher(size)
         # The first empty batch. It supplies the columns if the task gets no rows.
@@ -77,6 +75,7 @@ class Batches(Operator):
             )
         except (TypeError, ValueError):
             batch = None
+
         if batch is None:
             return self.write(view.records(self.task.streams))
         self.add(batch, True, False)
@@ -95,20 +94,21 @@ class Batches(Operator):
             self.tables.pieces[-1] = arrow.parsed(arrow.serialised(self.tables.pieces[-1]))
 
     def send(self) -> None:
-        batch, self.batch = self.batch, []
+        batch = self.batch
+        self.batch = []
         self.call_each([batch])
 
     def call_each(self, batches: Iterable[Record]) -> None:
-        scope, position = self.task.scope, self.task.position
+        scope = self.task.scope
+        position = self.task.position
         for batch in batches:
-            file, scope.file, self.has_called, size = (
-                scope.file,
-                "" if position.has_files else scope.file,
-                True,
-                len(batch),
-            )
+            file = scope.file
+            scope.file = "" if position.has_files else scope.file
+            self.has_called = True
+            size = len(batch)
             self.call(batch)
             position.batched += size * (position.batcher is self)
+
             # Have later operators copy or send any results that they hold, because the function may
             # reuse those objects for its next batch.
             self.out.hold(0)
@@ -167,7 +167,9 @@ class Groups(Batches):
             )
 
     def send(self) -> None:
-        pieces, self.pieces, self.bytes = self.pieces, [], 0
+        pieces = self.pieces
+        self.pieces = []
+        self.bytes = 0
         whole = None if list in map(type, pieces) or not pieces else arrow.combined(pieces)
         if pieces:
             self.call_each(
@@ -200,11 +202,13 @@ class MapBatches(Each):
         self.keeps_tables = self.out.keeps_tables
 
     def apply(self, batches: Records) -> Iterator[Record]:
-        function, results_of = self.function.call, self.function.results_of
+        function = self.function.call
+        results_of = self.function.results_of
         for batch in batches:
             if type(batch) is Empty:
                 yield from columns_for(self.function, batch.batch, self.task.scope)
                 continue
+
             try:
                 made = awaited(function(record := self.function.argument_of(batch)), True)
             except Exception:
@@ -252,6 +256,7 @@ class Unpack(Operator):
         for kind, run in groupby(results, type):
             if kind is not Whole:
                 self.out.write(run)
+
             for table, like in run if kind is Whole else ():
                 batches = (
                     libraries.batches_of(table, self.out.keeps_rows, like)
@@ -289,7 +294,8 @@ class Cast(Batches):
 
     def __init__(self, schema: pa.Schema, columns: Sequence[str]) -> None:
         super().__init__(8192, True)
-        self.schema, self.columns = schema, columns or schema.names
+        self.schema = schema
+        self.columns = columns or schema.names
 
     def call(self, batch: Any) -> None:
         import pyarrow
@@ -323,6 +329,7 @@ def of_values(field: pa.Field, values: list[Any]) -> pa.Array:
         array = arrow_column(field.name, values)
     except (TypeError, ValueError):
         return cast(field, values)
+
     # Maps, and structs that are given as tuples, cannot be inferred from the values, so build them
     # directly with the schema's type.
     is_by_position = any(arrow.name_of(one) == "map" for one in arrow.types_in(field.type))
@@ -348,6 +355,7 @@ def cast(field: pa.Field, cells: Any) -> pa.Array:
         raise ValueError(
             f"the column {field.name!r} does not fit the type {field.type} of the schema: {error}"
         ) from None
+
     if array.null_count and not field.nullable:
         raise ValueError(
             f"the column {field.name!r} has a missing value, but the schema allows none"

@@ -31,13 +31,12 @@ class Call(Each):
     is_first = False
 
     def __init__(self, function: Function) -> None:
-        self.function, self.functions, self.is_batched, self.skips = (
-            function,
-            (function.call,),
-            function.is_batched,
-            function.skips,
-        )
-        self.aliases, self.paid = function.method != "filter", function
+        self.function = function
+        self.functions = (function.call,)
+        self.is_batched = function.is_batched
+        self.skips = function.skips
+        self.aliases = function.method != "filter"
+        self.paid = function
         self.takes_views = self.calls = function.method in ("filter", "with_column")
 
     def arranged(self, columns: Mapping[str, Any], is_strict: bool) -> dict[str, Any]:
@@ -121,18 +120,23 @@ def fused(operators: Sequence[Each], records: Records) -> Records:
 
 def chained(chain: Chain, task: Task, out: Writer) -> Writer:
     """Builds the chain that writes to `out`, and returns its first link."""
-    operators, staff = chain.operators, chain.staff
+    operators = chain.operators
+    staff = chain.staff
     each = {n: one for n, one in enumerate(operators) if isinstance(one, Each)}
     calling = [n for n, one in each.items() if one.functions]
     for positions in reversed(stages(operators)):
-        first, next_, paid = positions[0], out, operators[positions[0]].paid
+        first = positions[0]
+        next_ = out
+        paid = operators[positions[0]].paid
         is_fresh = not any(one.aliases for n, one in each.items() if n < first)
         started: list[Each] = []
         for n in reversed(positions):
             out = operators[n].started(task, out)
             started[:0] = [out] if isinstance(out, Each) else []
+
         if not any(one.functions for one in started):
             continue
+
         keys = [
             chain.keys.get(n) if n in calling else f"{type(each[n]).__name__}{each[n].arguments}"
             for n in positions
@@ -146,6 +150,7 @@ def chained(chain: Chain, task: Task, out: Writer) -> Writer:
         may_get_files = task.told.opens_files and all(
             operators[n].takes_views for n in calling if n < first
         )
+
         # With seeded random numbers, run a function with options in actors, which seed each call
         # separately. Otherwise the numbers that a call draws would depend on the calls before it.
         if (
@@ -155,11 +160,13 @@ def chained(chain: Chain, task: Task, out: Writer) -> Writer:
         ):
             out = Actors(task, next_, paid, staff, journal, is_fresh)
             continue
+
         if isinstance(started[0], Call):
             task.scope.may_need_actors, started[0].is_first = (
                 True,
                 first > 0 and all(one.is_beginning for one in operators[:first]),
             )
+
         stage = Stage(
             functools.partial(fused, started),
             [function for one in started for function in one.functions],
@@ -170,6 +177,7 @@ def chained(chain: Chain, task: Task, out: Writer) -> Writer:
             is_first=first <= calling[0],
             is_last=positions[-1] + 1 == len(operators),
         )
+
         # Use no helpers with a limit: they would call the function on records that are not needed.
         out = Helpers(
             task,

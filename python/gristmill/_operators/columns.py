@@ -24,7 +24,9 @@ class WithColumn(OfRows):
         self.name = name
 
     def apply(self, records: Records) -> Iterator[Record]:
-        function, name, ready = self.function, self.name, READY
+        function = self.function
+        name = self.name
+        ready = READY
         for record in records:
             made = function(record)
             yield {
@@ -72,7 +74,8 @@ def require(names: Iterable[str], columns: Named, advice: str = "") -> None:
 
 class Select(Projection):
     def __init__(self, names: Sequence[str]) -> None:
-        self.names, self.label = names, f"select {', '.join(names)}"
+        self.names = names
+        self.label = f"select {', '.join(names)}"
 
     def arranged(self, columns: Named, is_strict: bool) -> dict[str, Any]:
         require(self.names if is_strict else (), columns)
@@ -84,11 +87,9 @@ class Select(Projection):
 
 class Drop(Projection):
     def __init__(self, names: Sequence[str], is_strict: bool) -> None:
-        self.names, self.is_strict, self.label = (
-            dict.fromkeys(names),
-            is_strict,
-            f"drop {', '.join(names)}",
-        )
+        self.names = dict.fromkeys(names)
+        self.is_strict = is_strict
+        self.label = f"drop {', '.join(names)}"
 
     def arranged(self, columns: Named, is_strict: bool) -> dict[str, Any]:
         require(
@@ -103,7 +104,8 @@ class Rename(Projection):
     label = "rename"
 
     def __init__(self, names: dict[str, str], is_strict: bool) -> None:
-        self.names, self.is_strict = names, is_strict
+        self.names = names
+        self.is_strict = is_strict
 
     def arranged(self, columns: Named, is_strict: bool) -> dict[str, Any]:
         require(

@@ -35,7 +35,8 @@ def own(value: Any) -> Any:
 class Combine(Operator):
     """Reduces the values of each key within a task, before the shuffle."""
 
-    shows_tasks, label = True, "combine"
+    shows_tasks = True
+    label = "combine"
 
     def __init__(self, function: UserFunction) -> None:
         self.function = function
@@ -45,7 +46,9 @@ class Combine(Operator):
         self.values: dict[Any, Any] = {}
 
     def write(self, records: Records) -> None:
-        function, firsts, values = self.function, self.firsts, self.values
+        function = self.function
+        firsts = self.firsts
+        values = self.values
         for record in records:
             key, value = record if type(record) is tuple and len(record) == 2 else as_pair(record)
             before = values.get(key, MISSING)
@@ -76,7 +79,8 @@ class Aggregate(Combine):
         self.zero = zero
 
     def write(self, records: Records) -> None:
-        function, values = self.function, self.values
+        function = self.function
+        values = self.values
         for record in records:
             key, value = record if type(record) is tuple and len(record) == 2 else as_pair(record)
             before = values.get(key, MISSING)
@@ -125,7 +129,8 @@ class Summary(Operator):
 class Count(Operator):
     """Writes the number of a task's records."""
 
-    takes_tables, end = True, "count"
+    takes_tables = True
+    end = "count"
     count = 0
 
     def write(self, records: Records) -> None:

@@ -60,7 +60,8 @@ class Sorted(Beginning):
     gives_tables = True
 
     def __init__(self, descends: bool | list[bool]) -> None:
-        self.descends, self.last = descends, None
+        self.descends = descends
+        self.last = None
 
     def apply(self, pairs: Records) -> Iterator[Record]:
         for key, value in pairs:
@@ -75,7 +76,8 @@ class Calling(Each):
     aliases = True
 
     def __init__(self, function: UserFunction) -> None:
-        self.function, self.functions = function, (function,)
+        self.function = function
+        self.functions = (function,)
 
 
 class OfRows(Calling):
@@ -102,17 +104,20 @@ class Mapping(Calling):
 
 class Map(Mapping):
     def apply(self, records: Records) -> Iterator[Record]:
-        function, ready = self.function, READY
+        function = self.function
+        ready = READY
         for record in records:
             made = function(record)
             yield made if type(made) in ready else awaited(made)
 
 
 class Filter(OfRows):
-    resizes, aliases = True, False
+    resizes = True
+    aliases = False
 
     def apply(self, records: Records) -> Iterator[Record]:
-        function, ready = self.function, READY
+        function = self.function
+        ready = READY
         for record in records:
             if (is_kept := function(record)) and (type(is_kept) in ready or awaited(is_kept)):
                 yield record
@@ -122,7 +127,8 @@ class FlatMap(Mapping):
     resizes = True
 
     def apply(self, records: Records) -> Iterator[Record]:
-        function, iterables = self.function, ITERABLES
+        function = self.function
+        iterables = ITERABLES
         for record in records:
             made = function(record)
             yield from (
@@ -134,7 +140,8 @@ class FlatMap(Mapping):
 
 class MapValues(Calling):
     def apply(self, records: Records) -> Iterator[Record]:
-        function, ready = self.function, READY
+        function = self.function
+        ready = READY
         for record in records:
             key, value = record if type(record) is tuple and len(record) == 2 else as_pair(record)
             made = function(value)
@@ -287,10 +294,8 @@ class AsFolders(Each):
 
     def apply(self, records: Records) -> Iterator[Record]:
         for record in map(as_pair, records):
-            key, line = (
-                "__HIVE_DEFAULT_PARTITION__" if record[0] is None else field(record[0]),
-                field(record[1]),
-            )
+            key = "__HIVE_DEFAULT_PARTITION__" if record[0] is None else field(record[0])
+            line = field(record[1])
             if not {"/", "\t", "\n", "\r"}.isdisjoint(key) or "\n" in line:
                 raise ValueError(
                     "with partition_by, a key cannot have slashes, tabs or line ends, and a value no line feed; use write_json"
@@ -303,17 +308,20 @@ class Sample(Operator):
     label = "sample"
 
     def __init__(self, fraction: float, seed: int) -> None:
-        self.fraction, self.seed = fraction, seed
+        self.fraction = fraction
+        self.seed = seed
 
     def begin(self) -> None:
         self.draw = random.Random(f"{self.seed} {self.task.told.number}").random
 
     def write(self, records: Records) -> None:
-        draw, fraction = self.draw, self.fraction
+        draw = self.draw
+        fraction = self.fraction
         self.out.write(record for record in records if draw() < fraction)
 
     def write_view(self, view: View) -> None:
-        draw, fraction = self.draw, self.fraction
+        draw = self.draw
+        fraction = self.fraction
         self.out.write_view(view.only([n for n in range(len(view)) if draw() < fraction]))
 
 
@@ -327,7 +335,8 @@ class Shard(Operator):
     label = "shard"
 
     def __init__(self, n: int, index: int) -> None:
-        self.n, self.index = n, index
+        self.n = n
+        self.index = index
 
     def begin(self) -> None:
         self.turns = (number % self.n == self.index for number in count(self.task.told.number))

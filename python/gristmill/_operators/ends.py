@@ -38,13 +38,11 @@ class End(Each):
         With `stacks`, arrays that all have the same shape become fixed-size lists.
         """
         self.stacks = stacks
-        self.end, self.columns, self.keys, self.needs_keys, self.keeps_rows = (
-            end,
-            columns,
-            keys,
-            needs_keys,
-            keeps_rows,
-        )
+        self.end = end
+        self.columns = columns
+        self.keys = keys
+        self.needs_keys = needs_keys
+        self.keeps_rows = keeps_rows
         self.draws = self.shows_tasks = "shuffle" in end
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
@@ -66,6 +64,7 @@ class End(Each):
             or (view.keys and not keys)
         ):
             return self.write(view.records(self.task.streams))
+
         self.out.flush()
         self.task.streams.write(Up.VIEW, view.encoded(columns, keys))
 
@@ -77,12 +76,14 @@ class End(Each):
         """
         if not self.keeps_rows and (numbers := as_numbers(cells, self.stacks)):
             return tuple(numbers)
+
         if (self.keeps_rows or self.end == "stream") and not are_read_back(cells):
             if not (isinstance(self.end, dict) and "table" in self.end):
                 note(
                     f"stores whole rows as Python's values, and so loses their types, because Arrow would change the column {name!r}"
                 )
             return None
+
         try:
             return packable(cells)
         except (Unknown, RecursionError):
@@ -120,7 +121,9 @@ class Store(End):
 
 class ByColumns(End):
     def apply(self, records: Records) -> Iterator[Record]:
-        columns, keys, needs_keys = self.columns, self.keys, self.needs_keys
+        columns = self.columns
+        keys = self.keys
+        needs_keys = self.needs_keys
         for record in records:
             row = record if type(record) is dict else as_row(columns, record)
             try:

@@ -17,10 +17,12 @@ from gristmill._task.writer import Record, Records, UserFunction
 class Reduce(Calling):
     """Calls a function that turns a key and its values into a pair."""
 
-    resizes, aliases = True, False
+    resizes = True
+    aliases = False
 
     def apply(self, groups: Records) -> Iterator[Record]:
-        function, position = self.function, self.task.position
+        function = self.function
+        position = self.task.position
         for position.at, values in groups:
             yield function(position.at, values)
 

@@ -49,7 +49,9 @@ class JoinRows(Beginning):
     gives_tables = True
 
     def __init__(self, how: str, left: list[str], right: list[str], suffix: str) -> None:
-        self.how, self.keys, self.suffix = how, [left, right], suffix
+        self.how = how
+        self.keys = [left, right]
+        self.suffix = suffix
         self.shared = {name for name, other in zip(left, right) if name == other}
 
     def description(self) -> dict[str, object]:

@@ -33,17 +33,19 @@ class Head(Operator):
     Writes `Event`s only if `may_defer`.
     """
 
-    label, takes_views, stops = "limit", True, True
+    label = "limit"
+    takes_views = True
+    stops = True
 
     def __init__(self, n: int, may_defer: bool = True) -> None:
-        self.left, self.may_defer = n, may_defer
+        self.left = n
+        self.may_defer = may_defer
 
     def begin(self) -> None:
-        told, self.task.limit = self.task.told, self
-        self.left, self.defers = (
-            self.left if told.room is None else told.room,
-            self.may_defer and not told.is_exact,
-        )
+        told = self.task.told
+        self.task.limit = self
+        self.left = self.left if told.room is None else told.room
+        self.defers = self.may_defer and not told.is_exact
 
     def write(self, records: Records) -> None:
         self.out.write(self.taken(records))

@@ -29,7 +29,8 @@ class Extreme:
         return other is not self and self.is_greatest
 
 
-LEAST, GREATEST = Extreme(False), Extreme(True)
+LEAST = Extreme(False)
+GREATEST = Extreme(True)
 
 
 def comparable(value: Any, nan: Extreme) -> Any:

@@ -102,7 +102,8 @@ class Fold(Operator):
 class Numbers(Pairs):
     def __init__(self, sign: str, task: Task, out: Writer) -> None:
         super().__init__(task.streams, out.is_shuffled)
-        self.are_hashed, self.adds = False, sign == "+"
+        self.are_hashed = False
+        self.adds = sign == "+"
         self.head = bytes([ord(sign), Up.SHUFFLED if self.is_shuffled else Up.PAIRS])
         self.others = Combine(
             operator.add if self.adds else least if sign == "<" else greatest
@@ -110,7 +111,8 @@ class Numbers(Pairs):
         self.tuples = Combine(added).started(task, out)
 
     def write(self, records: Records) -> None:
-        items, most = self.items, self.most
+        items = self.items
+        most = self.most
         for record in records:
             items += record if type(record) is tuple and len(record) == 2 else as_pair(record)
             if len(items) > most:
@@ -143,6 +145,7 @@ class Numbers(Pairs):
                 (folded if are_folded([numbers]) else tuples).append((pair[0], numbers))
             else:
                 others.append(pair)
+
         joined = (
             [value for _, value in others if isinstance(value, (str, bytes, tuple, list))]
             if self.adds
@@ -150,10 +153,12 @@ class Numbers(Pairs):
         )
         for value in joined:
             check_summand(value)
+
         for kind in set(map(type, joined)):
             warn(
                 f"sum_by_key joins values of type {kind.__name__}; if you mean that, write reduce_by_key(operator.add)"
             )
+
         self.tuples.write(tuples)
         self.others.write(others)
         return folded
@@ -179,15 +184,18 @@ def are_folded(tuples: Sequence[tuple[Any, ...]]) -> bool:
 def sum_group(key: Any, values: Sequence[Any]) -> tuple[Any, Any]:
     if len(values) == 1 and type(values[0]) is Decimal:
         return key, values[0]
+
     kinds = set(map(type, values))
     if tuple in kinds and any(map(is_numbers, values)):
         if odd := [value for value in values if not is_numbers(value)]:
             raise TypeError(f"sum_by_key cannot add {shown(odd[0])} to a tuple of numbers")
         return key, tuple(sum_group(key, items)[1] for items in zip(*same_length(values)))
+
     if not kinds <= NUMBERS:
         return key, functools.reduce(operator.add, values)
     if float not in kinds:
         return key, sum(values)
+
     # The tasks' partial sums are exact, so the result is the float nearest to the true sum,
     # whatever the order of the values.
     try:

@@ -50,6 +50,7 @@ def with_narrow_map(chain: Sequence[Operator]) -> Sequence[Operator]:
         or (reads := columns_read(own)) is None
     ):
         return chain
+
     if not (
         chain[0].gives_tables
         or (chain[0].gives_json and all(type(one).arranged is Operator.arranged for one in run))
@@ -69,9 +70,11 @@ def with_views(chain: Sequence[Operator]) -> Iterator[Operator]:
         taker = rest[len(run)] if len(run) < len(rest) else WithKeys(any(one.sorts for one in run))
         if not (run and taker.takes_tables):
             continue
+
         # Process single rows up to the last function, or up to a later limit, because a limit must
         # stop the function at the exact row. The remaining operators work on whole views.
-        has_functions, is_keyed = any(one.calls for one in run), isinstance(taker, WithKeys)
+        has_functions = any(one.calls for one in run)
+        is_keyed = isinstance(taker, WithKeys)
         of_rows = (
             run[: max(n + 1 for n, one in enumerate(run) if one.calls or one.stops)]
             if has_functions
@@ -81,6 +84,7 @@ def with_views(chain: Sequence[Operator]) -> Iterator[Operator]:
         yield from of_rows
         if has_functions:
             yield Close(all(one.is_proven() for one in of_rows), is_keyed)
+
         yield from run[len(of_rows) :]
         rest = deque([taker] if is_keyed else islice(rest, len(run), None))
 
@@ -92,11 +96,14 @@ class Open(Beginning):
         self, reads: list[str] | None, keeps_rows: bool, keeps_tables: bool = True
     ) -> None:
         """`reads` lists the columns that the functions need, or is None if they may need any."""
-        self.reads, self.keeps_rows, self.keeps_tables = reads, keeps_rows, keeps_tables
+        self.reads = reads
+        self.keeps_rows = keeps_rows
+        self.keeps_tables = keeps_tables
         self.label = f"columns {', '.join(reads)}" if reads else ""
 
     def begin(self) -> None:
-        self.cursor, self.task.cursor = self.task.cursor, None
+        self.cursor = self.task.cursor
+        self.task.cursor = None
         if self.cursor:
             self.cursor.is_narrow = self.reads is not None
             *self.operators, close = self.cursor.operators
@@ -112,11 +119,14 @@ class Open(Beginning):
             self.write_view(View.of_all(Source.of_stream(stream.to_pybytes())))
 
     def write_view(self, view: View) -> None:
-        cursor, source = self.cursor, view.source
+        cursor = self.cursor
+        source = view.source
         if not cursor:
             return self.out.write_view(view)
+
         self.close.opened.append(View(source, (), self.columns_before(self.close, source)))
-        cursor.source, cursor.count = source, 0
+        cursor.source = source
+        cursor.count = 0
         for rows in source.lists(self.reads):
             cursor.count += len(rows)
             cursor.left = (
@@ -125,10 +135,12 @@ class Open(Beginning):
                 else iter(rows)
             )
             self.out.write(cursor.left)
+
         cursor.source = None
         if sum(one.source.size for one in self.close.opened) > MAX_OPEN_BYTES:
             for window in cursor.windows:
                 window.drain()
+
         if all(window.is_idle() for window in cursor.windows):
             self.close.finish_before(None)
 
@@ -194,7 +206,9 @@ class Close(Operator):
 
         With `is_keyed`, each record is a pair (key, row).
         """
-        self.are_read_only, self.is_keyed = are_read_only, is_keyed
+        self.are_read_only = are_read_only
+        self.is_keyed = is_keyed
+
         # Tables whose rows may still arrive, each with the columns expected in those rows.
         self.opened: deque[View] = deque()
         # Buffered records of the first open table, their row numbers in it, and the bytes of their
@@ -213,22 +227,28 @@ class Close(Operator):
     def write(self, records: Records) -> None:
         if not self.opened:
             return self.out.write(records)
+
         assert self.cursor
         kind: Any = tuple if self.is_keyed else dict
-        place, current, made = self.cursor.place, None, []
+        place = self.cursor.place
+        current = None
+        made = []
         for record in records:
             source, number = place()
             if source is None or type(record) is not kind:
                 self.send()
                 self.out.write((record,))
                 continue
+
             if source is not current:
                 self.finish_before(current := source)
                 made = list(self.opened[0].made())
+
             self.records.append(record)
             self.numbers.append(number)
             if made:
                 self.keep(record[1] if self.is_keyed else record, made)
+
             if self.most and len(self.records) >= self.most:
                 self.most += 1 + self.most // 8
                 self.send()
@@ -257,8 +277,14 @@ class Close(Operator):
     def send(self) -> None:
         if not self.records:
             return
-        records, numbers, view = self.records, self.numbers, self.opened[0]
-        self.records, self.numbers, self.bytes, self.has_sent = [], [], 0, True
+
+        records = self.records
+        numbers = self.numbers
+        view = self.opened[0]
+        self.records = []
+        self.numbers = []
+        self.bytes = 0
+        self.has_sent = True
         keys, rows = map(list, zip(*records)) if self.is_keyed else (None, records)
         columns = self.columns_of(rows, numbers, view)
         if columns is None:
@@ -275,6 +301,7 @@ class Close(Operator):
             set(map(type, names)) <= {str} and set(map(tuple, rows)) == {tuple(names)}
         ):
             return None
+
         columns: Columns = (
             dict(view.columns)
             if self.are_read_only

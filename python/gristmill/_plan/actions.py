@@ -118,6 +118,7 @@ class Action:
                     if flow.take is None
                     else self.first(flow, (STORED,), flow.take)
                 )
+
             return (
                 self.run_job(last, sink, output, None, self.streams)
                 if take is None
@@ -135,6 +136,7 @@ class Action:
         is_here = not (
             self.place._cluster or self.place._is_attached or "--threads=1" in self.place._flags
         )
+
         # Unreadable records and crashes are seen only by the program, which reports them for every
         # task that it starts, even beyond the limit. So run tasks one at a time if bad records may
         # be skipped.
@@ -152,8 +154,10 @@ class Action:
             )
             self.is_serial = True
             stored = self.run_job(flow, sink, None, take)
+
         if not stored.has_events:
             return stored
+
         parts = Flow(stored, (VALUES, ends.Store("rows")))
         return self.run_job(
             Flow(
@@ -176,7 +180,8 @@ class Action:
         planner = Planner(flow, sink, self.shares, not self.place._checkpoint)
         self.has_shared |= planner.has_shared
         folder = None if output else (cluster or shared()).path("result")
-        arguments, self.reports = output or ["--pairs", f"--output={folder}"], {}
+        arguments = output or ["--pairs", f"--output={folder}"]
+        self.reports = {}
         can_stream = (
             streams and not self.place._is_attached and (cluster is None or cluster.can_stream())
         )
@@ -193,20 +198,24 @@ class Action:
                     paths = [source.on(cluster) + "/"]
                     met.update(source.classes)
                     self.reports.update(source.reports)
+
                 arguments = [
                     *arguments,
                     *(f"--input={name}={path}" for path in paths),
                     *flags(only_new=source in self.only_new and name),
                 ]
+
             detaches = bool(output) and self.place._detaches
             if cluster and detaches:
                 cluster.keep(
                     [source for source in planner.inputs.values() if isinstance(source, Stored)]
                 )
+
             shows_parts = bool(output) or sink[-1] is STORED
             report, saving = self.run_plan(
                 planner, take, shows_parts, met, [*arguments, *flags(detach=detaches)], stream
             )
+
         self.job = report.get("job")
         for given in planner.repeated:
             why = "a sample reads its records" if self.shares else "its records cannot be stored"
@@ -218,9 +227,11 @@ class Action:
             user_warnings.warn(
                 f"{given.name} runs twice for each record, because its Dataset is used twice and {why}; to run it once, {advice}"
             )
+
         if stream:
             stream.complete = functools.partial(self.complete, saving, arguments, folder)
             return stream
+
         self.complete(
             saving,
             arguments,
@@ -246,14 +257,14 @@ class Action:
         if saving:
             checkpoints.completed.add(saving.folder)
             checkpoints.completed_jobs[saving.identity] += 1
+
         if report is None:
             return
+
         self.job = report.get("job")
         self.profile._add(report)
-        stored.origin, stored.has_events = (
-            saving.identity if saving else "",
-            bool(report["counters"].pop(limits.HAS_EVENTS, 0)),
-        )
+        stored.origin = saving.identity if saving else ""
+        stored.has_events = bool(report["counters"].pop(limits.HAS_EVENTS, 0))
         self.untold.append(report)
         if report["counters"] or report["bad_records"]:
             written = next(word for word in arguments if word.startswith("--output="))[
@@ -269,8 +280,10 @@ class Action:
                 "list": kept,
             }
             self.reports[id(report)] = report
+
         if folder:
             stored.add(cluster, folder)
+
         if not stored.has_events:
             tell(self.untold, bool(folder))
             self.untold = []
@@ -284,16 +297,16 @@ class Action:
         arguments: list[str],
         stream: Stream | None,
     ) -> tuple[Report, Saving | None]:
-        place, paid = self.place, planner.paid()
+        place = self.place
+        paid = planner.paid()
         for given in planner.functions:
             given.check()
+
         references = References(
             given.function for given in [*planner.functions, *filter(None, [self.given])]
         )
-        seeds, needs = (
-            references.seeds(),
-            needs_of(planner, place._cluster) if place._cluster else Needs(),
-        )
+        seeds = references.seeds()
+        needs = needs_of(planner, place._cluster) if place._cluster else Needs()
         kept = place._checkpoint
         saving = (
             saving_of(planner, kept, seeds, bool(references.generators), place._is_attached)
@@ -309,10 +322,8 @@ class Action:
             most_tasks=needs.tasks,
             instances=planner.instances,
         )
-        here, shows_tasks = (
-            None if place._cluster else saving,
-            bool(seeds) or planner.shows_tasks(shows_parts),
-        )
+        here = None if place._cluster else saving
+        shows_tasks = bool(seeds) or planner.shows_tasks(shows_parts)
         is_strict = any(one.skips for one in planner.operators()) and not any(
             word.startswith("--skip-bad-records=") for word in place._flags
         )
@@ -370,10 +381,8 @@ class Action:
 
         # Writing a plan deletes other plans' large values from the same folder. So use the folder
         # of a session that has no running stream.
-        place, path = (
-            self.place,
-            session_for([] if self.place._cluster else arguments).path("job") + ".plan",
-        )
+        place = self.place
+        path = session_for([] if self.place._cluster else arguments).path("job") + ".plan"
         with contextlib.ExitStack() as cleanups:
             (stream.cleanups if stream else cleanups).callback(discard, path)
             if place._is_attached:
@@ -381,11 +390,13 @@ class Action:
                 return place._run(
                     [*arguments, path], attached.of_plan(plan.Plan(**fields, here={}))
                 )
+
             process = (
                 None
                 if place._cluster
                 else (os.getcwd(), list(map(os.path.abspath, sys.path)), dict(os.environ))
             )
+
             # Command-line arguments may hold secrets, so a cluster gets them only if the functions
             # mention `argv`.
             argv = sys.argv if process or "argv" in references.names else [""]
@@ -412,6 +423,7 @@ class Action:
                     is_serial=is_serial,
                     stream=stream,
                 )
+
             modules = shared().path("modules")
             cleanups.callback(shutil.rmtree, modules, ignore_errors=True)
             shipping.link_modules(modules)
@@ -440,6 +452,7 @@ def tell(reports: list[Report], has_no_result: bool) -> None:
             f"gristmill: skipped {skipped} bad record{'s' * (skipped > 1)}; .skipped of the {'Dataset' if has_no_result else 'Result'} has them",
             file=sys.stderr,
         )
+
     if (counters := sums_of(reports)) and has_no_result:
         print(
             "gristmill: " + ", ".join(f"{name} {n}" for name, n in counters.items()),

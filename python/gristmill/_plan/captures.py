@@ -56,10 +56,12 @@ class References:
         # The variables of the user's modules that the functions read, and those that they assign.
         self.read: dict[tuple[str, str], types.ModuleType] = {}
         self.assigned: set[tuple[str, str]] = set()
+
         # The modules whose global random generators the functions use.
         self.generators: set[str] = set()
         # All names in the code of the functions.
         self.names: set[str] = set()
+
         # The values still to visit, each with a flag that says whether other interpreters import it
         # by name.
         self.waiting = [(function, False) for function in functions]
@@ -108,11 +110,9 @@ class References:
         self.waiting += [(part, is_named) for part in parts]
 
     def add_function(self, function: types.FunctionType, is_named: bool) -> None:
-        code, namespace, module = (
-            function.__code__,
-            function.__globals__,
-            function.__globals__.get("__name__", ""),
-        )
+        code = function.__code__
+        namespace = function.__globals__
+        module = function.__globals__.get("__name__", "")
         cells = list(cells_of(function))
         values = [cell.cell_contents for _, cell in cells]
         if not is_installed(module):
@@ -128,6 +128,7 @@ class References:
                     for name, cell in cells
                 ]
                 self.captured += [(name, functools.partial(namespace.get, name)) for name in names]
+
             values += [
                 *(namespace[name] for name in names),
                 *map(sys.modules.get, operands(code, "IMPORT_NAME")),
@@ -209,17 +210,15 @@ class Given:
             raise TypeError(f"expected a function, not {function!r}")
         if is_async(function) and not may_await:
             raise TypeError(f"{method} cannot take an async function: {AWAIT}")
-        self.method, self.label = (
-            method,
-            f"{method} {function.__name__ if isinstance(function, type) else profile.name_of(function)}",
-        )
+
+        self.method = method
+        self.label = f"{method} {function.__name__ if isinstance(function, type) else profile.name_of(function)}"
         frame = sys._getframe()
         while frame.f_back and frame.f_globals.get("__name__", "").startswith("gristmill."):
             frame = frame.f_back
-        self.function, self.name = (
-            function,
-            f"the function of {method} ({os.path.basename(frame.f_code.co_filename)}, line {frame.f_lineno})",
-        )
+
+        self.function = function
+        self.name = f"the function of {method} ({os.path.basename(frame.f_code.co_filename)}, line {frame.f_lineno})"
         self.remember()
 
     def remember(self) -> None:

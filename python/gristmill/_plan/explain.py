@@ -22,6 +22,7 @@ def explained(last: Flow) -> str:
     finally:
         for flow, before in earlier:
             vars(flow).update(before)
+
     return "\n".join(
         line for n, job in enumerate(jobs, 1) for line in [*[f"job {n}:"][: len(jobs) - 1], *job]
     )
@@ -36,11 +37,13 @@ def lines(last: Flow) -> Iterator[str]:
     }
 
     def described(first: str, chain: Sequence[Operator]) -> str:
-        words, notes = [first], ""
+        words = [first]
+        notes = ""
         for one in chain:
             notes = in_actors(one.paid) if one.paid and one.paid.needs_actors else notes
             if label := labels.get(id(one), one.label):
-                words, notes = [*words, label + notes], ""
+                words = [*words, label + notes]
+                notes = ""
         return "  " + " -> ".join(words)
 
     for n, told in enumerate(planner.described):
@@ -54,6 +57,7 @@ def lines(last: Flow) -> Iterator[str]:
                 else "stored records"
             )
             yield described(read if origin else f"step {name}", planner.chains[f"{n}/{source}"])
+
         if told["reduces"]:
             yield described(
                 f"shuffle -> {told['name'].partition('-')[2]}", planner.chains[f"{n}/reduce"]

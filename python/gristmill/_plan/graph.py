@@ -15,7 +15,9 @@ from gristmill._operators.base import Operator
 from gristmill._plan.captures import Given
 
 # Steps and stored datasets hold pairs. Any other record is stored as a value with the key None.
-UNKEYED, VALUES, PAIRED = each.Unkeyed(), each.Values(), each.Paired()
+UNKEYED = each.Unkeyed()
+VALUES = each.Values()
+PAIRED = each.Paired()
 # Like UNKEYED, but batches stay batches.
 STORED = ends.Store("batches")
 
@@ -103,14 +105,12 @@ class Flow:
         self.hides_files = any(
             isinstance(flow.source, Files) or flow.hides_files for flow in flows_of(self)
         )
-        self.source, self.operators, self.given, self.is_cached, self.take, self.requires = (
-            stored,
-            (VALUES,),
-            None,
-            False,
-            None,
-            (),
-        )
+        self.source = stored
+        self.operators = (VALUES,)
+        self.given = None
+        self.is_cached = False
+        self.take = None
+        self.requires = ()
 
 
 def flows_of(last: Flow) -> Iterator[Flow]:
@@ -150,7 +150,8 @@ def jobs_before(last: Flow, shares: bool) -> list[Flow]:
     flows that several jobs need.
     """
     flows = list(flows_of(last))
-    sampled, jobs = sampled_from(flows), []
+    sampled = sampled_from(flows)
+    jobs = []
     readers: dict[Flow, set[Flow | None]] = {last: {None}}
     for flow in reversed(flows):
         own = readers.pop(flow)
@@ -162,6 +163,7 @@ def jobs_before(last: Flow, shares: bool) -> list[Flow]:
         ):
             jobs.append(flow)
             own = {flow}
+
         for parent in flow.parents():
             readers.setdefault(parent, set()).update(own)
     return jobs[::-1]

@@ -58,6 +58,7 @@ def needs_of(planner: Planner, cluster: Cluster) -> Needs:
         raise ClusterError(
             "this cluster cannot give a function its own workers; upgrade it, or pass pool or require to gm.connect"
         )
+
     if concurrency and not has_level:
         return Needs(
             capabilities, [], min(units_of(planner.paid()), max(cluster.slots(), MIN_SLOTS))

@@ -32,7 +32,8 @@ from gristmill._plan.graph import (
 )
 
 # Maximum steps of a job, and maximum sources of a step. They match engine/src/graph/mod.rs.
-MAX_STEPS, MAX_SOURCES = 256, 16
+MAX_STEPS = 256
+MAX_SOURCES = 16
 # Maximum length of a chain of operators. Each operator takes two frames of Python's call stack.
 MAX_OPERATORS = 100
 # The number of rows per batch when reading tables, unless the first function takes single rows.
@@ -75,6 +76,7 @@ def route_of(chain: Sequence[Operator]) -> dict[str, object]:
         route["may_need_actors"] = True
     if len(chain) < 2 or not (chain[0].is_beginning and chain[1].takes_tables):
         return route
+
     if isinstance(chain[1], Open):
         return {
             **route,
@@ -83,6 +85,7 @@ def route_of(chain: Sequence[Operator]) -> dict[str, object]:
             "batch_rows": ROWS,
             "keeps_empty": chain[1].keeps_tables,
         }
+
     if rows := chain[1].batch_rows:
         return {
             **route,
@@ -90,6 +93,7 @@ def route_of(chain: Sequence[Operator]) -> dict[str, object]:
             "batch_rows": rows * max(1, ROWS // rows),
             "keeps_empty": "end" in route,
         }
+
     if chain[1].end == "count":
         return {"takes": "nothing", "end": "count", "batch_rows": 16 * ROWS}
     return {**route, "takes": "nothing", "batch_rows": ROWS, "keeps_empty": True}
@@ -105,29 +109,32 @@ class Planner:
         maps get whole rows, which a checkpoint needs to identify their calls.
         """
         flows = list(flows_of(last))
-        readers, sampled = (
-            Counter(parent for flow in flows for parent in flow.parents()),
-            sampled_from(flows),
-        )
+        readers = Counter(parent for flow in flows for parent in flow.parents())
+        sampled = sampled_from(flows)
         self.functions = [flow.given for flow in flows if flow.given]
+
         # The capabilities that each function requires, by `id` of the function.
         self.requires = {
             id(one.paid): flow.requires for flow in flows for one in flow.operators if one.paid
         }
+
         # The flows that feed a shuffle or a union.
         self.shuffled = {
             parent for flow in flows if isinstance(flow.source, Step) for parent in flow.parents()
         }
+
         # The functions that run more than once for a record.
         self.repeated: list[Given] = []
         # Whether records are stored only because several flows read them.
         self.has_shared = False
         self.inputs: dict[str, Files | Stored] = {}
         self.reads: list[dict[str, Any]] = []
+
         # The operators of each kind of task: STEP/SOURCE for a map, and STEP/reduce for the rest.
         self.chains: dict[str, tuple[Operator, ...]] = {}
         self.described: list[dict[str, Any]] = []
         self.numbers: dict[str, int] = {}
+
         # Steps that the program runs without an interpreter, by step number: sorts with their
         # directions, sorts that keep only the first record of each key, sorts that mark keys,
         # concatenations with their part counts, and joins on column names.
@@ -136,6 +143,7 @@ class Planner:
         self.groups: list[int] = []
         self.parts: dict[int, int] = {}
         self.joins: dict[int, JoinRows] = {}
+
         # The branches of each flow. Only a union has several.
         self.sources: dict[Flow, list[Source]] = {}
         # The unions whose only reader is another union. Such nested unions are flattened into one.
@@ -153,6 +161,7 @@ class Planner:
                 if readers[flow] > 1
                 else sources
             )
+
         if len(self.sources[last]) > 1 and sink[-1] in (UNKEYED, STORED):
             self.concatenated(followed(self.sources[last], sink))
         else:
@@ -161,11 +170,13 @@ class Planner:
                 self.add_step("map", [(name, (*chain, *sink))])
             else:
                 self.fuse(name, sink)
+
         for name in (f"{number}/reduce" for number in self.joins):
             # A join on column names emits rows. Wrap them as the values of pairs only if they are
             # stored.
             join, *fused = self.chains[name]
             self.chains[name] = (join, *(fused[1:] or [STORED]))
+
         self.chains = {
             name: tuple(with_views(with_narrow_map(chain) if narrows else chain))
             for name, chain in self.chains.items()
@@ -191,10 +202,12 @@ class Planner:
                     self.single(sources[at : at + MAX_SOURCES])
                     for at in range(0, len(sources), MAX_SOURCES)
                 ]
+
         if draws(flow.operators):
             # Merge the branches before sampling. Each branch numbers its tasks from 0, so tasks of
             # different branches would get the same seed.
             sources = [self.single(sources)]
+
         sources = [
             self.stored(source) if len(source.chain) >= MAX_OPERATORS else source
             for source in sources
@@ -203,6 +216,7 @@ class Planner:
             return followed(
                 self.released(sources) if flow in self.shuffled else sources, flow.operators
             )
+
         # All functions of a step run on the same workers, so start a new step if this function
         # requires different capabilities.
         sources = [
@@ -236,6 +250,7 @@ class Planner:
         if sources[0].chain[-1:] == (PAIRED,):
             # Only joins read this flow, and they take a step's pairs unchanged.
             return [Source(self.written(self.of_pairs(sources)))]
+
         givens = [source.given for source in sources if source.given]
         if givens and may_store:
             self.has_shared = True
@@ -243,6 +258,7 @@ class Planner:
                 self.stored(source) if source.given else source._replace(is_alone=False)
                 for source in sources
             ]
+
         self.repeated += givens
         return [source._replace(is_alone=False) for source in sources]
 
@@ -274,14 +290,17 @@ class Planner:
         """Returns the name of the input or step to read for a source, and the operators that the
         reader must run.
         """
-        origin, chain = source.origin, source.chain
+        origin = source.origin
+        chain = source.chain
         if not isinstance(origin, str):
             return self.add_input(origin), chain or (PAIRED,)
+
         # Do not fuse a sample into the reducers: its tasks, and so its result, would then depend on
         # whether anything else reads the step. Do not fuse a function with options either, because
         # only a map task can skip records.
         if not source.is_alone or draws(chain) or any(operator.paid for operator in chain):
             return origin, chain
+
         self.fuse(origin, chain)
         return origin, ()
 
@@ -322,7 +341,8 @@ class Planner:
         self, kind: str, sources: list[tuple[str, tuple[Operator, ...]]], step: Step | None = None
     ) -> str:
         """Adds a step and returns its name. Without `step`, it is map-only."""
-        step, number = step or Step(kind, ()), len(self.described)
+        step = step or Step(kind, ())
+        number = len(self.described)
         name = f"{number + 1}-{kind}"
         self.numbers[name] = number
         self.chains.update(
@@ -392,6 +412,7 @@ class Planner:
                 if one.is_kept
                 else None
             )
+
             # A function with a `concurrency` gets no helpers, because the limit would not apply to
             # their calls.
             spreads = one.needs_actors and not one.concurrency
@@ -417,6 +438,7 @@ class Planner:
             for step in self.described
             if any(isinstance(self.inputs.get(one["name"]), Files) for one in step["sources"])
         ]
+
         # A map-only step writes one part per task.
         has_parts = shows_parts and any(
             len(step["sources"]) > 1 or not step["reduces"] for step in of_files

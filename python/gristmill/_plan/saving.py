@@ -61,12 +61,14 @@ def functions_of(
             *zip(maps, (source["name"] for source in step["sources"])),
             (f"{n}/reduce", ""),
         ):
-            chain, input_ = planner.chains[key], planner.inputs.get(source)
+            chain = planner.chains[key]
+            input_ = planner.inputs.get(source)
             earlier = (
                 maps if not source else [] if input_ else [f"{planner.numbers[source]}/reduce"]
             )
             classes = sorted(input_.classes.items()) if isinstance(input_, Stored) else ()
             is_opaque = isinstance(input_, Stored) and not input_.is_plain
+
             # Of a function's options, include only those that decide which records are skipped.
             inner = [one for one in chain if not one.is_external]
             code = [
@@ -94,6 +96,7 @@ def functions_of(
                         f"{key}/{at}",
                         fingerprints.Function("a function", (one, classes), earlier, is_opaque),
                     )
+
                 # Later operators depend on this function, because its records may be instances of
                 # its classes.
                 earlier = (
@@ -117,7 +120,8 @@ def saving_of(
     """
     from gristmill._plan import shipping
 
-    script, numbered = vars(sys.modules["__main__"]), checkpoint.next_numbered()
+    script = vars(sys.modules["__main__"])
+    numbered = checkpoint.next_numbered()
     main = fingerprints.Main(
         script.get("__file__"), script if is_attached else None, pickled=shipping.pickled
     )
@@ -135,6 +139,7 @@ def saving_of(
         found["fingerprints"] = {
             name: digest(own, before) for name, own in found["fingerprints"].items()
         }
+
     keys: dict[str, dict[int, str]] = {name: {} for name in planner.chains}
     for name, chain in planner.chains.items():
         for at, one in enumerate(chain):
@@ -144,6 +149,7 @@ def saving_of(
                     if one.paid and one.paid.version is not None
                     else key
                 )
+
     found["dependencies"] = {
         name: own
         for name, own in found["dependencies"].items()
@@ -157,6 +163,7 @@ def saving_of(
         name for name, chain in planner.chains.items() if any(one.is_external for one in chain)
     ):
         del found["fingerprints"][name]
+
     functions = [
         *(one.call for one in planner.paid()),
         *(given.function for given in planner.functions),

@@ -26,7 +26,8 @@ def without_rows(last: Flow) -> Flow | None:
     """
     made: dict[Flow, Flow] = {}
     for flow in flows_of(last):
-        source, parents = flow.source, tuple(made[parent] for parent in flow.parents())
+        source = flow.source
+        parents = tuple(made[parent] for parent in flow.parents())
         if isinstance(source, Files) and flow.is_table:
             made[flow] = Flow(
                 replace(source, settings={**source.settings, "has_no_rows": True}),

@@ -25,7 +25,8 @@ from gristmill._worker import names, plan
 
 # A value is pickled to a separate file if it is a collection with this many items, or a string or
 # array with this many bytes.
-LARGE_ITEMS, LARGE_BYTES = 10_000, 256 << 10
+LARGE_ITEMS = 10_000
+LARGE_BYTES = 256 << 10
 # Maximum number of such files for a plan. Further values stay in the plan's file.
 MAX_LARGE = 64
 # Maximum number of captured random generators that interpreters monitor for use.
@@ -37,15 +38,19 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc, unused-ignore]
     def reducer_override(self, value: Any) -> Any:
         if isinstance(value, type):
             classes.token_of(value)
+
         if value is os.environ:
             # Pickle a reference: a copy would upload all secrets in the environment to the
             # cluster's store.
             return getattr, (os, "environ")
+
         if name := generators.name_of(value):
             return generators.shared, (name,)
+
         if isinstance(value, types.CodeType):
             # cloudpickle's own `_code_reduce` drops the name of the file, which tracebacks need.
             return marshal.loads, (marshal.dumps(value),)
+
         if type(value) is CACHED and (
             value.__module__ == "__main__" or "<locals>" in value.__qualname__
         ):
@@ -58,6 +63,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc, unused-ignore]
                 else {"maxsize": value.cache_info().maxsize}
             )
             return names.empty_cache, (settings,), value.__wrapped__, None, None, names.fill_cache
+
         if (
             sys.version_info >= (3, 14)
             and isinstance(value, types.FunctionType)
@@ -135,12 +141,14 @@ class PlanPickler(Pickler):
         if id(value) not in self.large:
             if not is_large(value) or len(self.large) == MAX_LARGE:
                 return None
+
             file = io.BytesIO()
             try:
                 LargePickler(file).dump(value)
             except HasIdentity:
                 self.large[id(value)] = "", value
                 return None
+
             # Number the files, so that equal but distinct objects stay distinct.
             name = f"value-{hashlib.sha1(file.getbuffer()).hexdigest()}"
             name += f"-{sum(other.startswith(name) for other, _ in self.large.values())}"
@@ -181,6 +189,7 @@ def write(
             raise TypeError(
                 f"a function refers to a value that cannot be sent to other interpreters: {error}; {advice}"
             ) from error
+
     files = {name for name, _ in pickler.large.values() if name}
     for name in os.listdir(folder):
         if name.startswith("value-") and name not in files:

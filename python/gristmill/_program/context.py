@@ -71,7 +71,9 @@ class Scope:
     def take(self) -> Tally:
         """Returns and clears the counters and skipped records so far."""
         with COUNTING:
-            counts, skips, self.skips = self.counts.copy(), self.skips, []
+            counts = self.counts.copy()
+            skips = self.skips
+            self.skips = []
             self.counts.clear()
         return counts, skips
 
@@ -97,7 +99,8 @@ EARLY = Scope(None)
 @contextlib.contextmanager
 def using(scope: Scope) -> Iterator[None]:
     global running
-    before, running = running, scope
+    before = running
+    running = scope
     try:
         yield
     finally:

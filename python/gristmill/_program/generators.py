@@ -39,7 +39,8 @@ def name_of(value: object) -> str | None:
 
 
 def is_generator(value: object) -> bool:
-    random, numpy = sys.modules.get("random"), sys.modules.get("numpy.random")
+    random = sys.modules.get("random")
+    numpy = sys.modules.get("numpy.random")
     if isinstance(value, getattr(random, "Random", ())):
         return not isinstance(value, getattr(random, "SystemRandom", ()))
     return isinstance(value, (getattr(numpy, "Generator", ()), getattr(numpy, "RandomState", ())))

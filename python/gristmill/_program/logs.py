@@ -13,7 +13,8 @@ from gristmill._program import user_warnings
 from gristmill._program.masking import truncated
 
 # Maximum records that an interpreter sends per job, and maximum characters of each.
-MAX_RECORDS, MAX_TEXT = 10_000, 16_000
+MAX_RECORDS = 10_000
+MAX_TEXT = 16_000
 
 
 def levels() -> dict[str, int]:
@@ -43,23 +44,28 @@ def is_handled(name: str) -> bool:
 class Forwarder(logging.Handler):
     def __init__(self) -> None:
         super().__init__()
-        self.sent, self.owner = 0, os.getpid()
+        self.sent = 0
+        self.owner = os.getpid()
 
     def emit(self, record: logging.LogRecord) -> None:
         if os.getpid() != self.owner:
             # A forked child cannot send frames.
             return logging.StreamHandler().emit(record)
+
         self.sent += 1
         if self.sent == MAX_RECORDS + 1:
             user_warnings.warn(
                 f"an interpreter has logged more than {MAX_RECORDS:,} records; the others are left out"
             )
+
         if self.sent > MAX_RECORDS:
             return
+
         try:
             self.format(record)
         except Exception:
             return self.handleError(record)
+
         fields = {
             name: value
             for name, value in vars(record).items()

@@ -37,7 +37,8 @@ def pandas_options(pandas: ModuleType) -> dict[str, Any]:
     """The pandas options that differ from their defaults. pandas exposes the defaults only in a
     private table.
     """
-    config, changed = sys.modules.get("pandas._config.config"), {}
+    config = sys.modules.get("pandas._config.config")
+    changed = {}
     for name, option in getattr(config, "_registered_options", {}).items():
         value = getattr(config, "_global_config", {})
         for part in name.split("."):

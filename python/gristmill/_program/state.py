@@ -23,7 +23,8 @@ from gristmill._program.values import IMMUTABLE, shown
 # value, a space, and an expression such as `self.counts[0]`.
 Summary = Dict[str, str]
 # Maximum values of a summary, and maximum items of each collection in it.
-MAX_VALUES, MAX_ITEMS = 400, 32
+MAX_VALUES = 400
+MAX_ITEMS = 32
 # The texts that a summary has for a variable that has not been initialised yet.
 UNSET = ("None", "False", "0 items")
 # Values that calls in this interpreter initialised once, such as models.
@@ -90,7 +91,8 @@ class Walk:
         self.waiting += [(path + name, part) for name, part in islice(parts, MAX_ITEMS)]
 
     def add_function(self, function: types.FunctionType) -> None:
-        code, namespace = function.__code__, function.__globals__
+        code = function.__code__
+        namespace = function.__globals__
         found = {name: cell.cell_contents for name, cell in cells_of(function)}
         if not is_installed(namespace.get("__name__")):
             self.assigned.update(operands(code, "STORE_GLOBAL", "STORE_DEREF", "STORE_ATTR"))
@@ -117,6 +119,7 @@ class Walk:
                     for name in inner.co_names
                     if name in vars(module)
                 )
+
         for name, value in found.items():
             path = f"{code.co_name}:{code.co_firstlineno} {name}"
             self.variables.update({path: name} if type(value) in IMMUTABLE else {})
@@ -130,7 +133,8 @@ class Watch:
     """
 
     def __init__(self, functions: Sequence[object], others: Sequence[object]) -> None:
-        self.functions, self.assigned = functions, Walk(others).assigned
+        self.functions = functions
+        self.assigned = Walk(others).assigned
 
     def summary(self) -> Summary:
         walk = Walk(self.functions)

@@ -62,6 +62,7 @@ def uses(code: types.CodeType, variable: str) -> Iterator[str | None]:
             one.opcode not in dis.haslocal and one.opcode not in dis.hasfree
         ) or variable not in names:
             continue
+
         # A fused instruction leaves its last variable on top of the stack, unless it ends in a
         # store.
         is_load = "LOAD" in one.opname and not one.opname.endswith(("STORE_FAST", "CLEAR"))
@@ -71,6 +72,7 @@ def uses(code: types.CodeType, variable: str) -> Iterator[str | None]:
             # For a cell variable, only DEREF instructions read the value. Other loads just build a
             # closure, and are ignored.
             yield None if variable in names[:-1] else field_of(instructions[n + 1 : n + 5])
+
     for inner in code.co_consts:
         if isinstance(inner, types.CodeType) and variable in inner.co_freevars:
             yield from uses(inner, variable)
@@ -84,6 +86,7 @@ def field_of(following: Sequence[dis.Instruction]) -> str | None:
     key, *rest = following[is_get:]
     if key.opname != "LOAD_CONST" or type(key.argval) is not str:
         return None
+
     if not is_get:
         return (
             key.argval
@@ -91,6 +94,7 @@ def field_of(following: Sequence[dis.Instruction]) -> str | None:
             or (rest[0].opname, rest[0].argrepr) == ("BINARY_OP", "[]")
             else None
         )
+
     has_default = rest[0].opname in ("LOAD_CONST", "LOAD_SMALL_INT")
     call = rest[has_default]
     return (

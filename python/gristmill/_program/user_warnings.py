@@ -15,7 +15,8 @@ from typing import Any, Sequence
 from gristmill._program.masking import truncated
 
 # Maximum warnings that an interpreter sends per job, and maximum characters of each.
-MAX_WARNINGS, MAX_TEXT = 100, 4000
+MAX_WARNINGS = 100
+MAX_TEXT = 4000
 # The job's warnings so far, and the frames not yet sent. Frames are queued instead of written
 # directly, because a finalizer may issue a warning while another frame is being written.
 seen: set[str] = set()
@@ -50,7 +51,9 @@ def warn(text: str) -> None:
         "gristmill",
         "contextlib",
     ):
-        frame, level = frame.f_back, level + 1
+        frame = frame.f_back
+        level = level + 1
+
     is_users = frame and not frame.f_code.co_filename.endswith("/harness.py")
     warnings.warn(text, GristmillWarning, stacklevel=level if is_users else 2)
 
@@ -107,16 +110,19 @@ def forward() -> None:
 
     Each entry is a readable line, followed by JSON for `issue`.
     """
-    usual, owner = warnings.showwarning, os.getpid()
+    usual = warnings.showwarning
+    owner = os.getpid()
 
     def show(
         message: object, category: Any, filename: str, lineno: int, *_: object, **__: object
     ) -> None:
         if os.getpid() != owner:
             return usual(str(message), category, filename, lineno)
+
         frame: FrameType | None = sys._getframe()
         while frame and frame.f_code.co_filename != filename:
             frame = frame.f_back
+
         text = truncated(str(message), MAX_TEXT)
         module = frame and frame.f_globals.get("__name__")
         data = json.dumps(

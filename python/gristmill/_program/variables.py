@@ -24,7 +24,8 @@ from gristmill._program.values import PLAIN
 
 COLLECTIONS = (dict, list, tuple, set, frozenset)
 # An outline covers at most `ITEMS` items of each collection, and `LEVELS` levels of nesting.
-ITEMS, LEVELS = 50, 2
+ITEMS = 50
+LEVELS = 2
 
 
 def outline(value: Any, levels: int = LEVELS) -> Any:
@@ -48,14 +49,17 @@ def outline_of(value: Any, levels: int) -> Any:
             if type(value) is int
             else repr(value)
         )
+
     if isinstance(value, (date, time, timedelta, Decimal, enum.Enum)):
         return str(value)
     if not levels:
         return type(value).__name__
+
     if isinstance(value, (set, frozenset)):
         return len(value), len(value) <= ITEMS and sorted(
             repr(outline(item, levels - 1)) for item in value
         )
+
     if isinstance(value, dict):
         # Sort the items: a dictionary filled from a set has a different order in each interpreter.
         items = (
@@ -63,8 +67,10 @@ def outline_of(value: Any, levels: int) -> Any:
             for item in list(islice(value.items(), ITEMS))
         )
         return len(value), len(value) <= ITEMS and sorted(map(repr, items))
+
     if isinstance(value, (list, tuple)):
         return len(value), [outline(item, levels - 1) for item in value[:ITEMS]]
+
     cls = value if isinstance(value, type) else type(value)
     if cls.__module__ in ("argparse", "types") or not is_installed(cls.__module__):
         return outline(
@@ -104,8 +110,10 @@ def compare(callers: Mapping[tuple[str, str], int]) -> Iterator[Any]:
             # Ignore a missing module here. If a function that imports it is called, that function
             # gets the error.
             continue
+
         if generators.is_generator(vars(module).get(name)):
             yield vars(module)[name]
+
         if first.setdefault(module, {}).setdefault(name, checksum(module, name)) != wanted:
             warn(
                 f"{module_name}.{name} has another value in the job than in your program, because the job imports {module_name} "

@@ -28,7 +28,8 @@ from gristmill._task.writer import Table, Writer
 
 # Target bytes of a frame, and maximum number of keys and values per frame. Both keep a frame's
 # objects in the CPU cache.
-BYTES, ITEMS = 256 << 10, 4_000
+BYTES = 256 << 10
+ITEMS = 4_000
 # Seconds for which `Delivered` buffers pairs. It checks the time at each new pair.
 PERIOD = 0.01
 # Maximum rows packed together. The limit is low because rows may be large.
@@ -82,13 +83,17 @@ class Lines(Output):
         for pair in pairs:
             key, value = pair if type(pair) is tuple else checked(pair)
             if type(key) in SHOWN and type(value) in SHOWN:
-                line, self.whole = f"{key}\t{value}\n", self.whole + 1
+                line = f"{key}\t{value}\n"
+                self.whole = self.whole + 1
             elif value is None:
                 line = ("" if key is None else key_field(key)) + "\n"
             elif key is None:
-                line, self.keyless = field(value) + "\n", self.keyless + 1
+                line = field(value) + "\n"
+                self.keyless = self.keyless + 1
             else:
-                line, self.whole = f"{key_field(key)}\t{field(value)}\n", self.whole + 1
+                line = f"{key_field(key)}\t{field(value)}\n"
+                self.whole = self.whole + 1
+
             self.lines.append(line)
             self.bytes += len(line)
             self.n += 1
@@ -98,15 +103,19 @@ class Lines(Output):
     def flush(self) -> None:
         if not self.lines:
             return
+
         text = "".join(self.lines)
         if text.count("\n") > len(self.lines):
             note(f"writes text with line feeds, so that one pair takes several lines; {AS_TABLE}")
+
         if self.keyless and self.whole:
             note(
                 f"has the key None beside others, and its lines have only a value; give it a name, or {AS_TABLE}"
             )
+
         self.streams.write(Up.LINES, text.encode("utf-8", "gristmill"))
-        self.lines, self.bytes = [], 0
+        self.lines = []
+        self.bytes = 0
 
 
 def key_field(key: Any) -> str:
@@ -127,18 +136,21 @@ def field(value: Any) -> str:
         return str(value)
     if isinstance(value, bytes):
         return value.decode("utf-8", "surrogateescape")
+
     if not isinstance(value, (tuple, list, dict, LargeGroup)):
         text = str(value)
         if text.startswith("<") and " at 0x" in text:
             note(
                 f"writes a {type(value).__name__}, which has no text of its own; convert it, as in list(value)"
             )
+
         # The `str` of an array or data frame is abbreviated and wrapped, so those are written as
         # JSON.
         if not getattr(value, "shape", None) and not (
             is_record(value) and ("..." in text or "\n" in text)
         ):
             return text
+
     try:
         text = dumped(value)
     except (TypeError, ValueError) as error:
@@ -178,10 +190,13 @@ class Rows(Output):
         dtypes.
         """
         super().__init__(streams)
-        self.packed, self.has_types = bytearray(), has_types
+        self.packed = bytearray()
+        self.has_types = has_types
+
         # Buffered columns of rows with arrays, and their estimated bytes.
         self.columns: dict[str, list[Any]] = {}
         self.bytes = 0
+
         # The column names of the buffered rows, their cells, and the cell count that triggers
         # packing.
         self.names: tuple[str, ...] | None = None
@@ -189,7 +204,8 @@ class Rows(Output):
         self.most = 0
 
     def write(self, pairs: Iterable[Any]) -> None:
-        cells, are_plain = self.cells, PLAIN.issuperset
+        cells = self.cells
+        are_plain = PLAIN.issuperset
         for pair in pairs:
             key, row = pair if type(pair) is tuple else checked(pair)
             if (
@@ -201,12 +217,14 @@ class Rows(Output):
                 cells += row.values()
             else:
                 self.add(key, row)
+
             if len(cells) >= self.most:
                 self.pack()
 
     def add(self, key: Any, value: Any) -> None:
         if type(value) is Whole:
             return self.add_table(value.table)
+
         try:
             if (
                 self.has_types
@@ -225,11 +243,14 @@ class Rows(Output):
             raise Wrong(
                 f"--output-format cannot write {what}, in {shown(value if key is None else (key, value))}"
             ) from None
+
         if self.columns:
             self.flush()
+
         if tuple(row) != self.names:
             self.pack()
             self.names = tuple(row) or None
+
         self.cells += row.values()
         if not row:
             self.append((), 1)
@@ -241,12 +262,15 @@ class Rows(Output):
     def belongs_to_columns(self, row: dict[Any, Any]) -> bool:
         if self.columns and list(row) == list(self.columns):
             return True
+
         if NO_ARRAYS.issuperset(map(type, row.values())) or not (
             any(map(has_numbers, row.values())) and set(map(type, row)) == {str}
         ):
             return False
+
         self.flush()
-        self.names, self.columns = None, {name: [] for name in row}
+        self.names = None
+        self.columns = {name: [] for name in row}
         return True
 
     def add_to_columns(self, row: dict[str, Any]) -> None:
@@ -260,7 +284,9 @@ class Rows(Output):
         ]
         for column, cell in zip(self.columns.values(), cells):
             column.append(cell)
-        self.bytes, self.n = self.bytes + weight(row), self.n + 1
+
+        self.bytes = self.bytes + weight(row)
+        self.n = self.n + 1
         if self.bytes > 8 * BYTES:
             self.flush()
 
@@ -278,7 +304,8 @@ class Rows(Output):
     def append(self, names: tuple[str, ...], rows: int) -> None:
         run = marshal.dumps((names, rows, self.cells), 2)
         self.packed += run
-        self.most, self.n = min(RUN, rows * BYTES // len(run)) * len(names), self.n + 1
+        self.most = min(RUN, rows * BYTES // len(run)) * len(names)
+        self.n = self.n + 1
         self.cells.clear()
         if len(self.packed) > BYTES:
             self.flush()
@@ -288,8 +315,11 @@ class Rows(Output):
         if self.packed:
             self.streams.write(Up.ROWS, self.packed)
             self.packed.clear()
+
         if self.columns:
-            columns, self.columns, self.bytes = self.columns, {}, 0
+            columns = self.columns
+            self.columns = {}
+            self.bytes = 0
             length = len(next(iter(columns.values())))
             self.streams.write(
                 Up.VIEW, encoded(length, {name: typed(cells) for name, cells in columns.items()})
@@ -347,7 +377,9 @@ class Pairs(Output):
         self.most = 16
 
     def write(self, pairs: Iterable[Any]) -> None:
-        items, most, is_shuffled = self.items, self.most, self.is_shuffled
+        items = self.items
+        most = self.most
+        is_shuffled = self.is_shuffled
         for pair in pairs:
             key, value = pair if type(pair) is tuple else checked(pair)
             if is_shuffled:
@@ -370,6 +402,7 @@ class Pairs(Output):
         items = self.items
         if not items:
             return
+
         kinds = set(map(type, items))
         payload = marshal.dumps(items, 2) if kinds <= UNCHANGED or has_got_tags(items) else None
         if (
@@ -378,6 +411,7 @@ class Pairs(Output):
             and (self.are_hashed or is_hashable(tuple(items[::2])))
         ):
             payload = marshalled(items)
+
         payload = payload or marshal.dumps(converted(items, self.sorts), 2)
         self.most, self.n = min(ITEMS, len(items) * BYTES // len(payload)), self.n + len(items)
         items.clear()
@@ -416,7 +450,8 @@ def has_got_tags(items: list[Any]) -> bool:
 
     Returns False if any needs to be pickled.
     """
-    keys, values = with_tags(items[::2], {tuple}), items[1::2]
+    keys = with_tags(items[::2], {tuple})
+    values = items[1::2]
     tagged_values = None if keys is None or bytes in map(type, values) else with_tags(values)
     if keys is not None and tagged_values is not None:
         items[::2], items[1::2] = keys, tagged_values

@@ -22,6 +22,7 @@ def pairs_of(made: Any, what: str) -> Any:
     """Converts a function's return value to an iterable of pairs."""
     if isinstance(made, dict):
         return made.items()
+
     if is_pair(made):
         if not all(isinstance(one, (tuple, list)) and len(one) == 2 for one in made):
             return (made,)
@@ -29,6 +30,7 @@ def pairs_of(made: Any, what: str) -> Any:
             f"returns a tuple of two pairs from {what}, which is ambiguous and was taken for two pairs; for one pair "
             "write `yield key, value`, and for two return a list"
         )
+
     if (
         isinstance(made, (str, bytes))
         or isinstance(made, (list, tuple))
@@ -37,6 +39,7 @@ def pairs_of(made: Any, what: str) -> Any:
     ):
         # Reject strings: a two-letter string would silently unpack as a pair.
         raise Wrong(f"{what} must return or yield pairs of a key and a value, not {shown(made)}")
+
     try:
         return iter(made)
     except TypeError:
@@ -63,6 +66,7 @@ def records_or_pairs(made: Any, what: str, keeps_tables: bool) -> Iterator[Any]:
     """
     if is_table(made) or (is_record(made) and not isinstance(made, Counter)):
         made = [made]
+
     for one in pairs_of(made, what):
         if type(one) is dict:
             # Copy the row, because the function may mutate it before it is sent.
@@ -111,12 +115,14 @@ def combined_values(key: Any, values: list[Any], made: Any) -> Iterator[Any]:
     """
     if made is None:
         return
+
     pairs_in = is_pair(values[0])
     if isinstance(made, COLLECTIONS) and not isinstance(values[0], COLLECTIONS):
         note(
             f"returns a {type(made).__name__} from combine, which was taken for one value, although map gives none; for "
             "several values write `yield from`"
         )
+
     for one in made if hasattr(made, "__next__") else (made,):
         if not is_pair(one):
             yield one

@@ -45,6 +45,7 @@ class Cursor:
         # These operators and their windows, in the order of the chain.
         self.operators = [close]
         self.windows: list[Deferring] = []
+
         # Whether the rows have only the columns that functions read.
         self.is_narrow = False
         # The table that `Open` is writing. `left`, `count` and `of_piece` track the position in it,
@@ -62,31 +63,41 @@ class Position:
     def __init__(self, parsed: str) -> None:
         # `parsed`: the format that the program parsed, one of "csv", "json", "parquet" or "".
         # `has_files`: whether the task has read more than one file.
-        self.parsed, self.has_files = parsed, False
+        self.parsed = parsed
+        self.has_files = False
+
         # For errors: the current key or record.
         self.at: Record = None
         # `left` iterates over the current list of records. `count` is the number of the frame's
         # records up to the end of that list. Together they give the index of the current record.
         self.left: Iterator[Record] | None = None
         self.count = 0
+
         # The current frame's size in bytes, and the offsets of its records. If `offsets` is None,
         # they are computed on demand from `lines`.
-        self.length, self.lines = 0, b""
+        self.length = 0
+        self.lines = b""
         self.offsets: Sequence[int] | None = None
+
         # The current list, and a cached function that decodes the frame's records again.
         self.records: Sequence[Record] = ()
         self.originals: Callable[[], Sequence[Record]] | None = None
+
         # The total records and bytes of all earlier frames.
         self.records_before = self.bytes_before = 0
         # The first operator that makes batches, and the number of records in its finished batches.
         self.batcher: object = None
         self.batched = 0
+
         # Set while the results of a piece are being written: the offset of its current record, and
         # the progress at its first record.
         self.of_piece: tuple[int, Progress] | None = None
 
     def begin_frame(self, length: int, offsets: Sequence[int] | None, lines: bytes = b"") -> None:
-        self.length, self.offsets, self.lines, self.count = length, offsets, lines, 0
+        self.length = length
+        self.offsets = offsets
+        self.lines = lines
+        self.count = 0
 
     def through(self, records: Sequence[Record]) -> Iterator[Record]:
         """Returns an iterator over the frame's next records. Advancing it advances the position."""
@@ -94,10 +105,8 @@ class Position:
         return self.left
 
     def end_frame(self) -> None:
-        self.records_before, self.bytes_before = (
-            self.records_before + self.count,
-            self.bytes_before + self.length,
-        )
+        self.records_before = self.records_before + self.count
+        self.bytes_before = self.bytes_before + self.length
         self.left = self.at = self.originals = None
         self.records = ()
         self.count = self.length = 0

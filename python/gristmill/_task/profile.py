@@ -20,13 +20,11 @@ PERIOD = 0.02
 # functions.
 MAX_LINES = 50
 # Labels for time in the package's own modules.
-READING, SHUFFLE, WRITING, STARTING, OTHER = (
-    "reading",
-    "shuffle",
-    "writing",
-    "starting",
-    "operators and built-in functions",
-)
+READING = "reading"
+SHUFFLE = "shuffle"
+WRITING = "writing"
+STARTING = "starting"
+OTHER = "operators and built-in functions"
 PASSING = "passing records to other interpreters"
 WORK = {
     **dict.fromkeys(("_worker.plan", "_worker.released"), STARTING),
@@ -57,8 +55,10 @@ shuffling: str | None = None
 
 # Seconds by function and line.
 times: dict[tuple[str, str], float] = {}
-LOCK, RUNS = threading.Lock(), threading.Event()
-resume, pause = RUNS.set, RUNS.clear
+LOCK = threading.Lock()
+RUNS = threading.Event()
+resume = RUNS.set
+pause = RUNS.clear
 
 
 def add(function: str, line: str, seconds: float) -> None:
@@ -134,19 +134,26 @@ def found_in(frame: FrameType | None) -> tuple[str, str] | None:
     while frame and (not module_of(frame) or module_of(frame).startswith(HELPERS)):
         inner.insert(0, (frame, frame.f_lineno))
         frame = frame.f_back
+
     if not frame:
         return None
-    module, caller = module_of(frame), frame
+
+    module = module_of(frame)
+    caller = frame
+
     # Read `f_back` only once. The sampled thread runs on, and a generator's frame loses its caller
     # when it yields.
     while (outer := caller.f_back) and caller.f_globals is frame.f_globals:
         caller = outer
+
     if module in PASSERS or (module == "_task.streams" and module_of(caller).startswith("_calls.")):
         return None if frame.f_code.co_name in ("ask", "receive") else (PASSING, "")
+
     work = WORK.get(frame.f_code.co_name) or WORK.get(module, OTHER)
     if inner and work != STARTING and not module_of(inner[0][0]):
         if is_users(inner[0][0].f_code.co_filename) or "function" in frame.f_code.co_varnames:
             return name_of_code(inner[0][0].f_code), place_of(inner)
+
     if shuffling is None and work == READING:
         return None
     return SHUFFLE if work == shuffling else work, ""

@@ -101,6 +101,7 @@ def picklable(value: Any, levels: int = MAX_LEVELS) -> Any:
 
     if isinstance(value, Mapping):
         return {picklable(key, 0): picklable(item, levels - 1) for key, item in value.items()}
+
     items = [picklable(item, levels - 1) for item in value]
     if hasattr(value, "_make"):
         return value._make(items)
@@ -135,6 +136,7 @@ def described(error: BaseException, lines: list[str], at: object) -> str:
     """An exception as JSON, for `_client/errors.py`. `lines` are its traceback."""
     if isinstance(error, Wrong):
         return json.dumps({"caused_by": error.caused_by})
+
     form = next(filter(None, forms(error)), None)
     return json.dumps(
         {

@@ -27,13 +27,17 @@ HASH = struct.pack("<I", 0xFFFFFFFF)
 WANTED = 4 << 20
 # The flush threshold in pairs: its maximum, and its initial value. With a combine function the
 # threshold is multiplied by `FOR_COMBINE`, because larger groups combine better.
-PAIRS, FIRST, FOR_COMBINE = 200_000, 10_000, 4
+PAIRS = 200_000
+FIRST = 10_000
+FOR_COMBINE = 4
 # Pairs are buffered for at most `HELD` bytes of input. Until the first flush shows how large the
 # pairs are, the limit is `FIRST_HELD`.
-HELD, FIRST_HELD = 16 << 20, 128 << 10
+HELD = 16 << 20
+FIRST_HELD = 128 << 10
 # Grouping is worthwhile if keys have at least `REPEATS` values on average. If they have fewer, at
 # most `CACHED` keys are buffered, so that they fit in the CPU cache.
-REPEATS, CACHED = 1.25, 4096
+REPEATS = 1.25
+CACHED = 4096
 
 
 class Grouping(NamedTuple):
@@ -58,14 +62,19 @@ class Shuffle(Output):
         self, streams: Streams, position: Position, grouping: Grouping, parts: int
     ) -> None:
         super().__init__(streams)
-        self.position, self.parts = position, parts
-        self.combine, self.partition = grouping.combine, grouping.partition if parts > 1 else None
+        self.position = position
+        self.parts = parts
+        self.combine = grouping.combine
+        self.partition = grouping.partition if parts > 1 else None
         self.needs_groups = bool(self.combine or self.partition or grouping.is_needed)
         self.groups: dict[Any, list[Any]] = defaultdict(list)
         self.ungrouped: Pairs | None = None
+
         # The number of buffered pairs, their flush threshold, and the input bytes left before a
         # flush.
-        self.n, self.most, self.room = 0, FIRST, FIRST_HELD
+        self.n = 0
+        self.most = FIRST
+        self.room = FIRST_HELD
 
     def write(self, pairs: Iterable[Any]) -> None:
         pairs = iter(pairs)
@@ -95,13 +104,21 @@ class Shuffle(Output):
         """Combines and sends the pairs."""
         if self.ungrouped:
             return self.ungrouped.flush()
-        groups, n = self.groups, self.n
+
+        groups = self.groups
+        n = self.n
         if not groups:
             return
-        self.groups, self.n, self.room = defaultdict(list), 0, HELD
+
+        self.groups = defaultdict(list)
+        self.n = 0
+        self.room = HELD
+
         # Clear the position, because an error from here on could come from any record of the batch.
         position = self.position
-        place, position.left, position.at = (position.left, position.at), None, None
+        place = (position.left, position.at)
+        position.left = None
+        position.at = None
         self.part(self.combined(self.combine, groups) if self.combine else groups)
         position.left, position.at = place
         if not self.needs_groups and n < REPEATS * len(groups):
@@ -123,6 +140,7 @@ class Shuffle(Output):
         """Sends groups, separately for each part if the job has a partition function."""
         if not self.partition:
             return self.send(HASH, groups)
+
         parts: dict[int, dict[Any, Any]] = {}
         for key, values in groups.items():
             self.position.at = key
@@ -132,11 +150,13 @@ class Shuffle(Output):
                     f"partition must return a number from 0 to {self.parts - 1}, not {shown(part)}"
                 )
             parts.setdefault(part, {})[key] = values
+
         for part, groups in parts.items():
             self.send(struct.pack("<I", part), groups)
 
     def send(self, part: bytes, groups: dict[Any, Any]) -> None:
-        kind, n = Up.GROUPS, sum(map(len, groups.values()))
+        kind = Up.GROUPS
+        n = sum(map(len, groups.values()))
         payload = marshalled(dict(groups)) or with_all_tags(groups, n)
         if not payload and not marshalled(list(groups)):
             plain = defaultdict(list)
@@ -144,11 +164,13 @@ class Shuffle(Output):
                 self.position.at = key
                 plain[sent(key)].extend(values)
             groups = plain
+
         if not payload and not marshalled(list(groups.values())):
             kind = Up.PICKLED_GROUPS
             for key in groups:
                 self.position.at = key
                 groups[key] = pickled(groups[key])
+
         # Keep grouping if values need pickling. Without groups, each value would be pickled
         # separately.
         self.needs_groups = (

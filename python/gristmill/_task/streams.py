@@ -76,15 +76,20 @@ class Closed(BaseException):
 class Streams:
     def __init__(self, input_: int, output: int) -> None:
         self.input = os.fdopen(input_, "rb", 1 << 20, closefd=False)
-        self.output, self.lock = output, threading.RLock()
+        self.output = output
+        self.lock = threading.RLock()
+
         # Serialises reads of the input pipe. Files of `open_files` use it too, and a library may
         # read them in its own threads.
         self.reading = threading.Lock()
-        self.unsent, self.owner = bytearray(), os.getpid()
+        self.unsent = bytearray()
+        self.owner = os.getpid()
+
         # Frames that arrived while `ask` was waiting for its answer. `is_held` says whether the
         # program is holding back further input.
         self.early: deque[tuple[Down, bytes]] = deque()
         self.is_held = False
+
         # The number of answers received and frames of pairs sent so far. Heartbeats use it to
         # detect progress.
         self.exchanged = 0
@@ -114,11 +119,13 @@ class Streams:
         head = self.input.read(HEAD.size)
         if len(head) < HEAD.size:
             raise Closed
+
         length, kind = HEAD.unpack(head)
         if kind >= len(DOWN):
             raise ValueError(
                 f"the program has sent a frame of the unknown kind {kind}; it must be of this package's release"
             )
+
         payload = self.input.read(length)
         if len(payload) < length:
             raise Closed

@@ -105,16 +105,22 @@ class Task:
         file: str | None,
         describe: Callable[[BaseException], Failure],
     ) -> None:
-        self.told, self.streams, self.describe = told, streams, describe
-        self.position, self.scope = Position(told.parsed), Scope(file)
+        self.told = told
+        self.streams = streams
+        self.describe = describe
+        self.position = Position(told.parsed)
+        self.scope = Scope(file)
         self.scope.show, self.scope.report = streams.write_status, self.skip
+
         # The committed counters, and the number of committed skipped records.
         self.counts: dict[str, int] = {}
         self.skipped = 0
+
         # The task's windows and `Open` operators, in reverse chain order.
         self.windows: list[Deferring] = []
         self.openings: list[Opening] = []
         self.limit: Limit | None = None
+
         # Callbacks that run when the task ends, even after an error.
         self.cleanups = contextlib.ExitStack()
         # Used only while the chain is being built, back to front: a `Close` sets it, and the
@@ -136,6 +142,7 @@ class Task:
     def commit(self, tally: Tally) -> None:
         for name, amount in tally[0].items():
             context.add(self.counts, name, amount)
+
         for reason, record, offset in tally[1]:
             cause = reason.encode("utf-8", "replace")
             self.streams.write(

@@ -94,10 +94,12 @@ def described(
         return error.failure.copy()
     if isinstance(error, Restart):
         return Failure(what=str(error), words=[], done=0, precaution=error.precaution)
+
     error = unwrapped(error)
     whole = traceback.TracebackException.from_exception(error)
     without_ours(whole)
-    frames, words = whole.stack, []
+    frames = whole.stack
+    words = []
     what = raised.message_of(error) or ""
     if not isinstance(error, Wrong):
         last = list(whole.format_exception_only())
@@ -112,12 +114,15 @@ def described(
             what = f"expected a pair of a hashable key and a value: {error}"
         else:
             words = denied_folders(error) + "".join(whole.format()).splitlines()[-40:]
+
     ours = [frame for frame in frames if frame.filename == name]
     if ours:
         what += f" ({name}, line {ours[-1].lineno}, in {ours[-1].name})"
+
     words += [f"in {input_}"] if input_ else []
     if at is not None and getattr(error, "has_record", True):
         what += f", at {shown(at)}"
+
     return Failure(
         what=what + advice(error),
         words=words,

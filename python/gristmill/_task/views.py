@@ -46,8 +46,13 @@ class Source:
 
         Without `names`, the source is a block of JSON, and `content` holds pickled rows.
         """
-        self.reference, self.names, self.length, self.size = reference, names or [], length, size
-        self.is_arrow, self.is_json, self.content = is_arrow, names is None, content
+        self.reference = reference
+        self.names = names or []
+        self.length = length
+        self.size = size
+        self.is_arrow = is_arrow
+        self.is_json = names is None
+        self.content = content
 
     @classmethod
     def of_frame(cls, number: int, frame: memoryview) -> Source:
@@ -113,7 +118,10 @@ class View:
 
         With `keys`, the records are pairs.
         """
-        self.source, self.numbers, self.columns, self.keys = source, numbers, columns, keys
+        self.source = source
+        self.numbers = numbers
+        self.columns = columns
+        self.keys = keys
 
     @classmethod
     def of_all(cls, source: Source) -> View:
@@ -147,10 +155,8 @@ class View:
         )
 
     def records(self, streams: Streams) -> list[Any]:
-        made, rows = (
-            self.made(),
-            list(chain.from_iterable(self.fetched(streams, False).lists(list(self.columns)))),
-        )
+        made = self.made()
+        rows = list(chain.from_iterable(self.fetched(streams, False).lists(list(self.columns))))
         if made:
             rows = [
                 {name: made[name][n] if name in made else row[name] for name in self.columns}

@@ -66,10 +66,12 @@ def serve(streams: Streams, program_of: Callable[[str | None], Program], role: R
 
     if role.sets_threads:
         os.environ["OMP_NUM_THREADS"] = str(role.threads)
+
     context.own = context.Interpreter(role.number, role.actors, role.threads)
     profile.resume()
     with keeping_classes():
         plan = program_of(role.plan)
+
     assert isinstance(plan, Plan), "only Datasets have actors"
     staff = plan.staff
     actor = actor_of(
@@ -83,6 +85,7 @@ def serve(streams: Streams, program_of: Callable[[str | None], Program], role: R
     streams.write(Up.BUILT)
     if actor.concurrent:
         profile.pause()
+
     while (frame := streams.read())[0] is Down.PIECE:
         (ticket,), piece = TICKET.unpack_from(frame[1]), memoryview(frame[1])[TICKET.size :]
         if piece:
@@ -95,8 +98,10 @@ def serve(streams: Streams, program_of: Callable[[str | None], Program], role: R
             # An empty piece is a helper's probe. Replying tells it that the function has been
             # built.
             send(ticket, iter([(Reply([], 0.0, []), True)]))
+
     if frame[0] is not Down.END:
         raise ValueError(f"an actor cannot take a frame of the kind {frame[0].name}")
+
     actor.release()
     profile.pause()
     streams.progress = None

@@ -40,6 +40,7 @@ class Again(Streams):
             told = json.loads(text)
             sys.stderr.write("\n".join(told["words"] + [told["what"]]) + "\n")
             return
+
         data = text.encode("utf-8", "surrogateescape")
         while data:
             data = data[os.write(self.output, data) :]

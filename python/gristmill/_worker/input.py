@@ -48,9 +48,13 @@ class Program(Protocol):
 class Input:
     def __init__(self, program: Program, streams: Streams, told: Description, raises: bool) -> None:
         """`raises` means that a Python caller started the job and re-raises its errors."""
-        self.program, self.streams, self.told, self.raises = program, streams, told, raises
+        self.program = program
+        self.streams = streams
+        self.told = told
+        self.raises = raises
         work = program.work_of(told)
-        self.is_dataset, self.key = work.chain.staff is not None, work.key
+        self.is_dataset = work.chain.staff is not None
+        self.key = work.key
         self.beginning = next(iter(work.chain.operators), Operator())
         self.task = Task(
             told,
@@ -58,10 +62,8 @@ class Input:
             told.name if told.reads_file or not self.is_dataset else None,
             self.describe,
         )
-        self.position, self.sides = (
-            self.task.position,
-            max(len(told.pass_["reads"]), 1) if told.pass_ else 1,
-        )
+        self.position = self.task.position
+        self.sides = max(len(told.pass_["reads"]), 1) if told.pass_ else 1
         has_types = self.is_dataset and not any(
             last.keeps_rows for last in work.chain.operators[-1:]
         )
@@ -78,12 +80,15 @@ class Input:
             self.output = Pairs(streams)
         elif told.delivers:
             self.output = Delivered(streams)
+
         self.output.sorts = any(operator.sorts for operator in work.chain.operators)
         self.first = chained(work.chain, self.task, self.output)
+
         # With --limit: the number of input records that a job file still needs.
         self.room = None if self.is_dataset else told.room
         # Whether further input is ignored, and whether this task has only run a piece as a helper.
         self.is_over = self.has_helped = False
+
         # The number of `VIEW` frames received so far.
         self.views = 0
         self.task.scope.add(context.EARLY.take())
@@ -91,9 +96,11 @@ class Input:
     def handle(self, kind: Down, payload: bytes) -> None:
         if kind not in HANDLERS:
             raise ValueError(f"a task cannot take a frame of the kind {kind.name}")
+
         self.views += kind is Down.VIEW
         if self.is_over:
             return
+
         try:
             self.draining(kind, payload)
         except (Enough, TooManySkipped):
@@ -221,11 +228,13 @@ class Input:
 
     def write(self, lists: Iterable[Record]) -> None:
         """Writes the records of a frame. Each of the `lists` may be a batch of Arrow instead."""
-        takes, position = self.beginning.takes, self.position
+        takes = self.beginning.takes
+        position = self.position
         if self.room is not None:
             lists = [values := joined(lists)[: self.room]]
             self.room -= len(values)
             self.task.write_room(self.room)
+
         for values in [joined(lists)] if takes == "frames" else lists:
             if takes == "frames":
                 position.count += len(values)
@@ -293,6 +302,7 @@ class Input:
                     if own:
                         side.add(marshal.dumps(own, 2))
             kind, payload = self.streams.read()
+
         # Convert a small side of a join to a list, as it would be in an ordinary group.
         values = [side if side.is_large() or self.sides == 1 else list(side) for side in sides]
         self.write_groups([(tags.without_tags([key])[0], values if self.sides > 1 else values[0])])
@@ -310,6 +320,7 @@ class Input:
         self.handle(Down.END, b"")
         if not self.task.limit:
             self.task.commit(self.task.scope.take())
+
         generators.check()
         if self.told.pass_ and self.is_dataset and not self.has_helped:
             profile.report(
@@ -322,7 +333,8 @@ class Input:
         """A value that changes with every processed record or group, and the payload of a
         heartbeat.
         """
-        position, left = self.position, self.position.left
+        position = self.position
+        left = self.position.left
         marks = (
             position.bytes_before,
             position.records_before,
@@ -339,12 +351,14 @@ class Input:
         told = self.told
         if told.stage == "reduce" or not self.is_dataset:
             return b""
+
         records, done = min(
             [
                 self.position.progress(),
                 *filter(None, (window.oldest() for window in self.task.windows)),
             ]
         )
+
         # Frame bytes measure progress only if they match the input's bytes, which rules out Parquet
         # and compressed files.
         size = (
@@ -378,7 +392,8 @@ class Input:
 
     def advice(self, message: str) -> str:
         """Advice for a function that expects records of another format."""
-        parsed, name = self.position.parsed, (self.task.scope.file or "").lower()
+        parsed = self.position.parsed
+        name = (self.task.scope.file or "").lower()
         if not parsed and message.startswith(("string indices", "'str' object has no attribute")):
             return next(
                 (
@@ -388,6 +403,7 @@ class Input:
                 ),
                 "",
             )
+
         if (
             parsed == "parquet"
             and self.beginning.takes == "frames"

@@ -39,6 +39,7 @@ def of_file(path: str) -> tuple[Program, dict[str, object]]:
         from gristmill._job_file import fingerprints
 
         defined.update(fingerprints.of_file(job, path))
+
     if os.environ.get("GRISTMILL_CHECK"):
         from gristmill._job_file import check
 
@@ -58,9 +59,11 @@ def run(path: str, server: Server) -> None:
     else:
         job, defined = of_file(path)
         program_of = lambda _: job  # noqa: E731
+
     # A batch has many small objects without cycles, so collect garbage rarely.
     gc.freeze()
     gc.set_threshold(100_000, 20, 100)
+
     # Allocate and free one large block. This raises glibc's mmap threshold (mallopt(3),
     # M_MMAP_THRESHOLD), so that it reuses smaller blocks instead of unmapping them. Otherwise each
     # image or batch would need fresh pages.
@@ -92,12 +95,14 @@ def main(path: str) -> None:
     process.is_supervised = not socket
     if not socket and "PYTHONBREAKPOINT" not in os.environ:
         sys.breakpointhook = without_terminal
+
     descriptors = (int(socket), int(socket)) if socket else standard_streams()
     streams_class = Streams
     if os.environ.get("GRISTMILL_AGAIN"):
         from gristmill._worker.again import Again
 
         streams_class = Again
+
     server = Server(
         streams := streams_class(*descriptors), bool(os.environ.get("GRISTMILL_RAISES"))
     )
@@ -106,6 +111,7 @@ def main(path: str) -> None:
     site = os.path.join(os.path.dirname(path), ".wheels")
     if os.path.isdir(site):
         sys.path.insert(1, site)
+
     pid = os.getpid()
     try:
         run(path, server)
@@ -117,8 +123,10 @@ def main(path: str) -> None:
             # This is a child process of the job's code: exit as Python normally does.
             code = error.code if isinstance(error, SystemExit) else 1
             os._exit(code if isinstance(code, int) else 0 if code is None else 1)
+
         if socket:
             debug(error)
+
         streams.write_warnings()
         streams.write(Up.FAILED, as_json(server.describe(error, os.path.basename(path))))
         os._exit(1)

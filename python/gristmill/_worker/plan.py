@@ -60,7 +60,8 @@ class Caller(NamedTuple):
 
 
 class Plan:
-    name, file = "the job", ""
+    name = "the job"
+    file = ""
 
     def __init__(
         self,
@@ -77,15 +78,14 @@ class Plan:
 
         For the other arguments, see `Staff`.
         """
-        self.chains, self.keys, self.staff = (
-            chains,
-            keys,
-            Staff(functions, seeds, most_tasks, here, instances or {}),
-        )
+        self.chains = chains
+        self.keys = keys
+        self.staff = Staff(functions, seeds, most_tasks, here, instances or {})
 
     def work_of(self, told: Description) -> Work:
         assert told.pass_, "a plan has steps"
-        step, source = told.pass_["step"], told.pass_["source"]
+        step = told.pass_["step"]
+        source = told.pass_["source"]
         generators.seed(self.staff.seeds, f"{step} {source} {told.stage} {told.number}")
         name = f"{step}/{source if told.stage == 'map' and told.pass_['work'] != 'probe' else 'reduce'}"
         return Work(Chain(self.chains[name], self.keys.get(name, {}), self.staff))
@@ -118,10 +118,12 @@ def version_in(wanted: object) -> int:
         raise Wrong(
             "the job comes from a package that is too old for this cluster; install the package of the cluster's release"
         )
+
     if version > VERSION:
         raise Wrong(
             "the job comes from a package that is newer than this worker; upgrade the cluster, or install the package of its release"
         )
+
     own = f"{sys.version_info[0]}.{sys.version_info[1]}"
     if found[1] != own:
         raise Wrong(
@@ -133,7 +135,8 @@ def version_in(wanted: object) -> int:
 class Unpickler(pickle.Unpickler):
     def __init__(self, file: IO[bytes], folder: str, names: Mapping[str, object]) -> None:
         super().__init__(file)
-        self.folder, self.names = folder, names
+        self.folder = folder
+        self.names = names
         self.large: dict[str, object] = {}
 
     def find_class(self, module: str, name: str) -> Any:
@@ -156,19 +159,23 @@ class Unpickler(pickle.Unpickler):
 @functools.lru_cache(maxsize=1)
 def load(path: str) -> Plan:
     with open(path, "rb") as file:
-        names, converted = NAMES, dict
+        names = NAMES
+        converted = dict
         if version_in(pickle.load(file)[0]) == OLDEST:
             from gristmill._worker import released
 
             names, converted = {**NAMES, **released.NAMES}, released.converted  # type: ignore[assignment]
+
         caller = Caller(*Unpickler(file, "", names).load())
         if caller.process:
             imitate(*caller.process)
+
         sys.argv[:] = caller.arguments
         settings.apply(caller.settings)
         logs.forward(caller.levels)
         sys.setrecursionlimit(max(caller.recursion_limit, 1000))
         fields, brought, copies = Unpickler(file, os.path.dirname(path), names).load()
+
     classes.register(brought)
     user_warnings.use_filters(caller.filters)
     generators.watch([*copies.values(), *variables.compare(caller.variables)])
@@ -202,8 +209,10 @@ def imitate(folder: str, path: list[str], environment: dict[str, str]) -> None:
         for name in current.keys() - environment.keys():
             del os.environ[name]
         os.environ.update(environment)
+
     time.tzset()
     own = own_among(tuple(sys.modules))
+
     # Allow a margin, because file timestamps lag the clock by a few milliseconds. Use ctime,
     # because unlike mtime it also changes when a file is moved.
     if sys.path != path or not all(

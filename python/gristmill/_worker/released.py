@@ -114,6 +114,7 @@ def converted(plan: Sequence[Any]) -> dict[str, Any]:
             *([groups.Join(how)] if how else [groups.Reduce(reduce)] if reduce else []),
             *operators(then, functions),
         ]
+
     # Calls of a plain function are keyed by its task's fingerprint.
     saved = {
         name: {
@@ -142,6 +143,7 @@ def operators(chain: Sequence[Any], functions: Mapping[int, Function]) -> Iterat
             arguments = (
                 argument if type(argument) is Fields else () if argument is None else (argument,)
             )
+
         if kind is batches.Batches:
             format_ = arguments[1]
             yield kind(arguments[0], format_ != "list")

@@ -21,7 +21,8 @@ COUNTED = {Down.LINES, Down.RECORDS, Down.ROWS, Down.COLUMNS, Down.BATCH, Down.V
 
 class Server:
     def __init__(self, streams: Streams, raises: bool) -> None:
-        self.streams, self.raises = streams, raises
+        self.streams = streams
+        self.raises = raises
         # The running task. It stays set after an error, so that `describe` can use it.
         self.input: Input | None = None
 
@@ -38,7 +39,8 @@ class Server:
                 own = {"plan": payload.decode()}
             elif kind is Down.TASK:
                 profile.resume()
-                told, own = Description(**{**json.loads(payload), **own}), {}
+                told = Description(**{**json.loads(payload), **own})
+                own = {}
                 self.run(Input(program_of(told.plan), self.streams, told, self.raises))
                 profile.pause()
             elif kind is Down.ACTOR:
@@ -49,7 +51,10 @@ class Server:
                 raise ValueError(f"a frame of the kind {kind.name} has come before its task")
 
     def run(self, input_: Input) -> None:
-        streams, self.input, kind, payload = self.streams, input_, Down.TASK, b""
+        streams = self.streams
+        self.input = input_
+        kind = Down.TASK
+        payload = b""
         streams.progress = input_.progress
         profile.shuffling = (
             profile.WRITING
@@ -66,9 +71,11 @@ class Server:
                     streams.write(Up.PROCESSED, input_.needed())
                 kind, payload = streams.read()
             counts = input_.end()
+
         streams.write_notes(input_.program.name)
         process.flush_prints()
         self.input = streams.progress = profile.shuffling = None
+
         # The program stops holding input back when a task ends, so no `RESUME` is needed.
         streams.is_held = False
         streams.write(Up.DONE, as_json(counts))
