@@ -17,14 +17,17 @@ const NOW_MS: u64 = 1_800_000_000_000;
 
 /// A state with this many users, each with a session and a machine token. Also returns both tokens of the last user.
 fn state(users: u64) -> (State, String, String) {
-    let (mut state, mut index) = (State::default(), 0);
+    let mut state = State::default();
+    let mut index = 0;
     let mut commit = |action: Action| {
         index += 1;
-        let (principal, action) = (SYSTEM.to_string(), Some(action));
+        let principal = SYSTEM.to_string();
+        let action = Some(action);
         let command = wire::Command { now_ms: NOW_MS, principal, level: 1, action, ..Default::default() };
         state.apply(index, &command.encode_to_vec()).expect("the command is valid");
         index
     };
+
     commit(Action::InitCluster(wire::InitCluster { cluster: CLUSTER, level: 1 }));
     let key = SigningKey::new(&Zeroizing::new([1; 32])).expect("the seed gives a key");
     let mut record = Some(wire::SigningKeyRecord {
@@ -33,8 +36,10 @@ fn state(users: u64) -> (State, String, String) {
         public: key.public.into(),
         ..Default::default()
     });
+
     let random = Zeroizing::new([2; 32]);
-    let (mut bearer, mut machine) = (String::new(), String::new());
+    let mut bearer = String::new();
+    let mut machine = String::new();
     for n in 0..users {
         let user = wire::UserRecord { name: format!("user{n}"), role: "user".into(), ..Default::default() };
         commit(Action::AddUser(wire::AddUser { user: Some(user), key: record.take(), ..Default::default() }));
@@ -70,6 +75,7 @@ pub(crate) fn benches(criterion: &mut Criterion) {
     group.bench_function("token/new", |bencher| {
         bencher.iter_with_setup(Checks::default, |fresh| fresh.check(&state, &bearer, NOW_MS));
     });
+
     group.bench_function("token/machine", |bencher| bencher.iter(|| known.check(&state, &machine, NOW_MS)));
     group.finish();
 }

@@ -60,11 +60,13 @@ fn cluster(workers: u32) -> (Log, Plan, u64) {
             folder: 0,
         }));
     }
+
     let app = Some(App { name: "words".into(), arguments: vec!["--top".into(), "100".into()], ..Default::default() });
     let spec = JobSpec { app, inputs: vec!["in/".into()], output: "out".into(), ..JobSpec::default() };
     log.commit(Action::SubmitJob(wire::SubmitJob { key: "key".into(), spec: Some(spec), retry_of: 0 }));
     let job = log.1;
     let maps = workers * SLOTS;
+
     // Four map tasks read each object.
     let range = |map: u32| wire::InputRange {
         name: format!("in/part-{:05}", map / 4),
@@ -74,6 +76,7 @@ fn cluster(workers: u32) -> (Log, Plan, u64) {
         end: 64 << 20,
         size: 256 << 20,
     };
+
     let plan =
         Plan { digest: [1; 16], maps: (0..maps).map(|map| vec![range(map)]).collect(), reduces: 10, ..Plan::default() };
     let digest = plan.digest.to_vec().into();
@@ -91,6 +94,7 @@ fn schedule(criterion: &mut Criterion, workers: u32) {
         master.handle(now, Input::Tick);
         master
     };
+
     let incarnations: Vec<u64> = log.0.workers().map(|worker| worker.incarnation).collect();
     let poll_all = |mut master: Master| {
         let mut assigned = 0;
@@ -105,6 +109,7 @@ fn schedule(criterion: &mut Criterion, workers: u32) {
         }
         (assigned, master)
     };
+
     assert_eq!(poll_all(lead()).0, (workers * SLOTS) as usize, "every slot gets a task");
     let mut group = criterion.benchmark_group("schedule");
     group.throughput(Throughput::Elements(u64::from(workers * SLOTS)));
@@ -128,6 +133,7 @@ fn apply(criterion: &mut Criterion, workers: u32) {
             ..Default::default()
         }
     };
+
     let commands: Vec<Action> = (0..maps)
         .step_by(BATCH as usize)
         .map(|from| (from..maps.min(from + BATCH)).map(change).collect())
@@ -136,10 +142,13 @@ fn apply(criterion: &mut Criterion, workers: u32) {
     let mut group = criterion.benchmark_group("state");
     group.throughput(Throughput::Elements(u64::from(maps)));
     let run = |mut log: Log| {
-        commands.iter().for_each(|command| drop(log.commit(command.clone())));
+        for command in commands.iter() {
+            drop(log.commit(command.clone()));
+        }
         assert_eq!(log.0.job(job).map(|job| job.maps_missing()), Some(0));
         log
     };
+
     group.bench_function("apply", |b| b.iter_batched(|| log.clone(), run, BatchSize::PerIteration));
     let done = run(log.clone());
     group.throughput(Throughput::Bytes(done.0.snapshot().map(|chunk| chunk.len() as u64).sum()));

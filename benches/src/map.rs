@@ -22,6 +22,7 @@ pub(crate) fn benches(criterion: &mut Criterion) {
 fn split(criterion: &mut Criterion) {
     let text = input::text(input::size());
     let mut group = criterion.benchmark_group("split");
+
     // Much smaller than a job's chunks, so that the search for their borders is measured.
     let chunks = cut(Format::Lines, &text, 4 << 10);
     group.throughput(Throughput::Elements(chunks as u64));
@@ -62,6 +63,7 @@ fn tokenise(criterion: &mut Criterion) {
     let set = ByteSet::new(|b| b.is_ascii_alphanumeric() || b"_-'".contains(&b) || b >= 0x80);
     let mut group = criterion.benchmark_group("tokenise");
     group.throughput(Throughput::Bytes(text.len() as u64));
+
     for (name, app) in [("words", Tokens(None)), ("tokens", Tokens(Some(set)))] {
         for isa in Isa::available() {
             group.bench_function(BenchmarkId::new(name, format!("{isa:?}")), |b| {
@@ -79,7 +81,9 @@ impl App for CountLines {
 
     #[inline]
     fn map<E: Emit<u64>>(&self, chunk: &Chunk<'_>, out: &mut E) {
-        chunk.records().for_each(|line| out.emit(line, 1));
+        for line in chunk.records() {
+            out.emit(line, 1);
+        }
     }
     #[inline]
     fn combine(&self, total: &mut u64, n: u64) -> bool {
@@ -117,7 +121,8 @@ impl App for WordLines {
 }
 
 fn map_combine(criterion: &mut Criterion) {
-    let (text, urls) = (input::text(input::size()), input::urls(input::size()));
+    let text = input::text(input::size());
+    let urls = input::urls(input::size());
     let isa = Isa::best();
     let mut group = criterion.benchmark_group("map_combine");
     group.throughput(Throughput::Bytes(text.len() as u64));
@@ -127,6 +132,7 @@ fn map_combine(criterion: &mut Criterion) {
             b.iter(|| Tables::map(&count, &[black_box(&text)], isa).found());
         });
     }
+
     group.bench_function("lists", |b| b.iter(|| Tables::map(&WordLines, &[black_box(&text)], isa).found()));
     group.throughput(Throughput::Bytes(urls.len() as u64));
     group.bench_function("long keys", |b| b.iter(|| Tables::map(&CountLines, &[black_box(&urls)], isa).found()));
@@ -142,7 +148,8 @@ fn map_log(criterion: &mut Criterion) {
 }
 
 fn partitions(criterion: &mut Criterion) {
-    let (text, urls) = (input::text(input::size()), input::urls(input::size()));
+    let text = input::text(input::size());
+    let urls = input::urls(input::size());
     let mut group = criterion.benchmark_group("partition");
     for (name, keys) in [("words", input::words(&text)), ("long keys", input::lines(&urls))] {
         group.throughput(Throughput::Elements(keys.len() as u64));

@@ -14,7 +14,8 @@ use crate::input;
 use crate::map::{CountLines, WordLines};
 
 pub(crate) fn benches(criterion: &mut Criterion) {
-    let (text, urls) = (input::text(input::size()), input::urls(input::size()));
+    let text = input::text(input::size());
+    let urls = input::urls(input::size());
     tables(criterion, "words", &WordCount::default(), &text);
     tables(criterion, "long keys", &CountLines, &urls);
     tables(criterion, "lists", &WordLines, &text);
@@ -56,7 +57,9 @@ impl App for SortRecords {
 
     #[inline]
     fn map<E: Emit<Bytes>>(&self, chunk: &Chunk<'_>, out: &mut E) {
-        chunk.records().for_each(|record| out.emit(&record[..input::RECORD_KEY], record));
+        for record in chunk.records() {
+            out.emit(&record[..input::RECORD_KEY], record);
+        }
     }
     fn reduce<V: Values<Bytes>>(&self, _: &[u8], values: &mut V, out: &mut Output<'_>) {
         while let Some(record) = values.next() {
@@ -75,10 +78,14 @@ impl App for SortLines {
 
     #[inline]
     fn map<E: Emit<()>>(&self, chunk: &Chunk<'_>, out: &mut E) {
-        chunk.records().for_each(|line| out.emit(line, ()));
+        for line in chunk.records() {
+            out.emit(line, ());
+        }
     }
     fn reduce<V: Values<()>>(&self, line: &[u8], values: &mut V, out: &mut Output<'_>) {
-        values.iter().for_each(|()| out.line(line));
+        for () in values.iter() {
+            out.line(line);
+        }
     }
 }
 

@@ -10,7 +10,8 @@ use gristmill_engine::spill::segment::{Reader, Writer};
 use crate::input;
 
 pub(crate) fn benches(criterion: &mut Criterion) {
-    let (text, urls) = (input::text(input::size()), input::urls(input::size()));
+    let text = input::text(input::size());
+    let urls = input::urls(input::size());
     let sets = [("words", sorted(input::words(&text))), ("long keys", sorted(input::lines(&urls)))];
     for (name, keys) in &sets {
         write_and_read(criterion, name, keys);
@@ -49,6 +50,7 @@ fn write_and_read(criterion: &mut Criterion, name: &str, keys: &[&[u8]]) {
         let room = || Vec::with_capacity(segment.len());
         b.iter_batched(room, |room| write(room, black_box(keys)), BatchSize::LargeInput);
     });
+
     writing.finish();
     let mut reading = criterion.benchmark_group("run_read");
     reading.throughput(Throughput::Bytes(raw_bytes(keys)));
@@ -71,7 +73,10 @@ fn merge(criterion: &mut Criterion, keys: &[&[u8]]) {
         // Keys are distributed at random, so each segment covers the whole range.
         let mut random = input::Random::new(k);
         let mut dealt = vec![Vec::new(); k as usize];
-        keys.iter().for_each(|key| dealt[random.below(k) as usize].push(*key));
+        for key in keys.iter() {
+            dealt[random.below(k) as usize].push(*key);
+        }
+
         let segments: Vec<Vec<u8>> = dealt.iter().map(|keys| write(Vec::new(), keys)).collect();
         group.bench_function(BenchmarkId::from_parameter(k), |b| {
             b.iter(|| {

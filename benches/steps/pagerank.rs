@@ -5,7 +5,9 @@
 use std::io::{BufWriter, Write};
 
 fn parse(text: &[u8]) -> Vec<[u32; 2]> {
-    let (mut edges, mut page, mut number) = (Vec::with_capacity(text.len() / 12), 0, 0);
+    let mut edges = Vec::with_capacity(text.len() / 12);
+    let mut page = 0;
+    let mut number = 0;
     for byte in text {
         match byte {
             b' ' => page = std::mem::take(&mut number),
@@ -18,7 +20,8 @@ fn parse(text: &[u8]) -> Vec<[u32; 2]> {
 
 fn on_two_threads<T: Send>(first: impl FnOnce() -> T + Send, second: impl FnOnce() -> T) -> [T; 2] {
     std::thread::scope(|scope| {
-        let (first, second) = (scope.spawn(first), second());
+        let first = scope.spawn(first);
+        let second = second();
         [first.join().expect("the thread does not panic"), second]
     })
 }
@@ -32,19 +35,27 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let halves = on_two_threads(|| parse(&text[..middle]), || parse(&text[middle..]));
     let edges = || halves.iter().flatten().map(|edge| edge.map(|page| page as usize));
     let pages = edges().flatten().max().map_or(0, |last| last + 1);
+
     // The sources of the links to each page are `sources[starts[page]..starts[page + 1]]`.
-    let (mut links, mut starts) = (vec![0_u32; pages], vec![0_u32; pages + 1]);
+    let mut links = vec![0_u32; pages];
+    let mut starts = vec![0_u32; pages + 1];
     for [page, target] in edges() {
         links[page] += 1;
         starts[target] += 1;
     }
-    (1..=pages).for_each(|page| starts[page] += starts[page - 1]);
+
+    for page in 1..=pages {
+        starts[page] += starts[page - 1];
+    }
+
     let mut sources = vec![0_u32; starts[pages] as usize];
     for [page, target] in edges() {
         starts[target] -= 1;
         sources[starts[target] as usize] = page as u32;
     }
-    let (mut ranks, half) = (vec![1.0; pages], starts.partition_point(|start| *start < starts[pages] / 2));
+
+    let mut ranks = vec![1.0; pages];
+    let half = starts.partition_point(|start| *start < starts[pages] / 2);
     for _ in 0..rounds.parse::<u32>()? {
         let shares = Vec::from_iter(ranks.iter().zip(&links).map(|(rank, links)| rank / f64::from(*links)));
         let pull = |first: usize, ranks: &mut [f64]| {
@@ -56,6 +67,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         let (low, high) = ranks.split_at_mut(half);
         on_two_threads(|| pull(0, low), || pull(half, high));
     }
+
     let mut output = BufWriter::new(std::fs::File::create(output)?);
     for page in (0..pages).filter(|page| links[*page] > 0 || starts[*page] < starts[page + 1]) {
         writeln!(output, "{page}\t{}", ranks[page])?;

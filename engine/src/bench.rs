@@ -162,7 +162,9 @@ impl<'i> Logged<'i> {
     }
 
     fn in_ranges<A: App>(app: &A, format: Format, input: &'i [u8], ranges: Ranges) -> Self {
-        let (mut log, mut tally, shapes) = (SortBuffer::new(&ranges), Tally::default(), Shapes::default());
+        let mut log = SortBuffer::new(&ranges);
+        let mut tally = Tally::default();
+        let shapes = Shapes::default();
         for range in cuts(format, input, CHUNK) {
             let chunk = Chunk::new(&input[range.clone()], format, 0, "").at(range.start as u64);
             app.map(
@@ -184,8 +186,10 @@ impl<'i> Logged<'i> {
         // SAFETY: sort buffer and input are alive: `self` owns the buffer and borrows the input.
         let key = |e: &Entry| -> *const [u8] { unsafe { self.known.key(e) } };
         let scratch = Memory::default();
-        let (mut sorter, mut out) = (Sorter::default(), Output::new(&[], Some(b'\n'), None, &scratch));
+        let mut sorter = Sorter::default();
+        let mut out = Output::new(&[], Some(b'\n'), None, &scratch);
         let mut bytes = 0;
+
         for task in division.tasks(&self.ranges, &[]) {
             let sorted = sorter.sort(&task.blocks, &key, task.skip);
             reduce_entries(Reducer(app), sorted, &self.known, &mut out);

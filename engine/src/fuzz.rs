@@ -42,7 +42,8 @@ pub fn chunk(bytes: &[u8], format: Format, isa: Isa) -> Chunk<'_> {
 /// values that a lookup of its key finds. `None` if the dataset is damaged.
 pub fn dataset(bytes: &[u8]) -> Option<Vec<(Pair, Vec<Numbered>)>> {
     let table = Table::read(&slices(&[bytes]), |value| <(u8, Bytes)>::decode(value).is_some(), &Inline)?;
-    let (lookup, owned) = (table.typed::<(u8, Bytes)>(), |(n, bytes): (u8, &[u8])| (n, bytes.to_vec()));
+    let lookup = table.typed::<(u8, Bytes)>();
+    let owned = |(n, bytes): (u8, &[u8])| (n, bytes.to_vec());
     let found = |(key, value): (&[u8], _)| ((key.to_vec(), owned(value)), lookup.all(key).map(owned).collect());
     Some(lookup.iter().map(found).collect())
 }
@@ -51,7 +52,8 @@ pub fn dataset(bytes: &[u8]) -> Option<Vec<(Pair, Vec<Numbered>)>> {
 /// if decoding or encoding fails.
 pub fn record(bytes: &[u8]) -> Option<Vec<u8>> {
     type Record = Vec<Result<(String, Option<char>, bool, i16), (f32, std::ffi::CString, Vec<u128>)>>;
-    let (record, mut again): (Record, _) = (binary::decode(bytes).ok()?, Vec::new());
+    let record: Record = binary::decode(bytes).ok()?;
+    let mut again = Vec::new();
     binary::encode(&record, &mut again).ok().map(|()| again)
 }
 
@@ -63,7 +65,8 @@ pub fn json_lines(text: &[u8]) -> Option<Vec<u8>> {
 
 /// Converts a stored row to JSON; `None` if the row is damaged or JSON cannot represent it.
 pub fn row_as_json(stored: &[u8]) -> Option<Vec<u8>> {
-    let (row, mut json) = (row::Value::decode(stored)?, Vec::new());
+    let row = row::Value::decode(stored)?;
+    let mut json = Vec::new();
     row::schema::Fields::default().add(&row, true);
     row.json(&mut json).ok().map(|()| json)
 }
@@ -76,7 +79,8 @@ pub fn segment_of(blocks: &[Block<'_>], totals: [u64; 3]) -> Vec<u8> {
 
 /// The bytes of all values in a merged segment; `None` if it is damaged.
 pub fn merged_values(bytes: &[u8]) -> Option<usize> {
-    let (mut maps, mut sum) = (merged::Maps::open(bytes, bytes.len() as u64, "fuzz".into()).ok()?, 0);
+    let mut maps = merged::Maps::open(bytes, bytes.len() as u64, "fuzz".into()).ok()?;
+    let mut sum = 0;
     while maps.advance().ok()?.is_some() {
         let count = |_: &[u8], value: &[u8]| {
             sum += value.len();

@@ -62,6 +62,7 @@ impl<A: App> Reduce<A> for CombineOnly<'_, A> {
                 }
             }
         }
+
         if let Some(acc) = held {
             write::<A>(key, &acc, out);
         }

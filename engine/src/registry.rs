@@ -95,7 +95,8 @@ impl Entry {
     ) -> Self {
         let build: Build =
             Arc::new(move |matches, files| build(F::from_arg_matches(matches)?, files).map_err(of_usage));
-        let (command, example) = (F::augment_args(Command::new(name)), "INPUT -o out/".into());
+        let command = F::augment_args(Command::new(name));
+        let example = "INPUT -o out/".into();
         Self { command, example, build, named, paths: Vec::new() }
     }
 
@@ -103,18 +104,22 @@ impl Entry {
     pub(crate) fn with_rows(self) -> Self {
         let own = self.build;
         let build: Build = Arc::new(move |matches, files| {
-            let (flags, pass) = (RowFlags::from_arg_matches(matches)?, matches.get_one::<Pass>("pass").cloned());
+            let flags = RowFlags::from_arg_matches(matches)?;
+            let pass = matches.get_one::<Pass>("pass").cloned();
             let job = own(matches, files)?;
             if flags.are_unset() {
                 return Ok(job);
             }
-            let (own, matches) = (own.clone(), matches.clone());
+
+            let own = own.clone();
+            let matches = matches.clone();
             let build: convert::Build = Arc::new(move |rows, _| {
                 let job = own(&matches, Files::Elsewhere).map_err(|e| e.to_string())?;
                 job.with_rows(rows).ok_or_else(|| "this app has no rows".into())
             });
             flags.job(pass, &build).map_err(of_usage)
         });
+
         let pass = Arg::new("pass").long("pass").hide(true).value_parser(value_parser!(Pass));
         Self { command: RowFlags::augment_args(self.command).arg(pass), build, ..self }
     }

@@ -3,9 +3,11 @@
 /// Removes items as long as `fails` returns true for the remaining ones. Calls `fails` at most `most_runs` times.
 /// Unless that limit is reached, the result is minimal: no single item can be removed from it.
 pub fn smallest<T: Clone>(mut items: Vec<T>, most_runs: usize, mut fails: impl FnMut(&[T]) -> bool) -> Vec<T> {
-    let (mut size, mut runs) = (items.len().div_ceil(2), 0);
+    let mut size = items.len().div_ceil(2);
+    let mut runs = 0;
     while size > 0 {
-        let (before, mut at) = (items.len(), 0);
+        let before = items.len();
+        let mut at = 0;
         while at < items.len() && runs < most_runs {
             runs += 1;
             let rest = [&items[..at], &items[items.len().min(at + size)..]].concat();

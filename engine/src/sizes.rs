@@ -25,6 +25,7 @@ impl FromStr for Size {
                 (None, None) => (other, 1024),
             },
         };
+
         let power = ["", "k", "m", "g", "t"].iter().position(|p| *p == prefix).ok_or_else(fail)?;
         let factor = u64::pow(base, power as u32);
         let bytes = match number.parse::<u64>() {

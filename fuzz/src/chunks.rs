@@ -13,12 +13,14 @@ use crate::bytes::Bytes;
 /// Cuts the input in each way and compares the records.
 pub fn run(data: &[u8]) {
     let mut data = Bytes(data);
-    let (format, size) = (data.byte(), usize::from(data.byte()) + 1);
+    let format = data.byte();
+    let size = usize::from(data.byte()) + 1;
     let format = match format {
         // The low bits of the size select a short delimiter of two letters. Such delimiters often overlap in the text.
         0xc0.. => Format::Delimited(delimiter(size)),
         _ => [Format::Lines, Format::Nul, Format::Whole, Format::Fixed(size)][usize::from(format % 4)],
     };
+
     let size = data.number().max(1);
     let text = match format {
         Format::Fixed(n) => &data.0[..data.0.len() / n * n],
@@ -41,7 +43,8 @@ pub(crate) type Records<'t> = Vec<&'t [u8]>;
 
 /// The records of chunks, cut as a job cuts a mapped file.
 pub(crate) fn cut(format: Format, text: &[u8], size: usize) -> Records<'_> {
-    let (mut all, mut end) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut end = 0;
     for start in (0..text.len()).step_by(size) {
         let range = fuzz::cut(format, text, start, start + size);
         if !range.is_empty() {
@@ -50,13 +53,15 @@ pub(crate) fn cut(format: Format, text: &[u8], size: usize) -> Records<'_> {
             all.extend(fuzz::chunk(&text[range], format, Isa::best()).records());
         }
     }
+
     assert_eq!(end, text.len(), "the chunks do not cover the input");
     all
 }
 
 /// The records of chunks, cut as a job cuts a stream that returns `size` bytes at a time.
 pub(crate) fn streamed(format: Format, text: &[u8], size: usize) -> Records<'_> {
-    let (mut all, mut from) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut from = 0;
     for end in (0..text.len()).step_by(size).map(|at| (at + size).min(text.len())) {
         let whole = fuzz::complete(format, &text[from..end]);
         all.extend(fuzz::chunk(&text[from..from + whole], format, Isa::best()).records());
@@ -68,7 +73,8 @@ pub(crate) fn streamed(format: Format, text: &[u8], size: usize) -> Records<'_> 
 
 /// The expected records, found byte by byte.
 fn records(format: Format, text: &[u8]) -> Records<'_> {
-    let (mut all, mut start) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut start = 0;
     for at in 0..text.len() {
         let (end, next) = match format {
             Format::Lines if text[at] == b'\n' => (at, at + 1),
@@ -80,6 +86,7 @@ fn records(format: Format, text: &[u8]) -> Records<'_> {
             _ if at + 1 == text.len() => (at + 1, at + 1),
             _ => continue,
         };
+
         let record = &text[start..end];
         let carriage = format == Format::Lines && text[start..next].ends_with(b"\r\n");
         all.push(if carriage { &record[..record.len() - 1] } else { record });
@@ -93,7 +100,8 @@ fn check_words(records: &[&[u8]], format: Format, text: &[u8], class: u8) {
     let set = ByteSet::new(|byte| byte & 7 == class & 7 || byte == class);
     let alphanumeric: Records<'_> = records.iter().flat_map(|r| runs(r, |byte| byte.is_ascii_alphanumeric())).collect();
     for isa in Isa::available() {
-        let (mut words, mut tokens) = (Vec::new(), Vec::new());
+        let mut words = Vec::new();
+        let mut tokens = Vec::new();
         fuzz::chunk(text, format, isa).words(|word| words.push(word));
         fuzz::chunk(text, Format::Whole, isa).tokens(&set, |token| tokens.push(token));
         assert_eq!(words, alphanumeric, "words, {isa:?}");

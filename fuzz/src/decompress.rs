@@ -25,10 +25,13 @@ const UNCHECKED: [Compression; 4] =
 /// Decodes the input, and compares the result with the reference.
 pub fn run(data: &[u8]) {
     let mut data = Bytes(data);
-    let (how, step, changes) = (data.byte(), usize::from(data.byte()) * 7 + 1, data.byte() % 4);
+    let how = data.byte();
+    let step = usize::from(data.byte()) * 7 + 1;
+    let changes = data.byte() % 4;
     if how >= 0xc0 {
         return unchecked(UNCHECKED[usize::from(how % 4)], data.0, step);
     }
+
     let kind = Compression::ALL[usize::from(how % 4)];
     let changes: Vec<_> = (0..changes).map(|_| (data.number(), data.byte())).collect();
     if how & 4 == 0 {
@@ -36,15 +39,18 @@ pub fn run(data: &[u8]) {
         let _ = compare(kind, data.0.to_vec(), step);
         return;
     }
+
     let content = data.0;
     let mut file = compressed(kind, content);
     if how & 8 != 0 {
         file = file.repeat(2);
     }
+
     for (at, mask) in &changes {
         let at = at % file.len();
         file[at] ^= mask;
     }
+
     let sound = changes.iter().all(|(_, mask)| *mask == 0);
     let whole = if how & 8 != 0 { content.repeat(2) } else { content.to_vec() };
     match compare(kind, file, step) {
@@ -64,6 +70,7 @@ fn compare(kind: Compression, file: Vec<u8>, step: usize) -> io::Result<Vec<u8>>
     let mut got = Ok(Vec::new());
     let largest = largest_while(|| got = decode(kind, file.clone(), step));
     assert!(largest <= LARGEST, "{kind}: one allocation of {largest} bytes");
+
     // zstd's checks depend on whether the whole content fits into the buffer, so decode with three buffer sizes.
     let theirs = [step, 64, MAX_CONTENT as usize].map(|step| reference(kind, &file, step));
     match &got {
@@ -82,7 +89,8 @@ fn compare(kind: Compression, file: Vec<u8>, step: usize) -> io::Result<Vec<u8>>
 
 fn decode(kind: Compression, file: Vec<u8>, step: usize) -> io::Result<Vec<u8>> {
     let mut decoder = Decoder::new(kind, Box::new(Cursor::new(file)), "fuzz".into())?;
-    let (mut content, mut buffer) = (Vec::new(), vec![0; step]);
+    let mut content = Vec::new();
+    let mut buffer = vec![0; step];
     while content.len() < MAX_CONTENT as usize {
         let room = step.min(MAX_CONTENT as usize - content.len());
         match decoder.read(&mut buffer[..room]) {
@@ -109,7 +117,9 @@ fn reference(kind: Compression, file: &[u8], step: usize) -> io::Result<Vec<u8>>
         Compression::Lz4 => return lz4::content(file, MAX_CONTENT as usize).ok_or(io::ErrorKind::InvalidData.into()),
         _ => return Err(io::ErrorKind::Unsupported.into()),
     };
-    let (mut content, mut buffer) = (Vec::new(), vec![0; step]);
+    let mut content = Vec::new();
+    let mut buffer = vec![0; step];
+
     while content.len() < MAX_CONTENT as usize {
         let room = step.min(MAX_CONTENT as usize - content.len());
         match decoder.read(&mut buffer[..room])? {

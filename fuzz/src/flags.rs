@@ -42,7 +42,8 @@ pub fn run(data: &[u8]) {
     let plain = Options { isa: Isa::Portable, ..options.clone() };
     let cut = Options { chunk, ..options };
     let text = data.0;
-    let (one, other) = (outcome(&*job, text, &plain, 1), outcome(&*job, text, &cut, 2));
+    let one = outcome(&*job, text, &plain, 1);
+    let other = outcome(&*job, text, &cut, 2);
     assert_eq!(one.clone().map(Shown), other.map(Shown), "{} with {format:?}, chunks of {chunk}", app.name());
 }
 
@@ -62,6 +63,7 @@ fn parse(app: &Entry, data: &mut Bytes<'_>) -> Option<Box<dyn Job>> {
         let arg = &arg[..arg.len().min(LONGEST)];
         args.push(std::os::unix::ffi::OsStringExt::from_vec(arg.to_vec()));
     }
+
     let args = std::iter::once(std::ffi::OsString::from("app")).chain(args);
     let said = match app.command().try_get_matches_from(args) {
         Ok(matches) => match app.job(&matches, Files::Here) {
@@ -70,6 +72,7 @@ fn parse(app: &Entry, data: &mut Bytes<'_>) -> Option<Box<dyn Job>> {
         },
         Err(e) => e,
     };
+
     assert!(!said.to_string().trim().is_empty(), "the error has no text");
     None
 }
@@ -89,6 +92,7 @@ fn outcome(job: &dyn Job, text: &[u8], options: &Options, threads: usize) -> Res
     let mut bytes = Vec::new();
     result.rewind().and_then(|()| result.read_to_end(&mut bytes)).expect("the result can be read");
     assert_eq!(report.output_bytes, bytes.len() as u64);
+
     // The file has another name each time, and some apps print it.
     Ok(without(&bytes, file.path().to_string_lossy().as_bytes()))
 }

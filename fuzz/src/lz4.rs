@@ -11,7 +11,8 @@ const WINDOW: usize = 64 << 10;
 
 /// The content of all frames of a file, cut at `most` bytes; `None` if they are malformed.
 pub(crate) fn content(file: &[u8], most: usize) -> Option<Vec<u8>> {
-    let (mut file, mut content) = (Bytes(file), Vec::new());
+    let mut file = Bytes(file);
+    let mut content = Vec::new();
     while !file.is_empty() && content.len() < most {
         match *file.exactly(4)? {
             [0x04, 0x22, 0x4d, 0x18] => frame(&mut file, &mut content, most)?,
@@ -22,6 +23,7 @@ pub(crate) fn content(file: &[u8], most: usize) -> Option<Vec<u8>> {
             _ => return None,
         }
     }
+
     content.truncate(most);
     Some(content)
 }
@@ -33,6 +35,7 @@ fn number(file: &mut Bytes<'_>) -> Option<u32> {
 fn frame(file: &mut Bytes<'_>, content: &mut Vec<u8>, most: usize) -> Option<()> {
     let [flags, size] = *file.exactly(2)?.first_chunk()?;
     let largest = (1 << 8) << (2 * (size >> 4 & 7));
+
     // Skip the content size, the dictionary and the header's checksum.
     file.exactly(if flags & 8 != 0 { 8 } else { 0 } + if flags & 1 != 0 { 4 } else { 0 } + 1)?;
     let start = content.len();
@@ -42,6 +45,7 @@ fn frame(file: &mut Bytes<'_>, content: &mut Vec<u8>, most: usize) -> Option<()>
             file.exactly(if flags & 4 != 0 { 4 } else { 0 })?;
             return Some(());
         }
+
         let block = file.exactly((size & 0x7fff_ffff) as usize)?;
         file.exactly(if flags & 16 != 0 { 4 } else { 0 })?;
         if size >> 31 != 0 {
@@ -51,6 +55,7 @@ fn frame(file: &mut Bytes<'_>, content: &mut Vec<u8>, most: usize) -> Option<()>
             let raw = decompress_with_dict(block, largest, &content[linked..]).ok()?;
             content.extend_from_slice(&raw);
         }
+
         if content.len() >= most {
             // The decoder under test does not read the rest either.
             file.take(usize::MAX);

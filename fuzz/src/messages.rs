@@ -34,6 +34,7 @@ fn apply(mut data: Bytes<'_>) {
             (Err(one), Err(other)) => return assert_eq!(one, other),
             (one, other) => panic!("only one of two nodes rejects the command: {one:?}, {other:?}"),
         }
+
         let [one, other] = nodes.each_ref().map(State::digest);
         assert_eq!(one, other, "two nodes have different states");
     }

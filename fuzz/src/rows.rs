@@ -16,7 +16,8 @@ use crate::chunks::{Records, cut, streamed};
 /// Cuts the input in each way and compares the records.
 pub fn run(data: &[u8]) {
     let mut data = Bytes(data);
-    let (kind, size) = (data.byte(), usize::from(data.byte()) + 1);
+    let kind = data.byte();
+    let size = usize::from(data.byte()) + 1;
     let text = data.0;
     let (format, want) = match kind % 5 {
         0 => (Format::Marked(Marks::element("a").expect("it is a name")), None),
@@ -29,6 +30,7 @@ pub fn run(data: &[u8]) {
             (Format::Csv(csv), Some(rows(separator, text)))
         }
     };
+
     let whole: Records<'_> = fuzz::chunk(text, format, Isa::best()).records().collect();
     let chunked = cut(format, text, size);
     assert!(chunked == whole || (kind % 5 > 1 && may_be_spaced(text)), "{format}, chunks of {size}: {chunked:?}");
@@ -68,7 +70,11 @@ fn as_json(text: &[u8]) {
 
 /// The rows that a parser finds byte by byte.
 fn rows(separator: u8, text: &[u8]) -> Records<'_> {
-    let (mut all, mut start, mut quoted, mut at) = (Vec::new(), 0, false, 0);
+    let mut all = Vec::new();
+    let mut start = 0;
+    let mut quoted = false;
+    let mut at = 0;
+
     while at < text.len() {
         let begins = text[start..at].last() == Some(&separator) || matches!(&text[start..at], b"" | b"\xef\xbb\xbf");
         match text[at] {
@@ -83,6 +89,7 @@ fn rows(separator: u8, text: &[u8]) -> Records<'_> {
         }
         at += 1;
     }
+
     all.push(&text[start..]);
     all.retain(|row| !row.is_empty());
     all
@@ -91,7 +98,8 @@ fn rows(separator: u8, text: &[u8]) -> Records<'_> {
 /// The records from `begin` through `end`.
 fn between<'t>(begin: &[u8], end: &[u8], text: &'t [u8]) -> Records<'t> {
     let find = |mark: &[u8], from: usize| (from..text.len()).find(|at| text[*at..].starts_with(mark));
-    let (mut all, mut from) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut from = 0;
     while let Some(start) = find(begin, from)
         && let Some(last) = find(end, start + begin.len())
     {

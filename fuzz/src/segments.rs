@@ -77,7 +77,8 @@ fn write(records: &[Record], file: Vec<u8>) -> (Vec<u8>, Summary) {
 
 /// Reads arbitrary bytes, as a whole and within some range, and as the records of a map in a merged segment.
 fn foreign(mut data: Bytes<'_>) {
-    let (offset, len) = (data.number() as u64, data.number() as u64);
+    let offset = data.number() as u64;
+    let len = data.number() as u64;
     let _ = read(data.0, 0, data.0.len() as u64);
     let _ = read(data.0, offset, len);
     let merged = [&write(&[(vec![0; 4], data.0.to_vec())], Vec::new()).0[..], b"GRISTMRG"].concat();
@@ -89,11 +90,14 @@ fn foreign(mut data: Bytes<'_>) {
 fn sealed(mut data: Bytes<'_>) {
     let mut blocks = Vec::new();
     while !data.is_empty() && blocks.len() < 8 {
-        let (flags, raw_len, len) = (data.byte(), data.number(), data.number());
+        let flags = data.byte();
+        let raw_len = data.number();
+        let len = data.number();
         let compressed = flags & 1 != 0;
         let records = u32::from(flags >> 1);
         blocks.push(Block { raw_len, compressed, records, stored: data.take(len) });
     }
+
     let read_as = |totals| {
         let bytes = fuzz::segment_of(&blocks, totals);
         read(&bytes, 0, bytes.len() as u64)
@@ -102,6 +106,7 @@ fn sealed(mut data: Bytes<'_>) {
     if !matches!(end, Err(Error::Damaged { fault: Fault::Total { .. }, .. }) | Ok(_)) {
         return;
     }
+
     let (again, end) = read_as(totals(&records));
     end.expect("a segment with the right totals is valid");
     assert_eq!(again, records);
@@ -114,12 +119,15 @@ fn sealed(mut data: Bytes<'_>) {
 fn records(data: &mut Bytes<'_>) -> Vec<Record> {
     let mut records = Vec::new();
     while !data.is_empty() && records.len() < 200 {
-        let (key, value, times) = (data.byte(), data.byte(), data.byte());
+        let key = data.byte();
+        let value = data.byte();
+        let times = data.byte();
         let key = data.take(usize::from(key % 40)).to_vec();
         // Sometimes as long as a block, so that several blocks are written.
         let times = if times > 250 { 3000 } else { usize::from(times % 4) };
         records.push((key, data.take(usize::from(value % 40)).repeat(times)));
     }
+
     records.sort_by(|a, b| a.0.cmp(&b.0));
     records
 }
@@ -140,6 +148,7 @@ fn damaged(mut data: Bytes<'_>) {
         let at = at % bytes.len();
         bytes[at] ^= mask;
     }
+
     bytes.truncate(sound.len() - cut % sound.len().min(64));
     let (got, end) = read(&bytes, 0, bytes.len() as u64);
     assert!(records.starts_with(&got), "records before the error differ from the written ones");
@@ -148,7 +157,9 @@ fn damaged(mut data: Bytes<'_>) {
 
 /// Merges segments that lie side by side in one file, as in a run. The result must be a stable sort of all records.
 fn merged(mut data: Bytes<'_>) {
-    let (mut file, mut ranges, mut all) = (vec![7; usize::from(data.byte())], Vec::new(), Vec::new());
+    let mut file = vec![7; usize::from(data.byte())];
+    let mut ranges = Vec::new();
+    let mut all = Vec::new();
     for _ in 0..1 + data.byte() % 5 {
         let len = data.number();
         let records = records(&mut Bytes(data.take(len)));
@@ -158,6 +169,7 @@ fn merged(mut data: Bytes<'_>) {
         ranges.push((at, summary.bytes));
         all.extend(records);
     }
+
     let open = |&(at, len): &(u64, u64)| Reader::open(&file[..], at, len, "fuzz").expect("the segment is intact");
     let mut merge = Merge::new(ranges.iter().map(open).collect()).expect("the segment is intact");
     all.sort_by(|a, b| a.0.cmp(&b.0));

@@ -6,8 +6,11 @@ use gristmill_engine::output::table::{Addition, Append, Schema, Table, is_part};
 /// Parses the bytes as each kind of file. A commit on top of a valid manifest must produce a valid manifest.
 pub fn run(bytes: &[u8]) {
     for name in ["part-0.csv", "part-0.csv.gz", "part-0.parquet"] {
-        Schema::of_part(name, bytes.len() as u64, bytes.into()).iter().for_each(|schema| drop(schema.to_part()));
+        for schema in Schema::of_part(name, bytes.len() as u64, bytes.into()).iter() {
+            drop(schema.to_part());
+        }
     }
+
     let empty = Table::from_bytes(&Table::empty()).expect("an empty table is one");
     assert!(empty.garbage(bytes).parts.iter().all(|name| is_part(name)));
     let (Ok(table), Ok(manifest)) = (Table::from_bytes(bytes), Manifest::from_bytes(bytes)) else { return };

@@ -46,6 +46,7 @@ pub fn connect() -> BoxFuture<'static, Result<Client, Error>> {
     Box::pin(async move {
         let named = std::env::var_os("KUBECONFIG").is_some_and(|path| !path.is_empty());
         let in_pod = std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
+
         // Only check that the user's kubeconfig file exists. kube reads it.
         let own = std::env::home_dir().is_some_and(|home| home.join(".kube").join("config").exists());
         let config = match (named, in_pod) {
@@ -81,6 +82,7 @@ pub fn of_config(mut config: Config) -> Result<Client, Error> {
         #[allow(deprecated, reason = "ring has no post-quantum key exchange; see SECURITY.md")]
         let _ = rustls::crypto::ring::default_provider().install_default();
     }
+
     config.connect_timeout = Some(CONNECT);
     config.write_timeout = Some(WRITE);
     config.read_timeout = Some(READ_TIMEOUT);
@@ -107,6 +109,7 @@ pub fn describe(error: &kube::Error) -> String {
 pub(crate) fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
     let mut text = line(&error.to_string());
     let mut cause = error.source();
+
     // Bounded, in case an error is its own cause.
     for _ in 0..16 {
         let Some(next) = cause else { break };

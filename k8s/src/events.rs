@@ -97,6 +97,7 @@ impl EventPublisher {
             note: Some(cut(&line(text), NOTE)),
             secondary: None,
         };
+
         // Ignore errors. If a right is missing or the server is unreachable, other calls report that.
         let _ = tokio::time::timeout(WITHIN, async {
             if let Some(about) = about.await {

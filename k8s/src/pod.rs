@@ -74,6 +74,7 @@ pub fn check(template: &PodTemplateSpec) -> Result<(), String> {
         if *metadata != allowed {
             return Err("template.metadata may only have labels and annotations".into());
         }
+
         let reserved = |label: &&String| {
             label.starts_with(OURS) || *label == INSTANCE || RECOMMENDED.iter().any(|(ours, _)| label == ours)
         };
@@ -81,16 +82,19 @@ pub fn check(template: &PodTemplateSpec) -> Result<(), String> {
             return Err(format!("template.metadata.labels: {label} is set by gristmill; leave it out"));
         }
     }
+
     let Some(spec) = &template.spec else { return Err("template.spec is missing".into()) };
     let containers = spec.containers.iter().filter(|container| container.name == CONTAINER);
     if containers.count() != 1 {
         return Err(format!("template.spec.containers needs one container named {CONTAINER}"));
     }
+
     if let Some(policy) = spec.restart_policy.as_deref().filter(|policy| *policy != "Never") {
         return Err(format!(
             "template.spec.restartPolicy must be Never, not {policy}: masters replace pods that have ended"
         ));
     }
+
     if spec.automount_service_account_token == Some(true) {
         return Err(
             "template.spec.automountServiceAccountToken must be false: workers do not use the Kubernetes API".into()
@@ -144,6 +148,7 @@ pub fn build(made: PodInputs<'_>, seat: &Seat) -> Result<Pod, String> {
         say_who(container, made.cluster);
         offer(container, made.capabilities);
     }
+
     let metadata = ObjectMeta {
         name: Some(name),
         labels: Some(labels),
@@ -174,6 +179,7 @@ fn say_who(container: &mut Container, cluster: u64) {
             ..Default::default()
         }),
     };
+
     let defaults = [
         field("POD_NAME", "metadata.name"),
         field("POD_UID", "metadata.uid"),

@@ -121,6 +121,7 @@ pub fn found<'a>(client: &'a Client, namespace: &'a str, name: &'a str) -> BoxFu
         for name in &all {
             there.push(api.get_opt(name).await.map_err(|e| failed("read", name, e))?);
         }
+
         let missing = missing(&all, [0, 1, 2, 3].map(|index| there[index].is_some()))?;
         let is_signing = missing.iter().any(|name| *name != all[3]);
         let authority = match &there[0] {
@@ -173,6 +174,7 @@ pub fn make<'a>(
             if !found.missing.contains(&called) {
                 continue;
             }
+
             match api.create(&PostParams::default(), &secret).await {
                 Ok(_) => made.push(called),
                 Err(kube::Error::Api(status)) if status.code == 409 && called == authority => {

@@ -63,6 +63,7 @@ async fn start(folder: &Path) -> Node<World, Numbers> {
             panic!("{error}: {cause:?}")
         }
     };
+
     // Fails if the folder is not new.
     let _ = node.initialize(&[Peer { id: node.identity().node, address: "here".to_string() }]).await;
     let mut watch = node.watch();
@@ -104,6 +105,7 @@ async fn fill(folder: &Path, count: u64) {
         command.resize(if n % 64 == 0 { 30_000 } else { 8 }, 0);
         node.propose(command).await.expect("propose");
     }
+
     node.snapshot(Duration::from_secs(20)).await.expect("snapshot");
     for n in count..count + 100 {
         node.propose(n.to_be_bytes().to_vec()).await.expect("propose");

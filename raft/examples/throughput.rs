@@ -98,7 +98,9 @@ async fn commits(dir: &Path, size: usize, writers: usize, time: Duration) {
     for task in tasks {
         took.extend(task.await.expect("no writer panics"));
     }
-    let (elapsed, after) = (start.elapsed(), leader.metrics());
+
+    let elapsed = start.elapsed();
+    let after = leader.metrics();
     println!(
         "{size} nodes, {writers} writers: {} (batches: {}, database: {} KiB, {} rebuilds)",
         figures(&mut took, elapsed),
@@ -113,10 +115,12 @@ async fn commits(dir: &Path, size: usize, writers: usize, time: Duration) {
 /// Repeats this `times` times.
 async fn failover(dir: &Path, times: usize) {
     let options = Options::new(7);
-    let (min, max) = (options.election_min, options.election_max);
+    let min = options.election_min;
+    let max = options.election_max;
     let mut cluster = Cluster::of(dir, 3, options).await;
     let mut took = Vec::new();
     let start = Instant::now();
+
     for _ in 0..times {
         let lost = cluster.written(None).await;
         tokio::time::sleep(Duration::from_millis(300)).await;
@@ -124,7 +128,10 @@ async fn failover(dir: &Path, times: usize) {
         let others = cluster.nodes.iter().map(|node| node.identity().node).filter(|other| *other != id);
         let began = Instant::now();
         cluster.net.disconnect(id);
-        others.for_each(|other| cluster.net.cut(id, other));
+        for other in others {
+            cluster.net.cut(id, other);
+        }
+
         let leads = cluster.written(Some(lost)).await;
         took.push(began.elapsed());
         cluster.nodes[lost].stop().await;
@@ -135,6 +142,7 @@ async fn failover(dir: &Path, times: usize) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
+
     println!("{times} failovers: {}", figures(&mut took, start.elapsed()));
     println!("lower bound: {:?} to {:?}, median {:?}", max + min, max * 2, max + (min + max) / 2);
     cluster.stop().await;
@@ -149,7 +157,8 @@ fn raw(dir: &Path, files: usize, time: Duration) {
             let path = dir.join(format!("raw-{at}"));
             scope.spawn(move || {
                 let file = OpenOptions::new().write(true).create(true).truncate(false).open(path).expect("open");
-                let (mut took, mut offset) = (Vec::new(), 0);
+                let mut took = Vec::new();
+                let mut offset = 0;
                 while start.elapsed() < time {
                     let began = Instant::now();
                     file.write_all_at(&[7; 128], offset).expect("write");
@@ -161,6 +170,7 @@ fn raw(dir: &Path, files: usize, time: Duration) {
             });
         }
     });
+
     let mut took = all.lock().expect("lock").clone();
     println!("{files} raw writers: {}", figures(&mut took, start.elapsed()));
 }

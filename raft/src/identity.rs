@@ -79,11 +79,13 @@ fn parse(bytes: &[u8]) -> Result<Identity, String> {
     };
     let hex = |value: &str| u64::from_str_radix(value, 16).map_err(|e| format!("{value:?}: {e}"));
     let version = value("gristmill-raft")?;
-    let (node, cluster) = (hex(value("node")?)?, hex(value("cluster")?)?);
+    let node = hex(value("node")?)?;
+    let cluster = hex(value("cluster")?)?;
     let identity = Identity { node, cluster };
     if version != "1" {
         return Err(format!("unknown format {version:?}; this release reads format 1"));
     }
+
     // Encode the parsed values again, checksum included. Any difference from the file means that it is damaged.
     if text == identity.text() { Ok(identity) } else { Err("checksum mismatch".to_string()) }
 }

@@ -112,6 +112,7 @@ impl<Rt: AsyncRuntime, S: StateMachine, F: Files> Machine<Rt, S, F> {
                 Vec::new()
             }
         };
+
         applied.last = Some(id);
         Ok(Reply(Bytes::from(reply)))
     }
@@ -189,6 +190,7 @@ impl<Rt: AsyncRuntime, S: StateMachine, F: Files> RaftStateMachine<Types<Rt>> fo
             applied.membership = meta.last_membership.clone();
             applied.unsaved_bytes = 0;
         }
+
         keep_newest(&self.shared.current, meta, &sealed);
         Ok(())
     }

@@ -96,6 +96,7 @@ impl<Rt: AsyncRuntime, N: Net, F: Files> Connection<Rt, N, F> {
             net::Error::NotSent(_) => RPCError::Unreachable(Unreachable::new(&error)),
             _ => RPCError::Network(NetworkError::new(&error)),
         })?;
+
         let response = wire::Response::decode(answer).map_err(|e| invalid(&e.into()))?;
         response.answer.ok_or_else(|| invalid(&Invalid::Missing("the answer")))
     }
@@ -172,6 +173,7 @@ impl<Rt: AsyncRuntime, N: Net, F: Files> RaftNetworkV2<Types<Rt>> for Connection
                 _ => StreamingError::Network(NetworkError::new(&error)),
             })?,
         };
+
         let taken = wire::SnapshotTaken::decode(answer).map_err(|e| NetworkError::new(&Invalid::from(e)))?;
         let vote: Vote = taken.vote.ok_or_else(|| NetworkError::new(&Invalid::Missing("the vote")))?;
         Ok(SnapshotResponse::new(vote.into()))

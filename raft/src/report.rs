@@ -118,6 +118,7 @@ impl fmt::Display for Report {
             }
             None => writeln!(f, "vote       none")?,
         }
+
         let chain: String = self.chain.iter().map(|byte| format!("{byte:02x}")).collect();
         writeln!(f, "log        {} entries, {} bytes, up to {}", self.entries, self.payload_bytes, place(&self.last))?;
         writeln!(f, "chain      {chain}")?;
@@ -127,11 +128,13 @@ impl fmt::Display for Report {
             Some((last, bytes)) => writeln!(f, "snapshot   up to {}, {bytes} bytes", place(last))?,
             None => writeln!(f, "snapshot   none")?,
         }
+
         for (what, peers) in [("voter", &self.voters), ("learner", &self.learners)] {
             for peer in peers {
                 writeln!(f, "{what:<10} {} at {}", id(peer.id), peer.address)?;
             }
         }
+
         writeln!(f, "writes     {}, {} recorded in the mark", self.write, self.marked_write)?;
         write!(f, "size       {} bytes in the database, {} in other files", self.log_bytes, self.file_bytes)
     }

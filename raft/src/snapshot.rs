@@ -130,7 +130,9 @@ impl<F: Files> Unfinished<F> {
         let length = u32::try_from(record.len()).unwrap_or(u32::MAX).to_be_bytes();
         let header = [&MAGIC[..], &length, &crc32c::crc32c(&record).to_be_bytes(), &record].concat();
         let mut digest = Sha256::new_with_prefix(&header);
-        let (mut length, mut buffer) = (0_u64, header);
+        let mut length = 0_u64;
+        let mut buffer = header;
+
         for chunk in body {
             digest.update(&chunk);
             length += chunk.len() as u64;
@@ -140,6 +142,7 @@ impl<F: Files> Unfinished<F> {
                 self.add(std::mem::take(&mut buffer)).await?;
             }
         }
+
         self.add(buffer).await?;
         digest.update(length.to_be_bytes());
         self.add([&length.to_be_bytes()[..], &digest.finalize()].concat()).await?;
@@ -187,7 +190,9 @@ impl<F: Files> Sealed<F> {
 
     /// Reads the whole file and compares it with its digest. Returns which entries it covers.
     pub(crate) fn check(&self) -> Result<SnapshotMeta, Error> {
-        let (meta, mut digest, mut offset) = (self.meta()?, Sha256::new(), 0);
+        let meta = self.meta()?;
+        let mut digest = Sha256::new();
+        let mut offset = 0;
         while self.digest_chunk(&mut digest, &mut offset)? {}
         self.compare(digest)?;
         Ok(meta)
@@ -195,7 +200,9 @@ impl<F: Files> Sealed<F> {
 
     /// Like [`Sealed::check`], but lets other tasks run between chunks.
     pub(crate) async fn check_in_turns(&self) -> Result<SnapshotMeta, Error> {
-        let (meta, mut digest, mut offset) = (self.meta()?, Sha256::new(), 0);
+        let meta = self.meta()?;
+        let mut digest = Sha256::new();
+        let mut offset = 0;
         while self.digest_chunk(&mut digest, &mut offset)? {
             let mut yielded = false;
             std::future::poll_fn(|context| {
@@ -207,6 +214,7 @@ impl<F: Files> Sealed<F> {
             })
             .await;
         }
+
         self.compare(digest)?;
         Ok(meta)
     }
@@ -217,11 +225,13 @@ impl<F: Files> Sealed<F> {
         if *offset >= end {
             return Ok(false);
         }
+
         let mut chunk = self.chunk(*offset)?;
         chunk.truncate(usize::try_from(end - *offset).unwrap_or(usize::MAX));
         if chunk.is_empty() {
             return Err(Error::damaged(&self.name, format!("{} bytes", self.bytes), format!("{offset} bytes")));
         }
+
         digest.update(&chunk);
         *offset += chunk.len() as u64;
         Ok(true)
@@ -247,6 +257,7 @@ impl<F: Files> Sealed<F> {
         if crc32c::crc32c(record) != crc {
             return Err(damaged("metadata with a wrong checksum".to_string()));
         }
+
         let read = MetaRecord::decode(record).map_err(message::Invalid::from).and_then(|record| {
             let membership = record.membership.ok_or(message::Invalid::Missing("the membership"))?;
             message::check_index(record.last.map_or(0, |last| last.index))?;
@@ -285,6 +296,7 @@ impl<F: Files> io::Read for Body<'_, F> {
             self.offset += self.chunk.len() as u64;
             self.used = 0;
         }
+
         let left = self.chunk.get(self.used..).unwrap_or_default();
         let taken = left.len().min(buffer.len());
         buffer[..taken].copy_from_slice(&left[..taken]);

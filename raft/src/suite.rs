@@ -71,12 +71,14 @@ async fn sizes<K: Kv>(kv: &K) {
     for n in 0..200_u8 {
         large.put(vec![b'x', n], vec![n; MAX_VALUE_BYTES]);
     }
+
     large.put(b"empty", Vec::new());
     kv.write(large).await.expect("200 values of the largest size");
     kv.barrier().await.expect("barrier");
     for n in 0..200_u8 {
         assert_eq!(kv.get(&[b'x', n]).expect("get"), Some(vec![n; MAX_VALUE_BYTES]), "value {n}");
     }
+
     assert_eq!(kv.get(b"empty").expect("get"), Some(Vec::new()), "an empty value is a value");
     assert!(kv.bytes_on_disk().expect("size") >= 200 * MAX_VALUE_BYTES as u64, "the size counts values");
     let mut too_large = batch(&[("y", Some("1"))]);
@@ -93,10 +95,13 @@ async fn rebuilt<K: Kv>(kv: &K) {
         kv.write(large).await.expect("write");
         kv.barrier().await.expect("barrier");
     }
+
     kv.write(batch(&[("again", None)])).await.expect("write");
     let size = kv.bytes_on_disk().expect("size");
+
     // A rebuild, too, takes place in the order of the calls.
-    let (early, late) = (batch(&[("zz", Some("1"))]), batch(&[("zz", None)]));
+    let early = batch(&[("zz", Some("1"))]);
+    let late = batch(&[("zz", None)]);
     let steps = (kv.write(early), kv.rebuild(), kv.write(late));
     steps.0.await.expect("write");
     steps.1.await.expect("rebuild");

@@ -51,6 +51,7 @@ pub fn folder(folder: &Path) -> Result<Option<Report>, Error> {
     if empty {
         return Ok(None);
     }
+
     let disks = open(folder)?;
     if !folder.join("identity").exists() && disks.files_are_new()? {
         return Ok(None);
@@ -95,6 +96,7 @@ pub fn in_child(command: &mut Command, within: Duration) -> Result<(), Error> {
         }
         String::from_utf8_lossy(&text).trim().to_string()
     });
+
     let mut looks = within.as_nanos() / LOOK_EVERY.as_nanos();
     let status = loop {
         match child.try_wait().map_err(|e| failed("wait for the check of", e))? {
@@ -104,11 +106,13 @@ pub fn in_child(command: &mut Command, within: Duration) -> Result<(), Error> {
         }
         looks -= 1;
     };
+
     if status.is_none() {
         // This fails if the child has just ended by itself.
         let _ = child.kill();
         let _ = child.wait();
     }
+
     let words = words.join().unwrap_or_default();
     verdict(status, &words, within)
 }
@@ -142,6 +146,7 @@ pub fn inspect(folder: &Path, scratch: &Path) -> Result<Report, Error> {
     let copied = copy_folder(&folder.join(LOG), &copy);
     let report = copied.map_err(|e| Error::Disk(disk::Error::new("copy the database to", copy.display(), e)));
     let report = report.and_then(|()| report::check(&SledKv::open(&copy)?, &files));
+
     // If this fails, the copy stays in the scratch folder.
     let _ = fs::remove_dir_all(&copy);
     report

@@ -48,16 +48,19 @@ fn taken(file: &Path, point: Point) -> Option<Signal> {
     /// The file's content at the last read, and how often its point has been reached since that content appeared.
     static SEEN: Mutex<(String, u32)> = Mutex::new((String::new(), 0));
     let text = std::fs::read_to_string(file).ok()?;
+
     // Panic on an invalid file. Otherwise the test would hang, waiting for a point that does not exist.
     let (at, nth, signal) =
         parse(&text).unwrap_or_else(|| panic!("{}: '{text}' is not a point and an action", file.display()));
     if at != point {
         return None;
     }
+
     let mut seen = SEEN.lock().unwrap_or_else(PoisonError::into_inner);
     if seen.0 != text {
         *seen = (text, 0);
     }
+
     seen.1 += 1;
     (seen.1 == nth && std::fs::remove_file(file).is_ok()).then_some(signal)
 }
@@ -113,7 +116,8 @@ pub(super) fn times() -> Times {
 }
 
 fn timed(text: &str) -> Option<Times> {
-    let (mut times, mut network) = (Times::released(), Network::default());
+    let mut times = Times::released();
+    let mut network = Network::default();
     let Times { leader, master_timeout, .. } = &mut times;
     for (name, ms) in settings(text)? {
         let time = Duration::from_millis(ms);

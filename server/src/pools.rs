@@ -96,6 +96,7 @@ impl Kubernetes {
             owner: config.owner.map(|owner| (owner.kind, owner.name)),
             pod: pod.clone(),
         });
+
         let pods = match options {
             Some(options) => Some(Launcher::new(client, options)? as Arc<dyn Pods>),
             None => None,
@@ -125,6 +126,7 @@ impl Kubernetes {
             user,
             login,
         };
+
         let settings = Settings { instance: self.pod, ..Settings::default() };
         Some(tokio::spawn(leading(Arc::new(submitter), self.namespace, settings)))
     }
@@ -139,6 +141,7 @@ async fn leading(submitter: Arc<JobSubmitter>, namespace: String, settings: Sett
             known = watch.changed().await;
             continue;
         }
+
         let deposed = async {
             loop {
                 let next = watch.changed().await;
@@ -147,6 +150,7 @@ async fn leading(submitter: Arc<JobSubmitter>, namespace: String, settings: Sett
                 }
             }
         };
+
         // When this node is deposed, drop the operator at once. The next leader repeats any unfinished work.
         known = tokio::select! {
             next = deposed => next,
@@ -164,10 +168,12 @@ async fn follow(submitter: &Arc<JobSubmitter>, namespace: &str, settings: &Setti
             tokio::time::sleep(CLUSTER_ID_PAUSE).await;
             continue;
         };
+
         // Create a new client on each attempt, in case credential files have appeared since the previous attempt.
         match client::connect().await {
             Ok(client) => {
-                let (jobs, forever) = (submitter.clone() as Arc<dyn Jobs>, std::future::pending());
+                let jobs = submitter.clone() as Arc<dyn Jobs>;
+                let forever = std::future::pending();
                 let cluster = format!("{cluster:016x}");
                 operator::run(client, namespace, jobs, term, Settings { cluster, ..settings.clone() }, forever).await;
             }
@@ -199,6 +205,7 @@ impl JobSubmitter {
         if !self.login {
             return Ok(Principal::anonymous());
         }
+
         let request = api::ListUsersRequest { name: self.user.clone(), ..Default::default() };
         let found = self.node.users(&request).await.map_err(of_api)?.users.into_iter().next();
         let missing = |what: &str, command: &str| {
@@ -210,6 +217,7 @@ impl JobSubmitter {
         if user.disabled {
             return Err(missing("is disabled", &format!("enable {}", self.user)));
         }
+
         let rights = match built_in(&user.role) {
             Some(rights) => rights,
             None => {
@@ -234,10 +242,12 @@ impl JobSubmitter {
         if let Some(job) = self.node.job_of_key(&self.owner(), key).await.map_err(of_api)? {
             return Ok(job);
         }
+
         let who = self.user().await?;
         if let Some(app) = spec.app.take_if(|app| !app.pushed.is_empty()) {
             spec.app = Some(self.pushed(&who, app).await?);
         }
+
         let quota = self.node.who_am_i(&who).quota.unwrap_or_default();
         self.files.has_room(&who, quota).await?;
         let request = api::SubmitRequest { key: key.into(), spec: Some(spec) };

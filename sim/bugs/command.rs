@@ -57,7 +57,8 @@ struct Found {
 }
 
 fn campaign(bug: &Bug, from: u64, seeds: u64) -> Found {
-    let (begun, mut others) = (cpu_time(), Vec::new());
+    let begun = cpu_time();
+    let mut others = Vec::new();
     for run in 1..=seeds {
         gristmill_raft::plant(Some(bug.name), world::wall_of_here);
         let broken = broken(&Case::of(from + run, true, false).run());
@@ -84,6 +85,7 @@ pub(crate) fn measure(options: &Options) -> Result<ExitCode, String> {
     println!("| bug | broken invariant | runs until found: median (all) | CPU seconds, median |");
     println!("|---|---|---|---|");
     let mut missed = false;
+
     for bug in &bugs {
         let mut found: Vec<Found> = std::thread::scope(|scope| {
             let start = |n| scope.spawn(move || campaign(bug, n * APART, options.seeds));
@@ -106,7 +108,9 @@ fn row(bug: &Bug, found: &[Found], median: &Found) -> String {
     others.sort_unstable();
     others.dedup();
     let also = if others.is_empty() { String::new() } else { format!(" (earlier also {others:?})") };
-    let (name, invariants, seconds) = (bug.name, &bug.invariants, median.seconds);
+    let name = bug.name;
+    let invariants = &bug.invariants;
+    let seconds = median.seconds;
     format!("| {name} | {invariants:?}{also} | {} ({}) | {seconds:.1} |", text(median.runs), runs.join(", "))
 }
 

@@ -55,18 +55,21 @@ impl Assignments {
     }
 
     fn assigned(&mut self, worker: u64, assignment: &wire::Assignment, cluster: &Arc<Cluster>) -> Option<()> {
-        let (task, spec) = (assignment.task?, JobSpec::decode(assignment.spec.clone()).ok()?);
+        let task = assignment.task?;
+        let spec = JobSpec::decode(assignment.spec.clone()).ok()?;
         let app = spec.app.as_ref()?;
         let pass = app.arguments.first().and_then(|flag| flag.strip_prefix("--pass=")?.parse::<Pass>().ok());
         faults::begin_step(cluster, 1 + pass.map_or(0, |pass| pass.step));
         if !self.builds.contains_key(&task.job) {
             self.newest = now();
         }
+
         for job in [task.job, assignment.parent].into_iter().filter(|job| *job != 0) {
             if self.builds.insert(job, app.build.clone()).is_some_and(|before| before != app.build) {
                 sometimes("a job begins again on another build");
             }
         }
+
         if assignment.alone {
             sometimes("a suspect runs alone");
         }
@@ -76,17 +79,20 @@ impl Assignments {
         if spec.inputs.iter().any(|input| commit::job_of(CLUSTER, input).is_some_and(|of| of != assignment.parent)) {
             sometimes("a retry begins at the failed step");
         }
+
         (task.partition < EXAMINED_TASKS).then_some(())?;
         let plan = Name::new(commit::plan(CLUSTER, task.job, &assignment.plan[..].try_into().ok()?)).ok()?;
         let plan =
             wire::PlanFile::decode(&cluster.store.memory().get(&plan, 0..u64::MAX).now_or_never()?.ok()?[..]).ok()?;
         let ranges = &plan.maps.get(task.partition as usize).filter(|_| task.stage() == Stage::Map)?.ranges;
+
         for object in ranges.iter().filter_map(|range| plan.objects.get(range.object as usize)) {
             let before = self.versions.insert((worker, object.name.clone()), object.version.clone());
             if before.is_some_and(|before| before != object.version) {
                 sometimes("a cached input has changed");
             }
         }
+
         let is_inside = |input: &str| {
             ranges.iter().any(|range| range.start > 0 && plan.objects[range.object as usize].name.contains(input))
         };
@@ -117,6 +123,7 @@ fn polled(poll: &wire::Poll, cluster: &Cluster) {
     if running as u32 + poll.free_slots > cluster.slots {
         sometimes("a slot takes its next task early");
     }
+
     for report in &poll.reports {
         match &report.end {
             Some(End::Done(done)) if done.spilled_bytes > 0 => sometimes("a task spills"),

@@ -104,6 +104,7 @@ impl Attempts {
         if epoch > 0 {
             sometimes("a task is assigned in a later epoch");
         }
+
         let open = |(other, of): (&AttemptId, &Assignment)| {
             let same = (of.job, of.stage, of.epoch, of.partition) == (job, assigned.stage, epoch, partition);
             same && of.incarnation != incarnation && *other != attempt && !self.ended.contains_key(other)
@@ -111,6 +112,7 @@ impl Attempts {
         if self.assignments.iter().rev().take(64).any(open) {
             sometimes("a task has two attempts at once");
         }
+
         let before = *self.assignments.entry(attempt).or_insert(assigned);
         let what = format!("attempt {attempt:?} is assigned as {assigned:?}, but was assigned as {before:?}");
         (before != assigned).then(|| violation(5, what))
@@ -128,10 +130,12 @@ impl Attempts {
             let what = format!("the leader accepts a failed or fenced attempt: {attempt:?}, {assigned:?}");
             return Some(violation(4, what));
         }
+
         if assigned.stage != self.last_stage(assigned.job) {
             // A finished map may run again, so several of its attempts can be accepted.
             return None;
         }
+
         let first = *self.counted.entry((assigned.job, assigned.epoch, assigned.partition)).or_insert(attempt);
         let what = format!("the leader accepts two attempts, {first:?} and {attempt:?}, of one task: {assigned:?}");
         (first != attempt).then(|| violation(3, what))
@@ -167,6 +171,7 @@ impl Attempts {
                 return None;
             }
         };
+
         let reported = self.reported.entry(attempt).or_default();
         *reported = (reported.0 + 1, sequence, now());
         let before = self.ended.entry(attempt).or_insert_with(|| ended.clone());
@@ -188,6 +193,7 @@ impl Attempts {
         if self.dead.contains(&attempt) {
             return Some(violation(4, format!("{from} is published, but its worker was fenced before it was done")));
         }
+
         match self.ended.get(&attempt) {
             Some(Ended::Done { length, .. }) if bytes.is_none_or(|bytes| bytes == *length) => {}
             ended => {
@@ -197,11 +203,13 @@ impl Attempts {
                 ));
             }
         }
+
         if let Some(counted) =
             self.counted.get(&(assigned.job, assigned.epoch, part)).filter(|counted| **counted != attempt)
         {
             return Some(violation(3, format!("{from} is published, but the leader accepted attempt {counted:?}")));
         }
+
         let first = *self.published.entry((job, part)).or_insert(attempt);
         (first != attempt)
             .then(|| violation(3, format!("{from} is published, but attempt {first:?} was published before")))

@@ -77,10 +77,12 @@ impl Case {
         if tree.current() != self.plan {
             return Err("cannot shrink this case: its plan is not the one that its seed generates".into());
         }
+
         let wanted = broken(&self.run());
         if wanted.is_empty() {
             return Err("nothing to shrink: this case breaks no invariant".into());
         }
+
         let mut smallest = Self { invariants: wanted.clone(), ..self.clone() };
         let mut simpler = tree.simplify();
         while simpler {
@@ -93,6 +95,7 @@ impl Case {
                 }
                 false => tree.complicate(),
             };
+
             if !more(smallest.plan.faults.len()) {
                 break;
             }

@@ -35,7 +35,8 @@ pub(crate) async fn inflict(cluster: &Arc<Cluster>, plan: &Plan) {
     for timed in &plan.faults {
         let at = begun + ms(timed.at);
         SimRuntime::sleep(at.saturating_sub(crate::runtime::now())).await;
-        let (cluster, fault) = (cluster.clone(), timed.fault.clone());
+        let cluster = cluster.clone();
+        let fault = timed.fault.clone();
         // Run each fault in its own task, because faults may overlap.
         drop(spawn_on(OUTSIDE, async move { one(&cluster, fault).await }));
     }
@@ -49,6 +50,7 @@ pub(crate) fn heal(cluster: &Arc<Cluster>) {
     cluster.network.set_weather(Weather::default());
     cluster.store.set_weather(StoreWeather::default());
     cluster.network.restore_links();
+
     for machine in &cluster.machines {
         machine.fill_scratch(false);
         if let Some(disk) = cluster.disk(machine.node) {
@@ -81,7 +83,10 @@ fn name(cluster: &Cluster, node: NodeId) -> String {
 
 /// Runs one fault from its start to its end.
 async fn one(cluster: &Arc<Cluster>, fault: Fault) {
-    fault.causes().iter().for_each(|cause| cluster.causes.add(*cause));
+    for cause in fault.causes().iter() {
+        cluster.causes.add(*cause);
+    }
+
     match fault {
         Fault::Kill { who, death, down } => {
             let Some(node) = cluster.find(who) else { return };
@@ -93,17 +98,26 @@ async fn one(cluster: &Arc<Cluster>, fault: Fault) {
         Fault::KillMasters { death, down } => {
             record(format!("all masters are down for {down} ms ({death:?})"));
             let masters: Vec<NodeId> = cluster.masters().map(|machine| machine.node).collect();
-            masters.iter().for_each(|node| cluster.stop(*node, death));
+            for node in masters.iter() {
+                cluster.stop(*node, death);
+            }
             SimRuntime::sleep(ms(down)).await;
-            masters.iter().for_each(|node| cluster.start(*node));
+            for node in masters.iter() {
+                cluster.start(*node);
+            }
         }
         Fault::KillRack { odd, down } => {
             record(format!("workers {} lose power for {down} ms", if odd { "w2, w4, ..." } else { "w1, w3, ..." }));
             let of_it = |(n, machine): (usize, &Machine)| (n % 2 == usize::from(odd)).then_some(machine.node);
             let workers: Vec<NodeId> = cluster.workers().enumerate().filter_map(of_it).collect();
-            workers.iter().for_each(|node| cluster.stop(*node, Death::Power));
+            for node in workers.iter() {
+                cluster.stop(*node, Death::Power);
+            }
+
             SimRuntime::sleep(ms(down)).await;
-            workers.iter().for_each(|node| cluster.start(*node));
+            for node in workers.iter() {
+                cluster.start(*node);
+            }
         }
         Fault::Point { point, after } => {
             record(format!("the fault at point '{point}' waits for {after} nodes to pass"));
@@ -124,6 +138,7 @@ async fn one(cluster: &Arc<Cluster>, fault: Fault) {
             if both {
                 cluster.network.cut(to, from, true);
             }
+
             SimRuntime::sleep(ms(time)).await;
             cluster.network.cut(from, to, false);
             cluster.network.cut(to, from, false);
@@ -143,6 +158,7 @@ async fn one(cluster: &Arc<Cluster>, fault: Fault) {
                     }
                 }
             };
+
             set(true);
             SimRuntime::sleep(ms(time)).await;
             set(false);
@@ -180,6 +196,7 @@ async fn one(cluster: &Arc<Cluster>, fault: Fault) {
                 }
                 SimRuntime::sleep(INSTANT).await;
             }
+
             sometimes("a master loses power while it stores a snapshot");
             record(format!("{} loses power while it stores a snapshot", name(cluster, node)));
             cluster.stop(node, Death::Power);
@@ -242,10 +259,12 @@ async fn disk(cluster: &Arc<Cluster>, master: u8, fault: DiskFault, time: Durati
     if forgets && !cluster.may_forget(node) {
         return;
     }
+
     record(format!("the disk of {} has a fault for {time:?}: {fault:?}", name(cluster, node)));
     if fault.is_fatal() {
         cluster.causes.allow_exit(node);
     }
+
     let faulty = match fault {
         DiskFault::Full => {
             sometimes("a master's disk is full");
@@ -261,6 +280,7 @@ async fn disk(cluster: &Arc<Cluster>, master: u8, fault: DiskFault, time: Durati
                 DiskFault::Misdirected => drop(disk.misdirect()),
                 _ => drop(disk.rot()),
             }
+
             SimRuntime::sleep(DOWN).await;
             cluster.start(node);
             cluster.remembers(node).await;
@@ -268,6 +288,7 @@ async fn disk(cluster: &Arc<Cluster>, master: u8, fault: DiskFault, time: Durati
             return;
         }
     };
+
     disk.set_faults(faulty);
     SimRuntime::sleep(time).await;
     disk.set_faults(calm());
@@ -282,13 +303,16 @@ async fn wipe(cluster: &Arc<Cluster>, who: crate::plan::Target, down: u32) {
         SimRuntime::sleep(ms(down)).await;
         return cluster.start(node);
     }
+
     if !cluster.may_forget(node) {
         return;
     }
+
     cluster.forgetting(node);
     record(format!("{} loses its disk", name(cluster, node)));
     cluster.stop(node, Death::Power);
     SimRuntime::sleep(ms(down)).await;
+
     // `heal` may have restarted the master meanwhile.
     cluster.stop(node, Death::Power);
     cluster.clone().replace(node).await;

@@ -46,6 +46,7 @@ pub(crate) fn lines(name: &str, part: &[u8]) -> Result<Vec<u8>, String> {
         Some("parquet") => parquet::rows(part).map_err(|e| e.to_string()),
         _ => return Ok(bytes),
     };
+
     let rows = rows.map_err(|why| format!("{name}: {why}"))?;
     Ok(rows.into_iter().flat_map(|fields| (fields.join("\t") + "\n").into_bytes()).collect())
 }
@@ -77,6 +78,7 @@ pub(crate) mod parquet {
         // Disable dictionary encoding, which would make the file too small to be split into several tasks.
         let plain = WriterProperties::builder().set_dictionary_enabled(false).build();
         let mut file = SerializedFileWriter::new(Vec::new(), schema, plain.into())?;
+
         for lines in Vec::from_iter(text.lines().map(ByteArray::from)).chunks(GROUP) {
             let mut group = file.next_row_group()?;
             while let Some(mut column) = group.next_column()? {

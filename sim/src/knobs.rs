@@ -30,6 +30,7 @@ fn draw(seed: u64, input: u64, Knob { name, small }: Knob) -> Option<u64> {
     let number = name.bytes().fold(0_u64, |number, byte| number.wrapping_mul(257).wrapping_add(byte.into()));
     let mut random = stream(seed, Stream::Knobs, number);
     let mut roll = |n| below(&mut random, n);
+
     // Shrink sizes more often than other knobs, because the others matter only if there are many chunks, tasks and
     // parts.
     match small {

@@ -205,7 +205,8 @@ fn summary(seed: u64, outcome: &Outcome) -> String {
 /// Command that repeats this run.
 fn repeat_command(case: &Case) -> String {
     let flag = |has: bool, flag: &'static str| if has { flag } else { "" };
-    let (swarm, large) = (flag(case.swarm, " --swarm"), flag(case.large, " --large"));
+    let swarm = flag(case.swarm, " --swarm");
+    let large = flag(case.large, " --large");
     format!("gristmill-sim run --seed {}{swarm}{large}", case.seed)
 }
 
@@ -229,22 +230,30 @@ fn campaign(of: &Campaign) -> Result<ExitCode, String> {
         }
         _ => Progress { next: of.from, ..Progress::default() },
     };
-    let (begun, last) = (Instant::now(), before.next.saturating_add(of.seeds));
+
+    let begun = Instant::now();
+    let last = before.next.saturating_add(of.seeds);
     let until = of.minutes.map(|minutes| begun + Duration::from_secs_f64(minutes.max(0.0) * 60.0));
-    let (next, progress, broke) = (AtomicU64::new(before.next), Mutex::new(before), AtomicBool::new(false));
+    let next = AtomicU64::new(before.next);
+    let progress = Mutex::new(before);
+    let broke = AtomicBool::new(false);
     let work = || -> Result<(), String> {
         loop {
             if until.is_some_and(|until| Instant::now() >= until) {
                 return Ok(());
             }
+
             let seed = next.fetch_add(1, Relaxed);
             if seed >= last {
                 return Ok(());
             }
-            let (mut case, begun) = (Case::of(seed, of.swarm, of.large), cpu_time());
+
+            let mut case = Case::of(seed, of.swarm, of.large);
+            let begun = cpu_time();
             if of.steps && !case.plan.steps {
                 continue;
             }
+
             let outcome = case.run();
             let mut progress = progress.lock().map_err(|e| e.to_string())?;
             progress.next = progress.next.max(seed + 1);
@@ -267,6 +276,7 @@ fn campaign(of: &Campaign) -> Result<ExitCode, String> {
                     file.display()
                 );
             }
+
             if let Some(file) = &of.resume {
                 let text = serde_json::to_string_pretty(&*progress).map_err(|e| e.to_string())?;
                 // Replace the file by renaming, so that killing the campaign never leaves it half written.
@@ -276,6 +286,7 @@ fn campaign(of: &Campaign) -> Result<ExitCode, String> {
             }
         }
     };
+
     let ended: Vec<Result<(), String>> = std::thread::scope(|scope| {
         let threads: Vec<_> = (0..of.threads.max(1)).map(|_| scope.spawn(work)).collect();
         threads
@@ -296,6 +307,7 @@ fn campaign(of: &Campaign) -> Result<ExitCode, String> {
     if let Some((mark, runs)) = reached.rarest() {
         println!("marks never reached: {never:?}; rarest mark: '{mark}', in {runs} runs");
     }
+
     let missed = runs >= RUNS_FOR_ALL_MARKS && !never.is_empty();
     Ok(ExitCode::from(u8::from(broke.into_inner() || missed)))
 }
@@ -321,6 +333,7 @@ fn shrink(file: &Path, output: Option<PathBuf>, minutes: f64) -> Result<ExitCode
         let _ = std::io::stderr().flush();
         Instant::now() < until
     })?;
+
     eprintln!();
     let output = output.unwrap_or_else(|| file.with_extension("small.json"));
     small.write(&output)?;
@@ -344,6 +357,7 @@ fn explain(file: &Path) -> Result<ExitCode, String> {
     for event in &outcome.events {
         println!("{event}");
     }
+
     println!("{}", summary(case.seed, &outcome));
     Ok(end(&outcome))
 }
@@ -377,6 +391,7 @@ fn main() -> ExitCode {
                 if let Some(file) = &plan {
                     case.plan = Case::read(file)?.plan;
                 }
+
                 let outcome = case.run();
                 println!("{}", summary(seed, &outcome));
                 broke |= !outcome.violations.is_empty();
@@ -401,6 +416,7 @@ fn main() -> ExitCode {
         Command::Paper(of) => paper(&of),
         Command::Plan(of) => estimate(of),
     };
+
     done.unwrap_or_else(|e: String| {
         eprintln!("gristmill-sim: {e}");
         ExitCode::from(2)

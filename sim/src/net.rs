@@ -168,6 +168,7 @@ impl Network {
         let number = u64::from(from.0) << 32 | u64::from(to.0);
         let random = fates.entry((from, to)).or_insert_with(|| stream(*seed, Stream::Network, number));
         let (low, high) = weather.latency_us;
+
         // Each message draws the same number of random values, so that changing the `Weather` does not shift the random
         // stream for later messages.
         let latency = u64::from(low) + below(random, u64::from(high.saturating_sub(low)) + 1);
@@ -189,6 +190,7 @@ impl Network {
         if fate.is_lost || self.is_cut(from, to) {
             pending::<()>().await;
         }
+
         mix(bytes);
         fate.is_doubled
     }
@@ -208,12 +210,14 @@ impl Network {
         let from = here();
         let is_doubled = self.travel(from, to, &request).await;
         let offer = self.offer_of(to).ok_or(Lost::Nobody)?;
+
         // Requests of clients outside the cluster are never duplicated.
         if is_doubled && from != OUTSIDE {
             sometimes("a message is duplicated");
             // The answer to the duplicate is dropped.
             drop(spawn_on(to, serve(offer.clone(), request.clone())));
         }
+
         let served = spawn_on(to, serve(offer, request)).await;
         let (bytes, answer) = served.map_err(|_| Lost::Unknown("the other process ended before it answered"))?;
         self.travel(to, from, &bytes).await;
@@ -230,6 +234,7 @@ impl Network {
         if let Some(asked) = asked {
             self.observe(|| Observation::Request(asked));
         }
+
         let answer = master.log().handle(request).await;
         if let (Some(asked), Ok(answer)) = (asked, &answer)
             && let Some(promised) = promise::promised(&asked, answer)
@@ -278,7 +283,9 @@ impl net::Net for Network {
         request: Bytes,
         within: Duration,
     ) -> impl Future<Output = Result<Bytes, net::Error>> + Send + 'static + use<> {
-        let (network, node, address) = (self.clone(), self.node(&to.address), to.address.clone());
+        let network = self.clone();
+        let node = self.node(&to.address);
+        let address = to.address.clone();
         async move {
             let node = node.ok_or_else(|| net::Error::NotSent(format!("unknown address {address}")))?;
             let receiver = network.clone();
@@ -292,6 +299,7 @@ impl net::Net for Network {
                     (answer.clone().unwrap_or_default(), answer)
                 }
             });
+
             match SimRuntime::timeout(within, answer).await {
                 Ok(Ok(answer)) => answer,
                 Ok(Err(Lost::Nobody)) => Err(net::Error::NotSent(format!("no process runs at {address}"))),
@@ -307,7 +315,9 @@ impl net::Net for Network {
         chunks: BoxStream<'static, Bytes>,
         stall: Duration,
     ) -> impl Future<Output = Result<Bytes, net::Error>> + Send + 'static + use<> {
-        let (network, node, address) = (self.clone(), self.node(&to.address), to.address.clone());
+        let network = self.clone();
+        let node = self.node(&to.address);
+        let address = to.address.clone();
         async move {
             let from = here();
             let to = node.ok_or_else(|| net::Error::NotSent(format!("unknown address {address}")))?;
@@ -317,6 +327,7 @@ impl net::Net for Network {
             let Some(Offer::Master(master)) = network.offer_of(to) else {
                 return Err(net::Error::NotSent(format!("no process runs at {address}")));
             };
+
             let (mut send, receive) = mpsc::channel(1);
             let answer = spawn_on(to, async move { master.log().receive(Box::pin(receive)).await });
             let mut chunks = chunks.enumerate();
@@ -328,6 +339,7 @@ impl net::Net for Network {
                     2 => sometimes("a snapshot has several chunks"),
                     _ => {}
                 }
+
                 let sent = async {
                     network.travel(from, to, &chunk).await;
                     send.send(chunk).await
@@ -339,6 +351,7 @@ impl net::Net for Network {
                     Err(_) => return Err(late()),
                 }
             }
+
             drop(send);
             let answered = async {
                 let answer = answer.await;
@@ -348,6 +361,7 @@ impl net::Net for Network {
                 network.travel(to, from, &Bytes::new()).await;
                 answer
             };
+
             match SimRuntime::timeout(stall, answered).await {
                 Ok(Ok(answer)) => answer,
                 Ok(Err(_)) => Err(net::Error::Unknown("the other process ended before it answered".into())),
@@ -364,7 +378,8 @@ async fn serve(network: Network, offer: Offer, method: Method, request: Bytes) -
     match method {
         Method::Register => {
             let request = wire::Register::decode(request).map_err(bad)?;
-            let (apps, answer) = (request.apps.clone(), master.register(request).await?);
+            let apps = request.apps.clone();
+            let answer = master.register(request).await?;
             network.observe(|| Observation::Registered(answer.incarnation, apps));
             Ok(answer.encode_to_vec().into())
         }
@@ -404,16 +419,20 @@ impl rpc::Net for Network {
         request: Bytes,
         within: Duration,
     ) -> impl Future<Output = Result<Bytes, CallError>> + Send + 'static + use<> {
-        let (network, node, address) = (self.clone(), self.node(to), to.to_string());
+        let network = self.clone();
+        let node = self.node(to);
+        let address = to.to_string();
         async move {
             let node = node.ok_or_else(|| CallError::NotSent(format!("unknown address {address}")))?;
             let serving = network.clone();
+
             // For some polls (those of even length), cancel the master's handler when the caller stops waiting, as gRPC
             // does if the connection is intact.
             let (_waits, has_left) = oneshot::channel::<()>();
             let has_left = has_left.shared();
             let answer = network.exchange(node, request, move |offer, request| {
-                let (serving, has_left) = (serving.clone(), has_left.clone());
+                let serving = serving.clone();
+                let has_left = has_left.clone();
                 async move {
                     let is_told = method == Method::Poll && request.len().is_multiple_of(2);
                     let closed = async { if is_told { _ = has_left.await } else { pending().await } };
@@ -424,6 +443,7 @@ impl rpc::Net for Network {
                     (answer.clone().unwrap_or_default(), answer)
                 }
             });
+
             match SimRuntime::timeout(within, answer).await {
                 Ok(Ok(answer)) => answer,
                 Ok(Err(Lost::Nobody)) => Err(CallError::NotSent(format!("no process runs at {address}"))),
@@ -440,7 +460,9 @@ impl rpc::Net for Network {
         request: Bytes,
         stall: Duration,
     ) -> BoxStream<'static, Result<Bytes, CallError>> {
-        let (network, node, address) = (self.clone(), self.node(to), to.to_string());
+        let network = self.clone();
+        let node = self.node(to);
+        let address = to.to_string();
         let (send, receive) = mpsc::channel::<Result<Bytes, CallError>>(1);
         drop(SimRuntime::spawn(fetched(network, node, address, method, request, stall, send)));
         Box::pin(receive)
@@ -457,6 +479,7 @@ fn answers(worker: Worker<World>, method: Method, request: Bytes) -> BoxStream<'
             }
         }));
     }
+
     Box::pin(futures_util::stream::once(async move {
         let request = wire::HelpRequest::decode(request).map_err(|e| CallError::Refused(e.to_string()))?;
         let piece = worker.help(request).await.ok_or_else(|| CallError::Refused("no help is needed".into()))?;
@@ -487,6 +510,7 @@ async fn fetched(
             Offer::Master(_) => None,
         }
     };
+
     let (to, worker) = match SimRuntime::timeout(stall, begin).await {
         Ok(Some(found)) => found,
         Ok(None) => {
@@ -498,6 +522,7 @@ async fn fetched(
             return;
         }
     };
+
     let (mut send, mut receive) = mpsc::channel(1);
     let (end, ended) = oneshot::channel::<()>();
     let sending = network.clone();
@@ -515,6 +540,7 @@ async fn fetched(
         }
         let _ = end.send(());
     }));
+
     loop {
         match SimRuntime::timeout(stall, receive.next()).await {
             Ok(Some(answer)) => {

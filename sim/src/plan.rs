@@ -386,9 +386,11 @@ fn plans_of(kinds: u32, time: u32) -> impl Strategy<Value = Plan> {
             prop_oneof![1 => count(2), 5 => count(time as usize / 500)].boxed()
         }
     };
+
     let masters = prop_oneof![1 => Just(1_u8), 6 => Just(3), 1 => Just(5)];
     // Most clusters are slow, because faults rarely hit a fast cluster in the middle of a task.
     let speed = prop_oneof![3 => Just(200_u32), 1 => Just(2_000), 1 => Just(100_000)];
+
     // Sometimes start the log just below index 256, so that the run crosses the first index that needs a second byte.
     let age = prop_oneof![7 => Just(0_u16), 1 => 200..256_u16];
     let piece = prop_oneof![1 => Just(large()), 1 => 200..1_000_u32];
@@ -399,7 +401,8 @@ fn plans_of(kinds: u32, time: u32) -> impl Strategy<Value = Plan> {
     let release = prop::option::weighted(0.2, (prop_oneof![1 => Just(1), 4 => 2..LEVEL], upgrades));
     (cluster, work, faults, features, release).prop_map(move |(cluster, work, mut faults, features, release)| {
         let (masters, workers, slots, speed, piece, age, copies) = cluster;
-        let ((users, jobs, quota, cores, rivals), [steps, knobs, pool, writer, auditor]) = (work, features);
+        let (users, jobs, quota, cores, rivals) = work;
+        let [steps, knobs, pool, writer, auditor] = features;
         let (level, upgrades) = release.unzip();
         faults.extend(upgrades.into_iter().flatten().map(|(at, who)| Timed { at, fault: Fault::Upgrade { who } }));
         faults.sort_by_key(|timed| timed.at);

@@ -68,7 +68,9 @@ impl Points {
         match armed[at].1 {
             0 => {
                 armed.remove(at);
-                of_point(point).into_iter().for_each(|cause| self.1.add(cause));
+                for cause in of_point(point) {
+                    self.1.add(cause);
+                }
                 true
             }
             _ => {

@@ -77,13 +77,16 @@ pub(crate) fn simulate(seed: u64, plan: &Plan, workload: &Workload) -> Outcome {
     let simulation = Simulation::new(seed);
     let watches: Arc<Mutex<Watches>> = Arc::default();
     let store = Arc::new(Mutex::new(None));
-    let (watching, stored) = (watches.clone(), store.clone());
+    let watching = watches.clone();
+    let stored = store.clone();
     let cluster = Cluster::new(seed, plan, workload, move |change, happened| {
         if let Some(store) = &*lock(&stored) {
             lock(&watching).changed(change, happened, store);
         }
     });
-    let (observing, observed) = (watches.clone(), Arc::downgrade(&cluster));
+
+    let observing = watches.clone();
+    let observed = Arc::downgrade(&cluster);
     cluster.network.set_observer(move |observation| {
         let Some(cluster) = observed.upgrade() else { return };
         lock(&observing).observe(observation, &cluster);
@@ -94,6 +97,7 @@ pub(crate) fn simulate(seed: u64, plan: &Plan, workload: &Workload) -> Outcome {
             _ => {}
         }
     });
+
     *lock(&store) = Some(cluster.store.memory().clone());
     let users = Users::new(cluster.clone(), seed, plan, workload);
     simulation.block_on(story(&cluster, &users, (plan, workload), &watches));
@@ -105,6 +109,7 @@ pub(crate) fn simulate(seed: u64, plan: &Plan, workload: &Workload) -> Outcome {
         OUTSIDE => String::new(),
         node => cluster.machine(node).address.clone(),
     };
+
     let event =
         |(at, node, what): &(Duration, NodeId, String)| Event { at: *at, at_node: name(*node), what: what.clone() };
     let events = ended.events.iter().map(event).collect();
@@ -112,10 +117,17 @@ pub(crate) fn simulate(seed: u64, plan: &Plan, workload: &Workload) -> Outcome {
     let completed = ledger.jobs.values().filter(|job| job.state == gristmill_proto::v1::JobState::Completed).count();
     let jobs = (ledger.jobs.len(), completed);
     drop(ledger);
-    let (hash, time, polls, restarts) = (ended.hash, ended.time, ended.polls, cluster.restarts());
+    let hash = ended.hash;
+    let time = ended.time;
+    let polls = ended.polls;
+    let restarts = cluster.restarts();
+
     // Break reference cycles, which would leak memory: tasks hold handles that refer to each other, and stopping the
     // machines drops the tasks.
-    cluster.machines.iter().for_each(|machine| cluster.stop(machine.node, crate::plan::Death::Process));
+    for machine in cluster.machines.iter() {
+        cluster.stop(machine.node, crate::plan::Death::Process);
+    }
+
     *lock(&store) = None;
     Outcome { hash, violations, time, polls, jobs, restarts, marks: ended.marks, events }
 }
@@ -129,29 +141,36 @@ async fn story(
 ) {
     users.put_files().await;
     cluster.begin().await;
-    let (looking, watched) = (cluster.clone(), watches.clone());
+    let looking = cluster.clone();
+    let watched = watches.clone();
     drop(spawn_on(OUTSIDE, async move {
         loop {
             SimRuntime::sleep(CHECK_INTERVAL).await;
             lock(&watched).inspect(&looking);
         }
     }));
+
     users.begin(plan);
     let end = now() + Duration::from_millis(plan.time.into());
     faults::inflict(cluster, plan).await;
     while now() < end && !(workload.is_calm && users.ledger().busy == 0) {
         SimRuntime::sleep(CHECK_INTERVAL.min(end - now())).await;
     }
+
     faults::heal(cluster);
     lock(watches).healed();
     let healed = now();
     let rests = || users.ledger().busy == 0 && lock(watches).is_clean(&FinishedRun { users, cluster });
     let accepted = || users.ledger().jobs.values().map(|job| job.since).max().unwrap_or_default();
+
     // The time limit restarts with each new job or pass.
     while now() < healed.max(lock(watches).assignments.newest).max(accepted()) + BOUND {
         if users.ledger().busy == 0 {
-            cluster.kubernetes.iter().for_each(|pools| pools.remove_spot());
+            for pools in cluster.kubernetes.iter() {
+                pools.remove_spot();
+            }
         }
+
         // Call `rests` again at the end: a delayed write can reach the store while the job list is fetched, and its
         // object then stays until the next sweep.
         if rests() && users.list().await && users.take_census().await && rests() {

@@ -66,7 +66,8 @@ pub(crate) const UNREACHABLE: &str = "unreachable";
 
 /// The attached buckets. Their objects live in the same in-memory store, with their URLs as names.
 static ATTACHED: LazyLock<[Attached; 5]> = LazyLock::new(|| {
-    let (users, others) = (&["miller", "user"][..], &["operator"][..]);
+    let users = &["miller", "user"][..];
+    let others = &["operator"][..];
     let roles = |names: &[&str]| names.iter().map(ToString::to_string).collect();
     [
         ("s3://lake", &[][..], users),
@@ -168,23 +169,28 @@ impl SharedStore {
             let mut fate = lock(&self.fate);
             let (low, high) = weather.latency_us;
             let mut half = || u64::from(low) / 2 + below(&mut fate, u64::from(high.saturating_sub(low)) / 2 + 1);
-            let (there, back) = (half(), half());
+            let there = half();
+            let back = half();
             let fails = below(&mut fate, 1000) as u32;
             (there, back, fails, below(&mut fate, u64::from(weather.late_ms) * 1000 + 1))
         };
+
         let renewal = Some(self.credentials.lock().await).filter(|_| fails.is_multiple_of(RENEWAL));
         SimRuntime::sleep(Duration::from_micros(there)).await;
         drop(renewal);
         let lost = || Error::new(Kind::Retryable, "the store did not answer");
-        let (failed, unanswered) = (weather.failed, weather.failed + weather.unanswered);
+        let failed = weather.failed;
+        let unanswered = weather.failed + weather.unanswered;
         if fails < failed {
             sometimes("a call of the store fails");
             return Err(lost());
         }
+
         let wait = if fails >= unanswered && fails < unanswered + weather.late { late } else { 0 };
         if wait > 0 {
             sometimes("a call of the store takes effect late");
         }
+
         let memory = self.memory.clone();
         // Run the operation as a task outside the caller's node, so that it continues if the caller dies.
         let work = spawn_on(OUTSIDE, async move {
@@ -205,7 +211,8 @@ impl SharedStore {
             return None;
         }
         let mut fate = lock(&self.fate);
-        let (part, micros) = (below(&mut fate, 1000) as u32, below(&mut fate, u64::from(weather.late_ms) * 1000 + 1));
+        let part = below(&mut fate, 1000) as u32;
+        let micros = below(&mut fate, u64::from(weather.late_ms) * 1000 + 1);
         (part < weather.pending).then_some(Duration::from_micros(micros))
     }
 
@@ -215,6 +222,7 @@ impl SharedStore {
         if self.publish == Publish::Rename || !self.points.reached(COPYING) {
             return None;
         }
+
         sometimes("a master dies while the store copies an object");
         let node = here();
         drop(spawn_on(OUTSIDE, async move {
@@ -230,6 +238,7 @@ impl SharedStore {
         if !matches!(&done, Err(e) if e.kind == Kind::AlreadyExists) {
             return done;
         }
+
         let failed = loop {
             let state = lock(&self.copies).get(to).cloned();
             match state {
@@ -238,6 +247,7 @@ impl SharedStore {
                 Some(Some(failed)) => break failed,
             }
         };
+
         sometimes("a background copy fails");
         self.delete(to, Some(&failed)).await?;
         Err(Error::new(Kind::Retryable, format!("cannot copy to {to}: the store aborted the copy")))
@@ -247,7 +257,8 @@ impl SharedStore {
     where
         F: Future<Output = Result<(), Error>> + Send + 'static,
     {
-        let (changed, by) = (self.changed.clone(), here());
+        let changed = self.changed.clone();
+        let by = here();
         let work = move |memory: Memory| async move {
             let result = done(memory).await;
             mix(what.name().as_str().as_bytes());
@@ -276,19 +287,25 @@ impl Store for SharedStore {
             SimRuntime::sleep(LATE).await;
         }
         // Copy the bytes, so that the store does not keep a worker's file mapped.
-        let (change, name, bytes) = (Change::Put(name.clone()), name.clone(), Arc::new(bytes.bytes().to_vec()));
+        let change = Change::Put(name.clone());
+        let name = name.clone();
+        let bytes = Arc::new(bytes.bytes().to_vec());
         self.change(change, |memory| async move { memory.put(&name, bytes).await }).await
     }
 
     async fn replace(&self, name: &Name, version: &Version, bytes: Arc<dyn Mapping>) -> Result<(), Error> {
-        let (change, name, version) = (Change::Replaced(name.clone()), name.clone(), version.clone());
+        let change = Change::Replaced(name.clone());
+        let name = name.clone();
+        let version = version.clone();
         self.change(change, |memory| async move { memory.replace(&name, &version, bytes).await }).await
     }
 
     async fn copy(&self, from: &Name, to: &Name) -> Result<(), Error> {
         let change = Change::Copied { from: from.clone(), to: to.clone() };
         let pending = self.dies_copying().or_else(|| self.pends());
-        let (from, target, copies) = (from.clone(), to.clone(), self.copies.clone());
+        let from = from.clone();
+        let target = to.clone();
+        let copies = self.copies.clone();
         let done = self.change(change, move |memory| async move {
             let Some(pending) = pending else {
                 memory.copy(&from, &target).await?;
@@ -303,15 +320,18 @@ impl Store for SharedStore {
             sometimes("the store copies in the background");
             lock(&copies).insert(target.clone(), None);
             SimRuntime::sleep(pending).await;
+
             // If the target was deleted in the meantime, the copy is aborted.
             let version = memory.head(&target).await.inspect_err(|_| _ = lock(&copies).remove(&target))?.version;
             if pending.as_micros().is_multiple_of(4) {
                 lock(&copies).insert(target, Some(version));
                 return Err(Error::new(Kind::AlreadyExists, "the store aborted the copy"));
             }
+
             lock(&copies).remove(&target);
             memory.replace(&target, &version, Arc::new(bytes)).await
         });
+
         let done = done.await;
         self.settled(to, done).await
     }
@@ -320,12 +340,15 @@ impl Store for SharedStore {
         if prefix.contains(UNREACHABLE) {
             return self.call(|_| async { Err(Error::new(Kind::Retryable, UNREACHABLE)) }).await;
         }
-        let (prefix, after) = (prefix.to_string(), after.cloned());
+        let prefix = prefix.to_string();
+        let after = after.cloned();
         self.call(|memory| async move { memory.list(&prefix, after.as_ref()).await }).await
     }
 
     async fn delete(&self, name: &Name, version: Option<&Version>) -> Result<(), Error> {
-        let (change, name, version) = (Change::Deleted(name.clone()), name.clone(), version.cloned());
+        let change = Change::Deleted(name.clone());
+        let name = name.clone();
+        let version = version.cloned();
         self.change(change, |memory| async move { memory.delete(&name, version.as_ref()).await }).await
     }
 
@@ -338,7 +361,9 @@ impl Store for SharedStore {
     }
 
     async fn rename(&self, from: &Name, to: &Name, exchange: bool) -> Result<(), Error> {
-        let (change, from, to) = (Change::Renamed { to: to.clone(), exchange }, from.clone(), to.clone());
+        let change = Change::Renamed { to: to.clone(), exchange };
+        let from = from.clone();
+        let to = to.clone();
         self.change(change, move |memory| async move { memory.rename(&from, &to, exchange).await }).await
     }
 }

@@ -150,17 +150,20 @@ impl Timeline {
                 _ => {}
             }
         }
+
         for running in &poll.running {
             let attempt = self.attempts.get_mut(&attempt_of(running.task));
             if let Some(attempt) = attempt.filter(|attempt| running.progress_ppm > attempt.progress_ppm()) {
                 attempt.progress.push((now(), running.progress_ppm));
             }
         }
+
         self.make_void(poll.missing.iter().filter_map(|missing| missing.attempt).map(id));
         let worker = self.workers.entry(poll.incarnation).or_default();
         if poll.sequence <= worker.poll.sequence {
             return;
         }
+
         worker.poll = poll.clone();
         worker.free.push((now(), poll.free_slots > 0 && !poll.draining));
         let named =
@@ -177,12 +180,14 @@ impl Timeline {
         if answer.drained || !answer.fenced.is_empty() || answer.assignments.len() >= worker.poll.free_slots as usize {
             worker.free.push((now(), false));
         }
+
         for settled in &answer.settled {
             worker.open.remove(&id(*settled));
             if let Some(attempt) = self.attempts.get_mut(&id(*settled)).filter(|_| !answer.discard.contains(settled)) {
                 attempt.accepted = attempt.accepted.min(now());
             }
         }
+
         let dropped = worker.open.iter().filter(|id| answer.drop_jobs.contains(&self.attempts[id].task.0)).copied();
         let void = Vec::from_iter(dropped.chain(answer.cancel.iter().chain(&answer.discard).copied().map(id)));
         self.make_void(void);
@@ -194,16 +199,22 @@ impl Timeline {
 
     fn assigned(&mut self, worker: u64, sequence: u64, assignment: &wire::Assignment, cluster: &Cluster) -> Option<()> {
         let wire::Task { job, epoch, partition, attempt, .. } = assignment.task?;
-        let (id, task) = (id(attempt?), (job, assignment.task?.stage(), partition));
+        let id = id(attempt?);
+        let task = (job, assignment.task?.stage(), partition);
         let spec = JobSpec::decode(assignment.spec.clone()).ok().filter(|_| !self.attempts.contains_key(&id))?;
         let is_gone = |earlier: &&Attempt| self.intact(earlier.worker, cluster).is_none();
         let gone = Vec::from_iter(self.of_task(task).filter(is_gone).map(|earlier| earlier.id));
         self.make_void(gone);
         let own = self.workers.entry(worker).or_default();
         own.open.insert(id);
+
         // A worker ignores the answer to a poll that it has abandoned.
         let void = if sequence < own.poll.sequence { now() } else { NEVER };
-        let (assignment, assigned, reported, accepted, moved) = (assignment.clone(), now(), NEVER, NEVER, NEVER);
+        let assignment = assignment.clone();
+        let assigned = now();
+        let reported = NEVER;
+        let accepted = NEVER;
+        let moved = NEVER;
         let (end, progress) = Default::default();
         self.tasks.entry(task).or_default().push(id);
         self.attempts.insert(

@@ -92,10 +92,8 @@ impl Exec for Inline {
 impl Inner {
     /// Simulated duration of work on this many bytes. Some pieces of work are randomly much slower.
     fn takes(&self, bytes: u64) -> Duration {
-        let (number, usual) = (
-            SimRuntime::thread_rng().next_u64(),
-            bytes.max(knob!(MIN_CHARGED_BYTES, 8 << 10, 24 << 10)) * 1_000_000 / 1024 / u64::from(self.speed),
-        );
+        let number = SimRuntime::thread_rng().next_u64();
+        let usual = bytes.max(knob!(MIN_CHARGED_BYTES, 8 << 10, 24 << 10)) * 1_000_000 / 1024 / u64::from(self.speed);
         let times = if number.is_multiple_of(SLOW) { TIMES } else { 1 };
         Duration::from_micros(usual + usual * times * (number >> 8 & 0x3ff) / 0x400)
     }
@@ -106,7 +104,8 @@ impl Inner {
         takes: Duration,
         work: F,
     ) -> impl Future<Output = Option<T>> + Send + use<T, F> {
-        let (intact, causes) = (self.intact.clone(), self.causes.clone());
+        let intact = self.intact.clone();
+        let causes = self.causes.clone();
         let done = SimRuntime::spawn(async move {
             SimRuntime::sleep(takes).await;
             // Catch panics of app code. They are not bugs of the node, and the caller reports them.
@@ -150,7 +149,8 @@ impl Env for World {
         work: impl FnOnce(&dyn Exec) -> T + Send + 'static,
     ) -> impl Future<Output = Option<T>> + Send {
         let takes = WORK + if bytes == 0 { Duration::ZERO } else { self.0.takes(bytes) };
-        let (done, node) = (self.0.later(takes, move || work(&Inline)), self.0.node);
+        let done = self.0.later(takes, move || work(&Inline));
+        let node = self.0.node;
         done.inspect(move |_| Cluster::current().iter().filter(|_| bytes > 0).for_each(|all| all.has_computed(node)))
     }
 
@@ -215,7 +215,8 @@ impl Env for World {
             self.0.intact.store(0, Relaxed);
             kill(self.0.node);
         } else if matches!(point, Point::Mapped | Point::Uploaded) && self.0.points.reached(FINISHED) {
-            let (node, time) = (self.0.node, STALLS[SimRuntime::thread_rng().next_u32() as usize % STALLS.len()]);
+            let node = self.0.node;
+            let time = STALLS[SimRuntime::thread_rng().next_u32() as usize % STALLS.len()];
             sometimes("a worker stalls with a finished task");
             record(format!("stalls for {time:?} with a finished task"));
             pause(node);

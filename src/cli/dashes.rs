@@ -19,11 +19,13 @@ pub(crate) fn check(mut command: &Command, arguments: &[OsString]) -> Result<(),
             }
             continue;
         };
+
         if flags.iter().any(|flag| flag.is_allow_hyphen_values_set() && is_named(flag, name)) {
             // Skip the flag's value, which may itself begin with a dash.
             words.next();
             continue;
         }
+
         let name = name.split_once('=').map_or(name, |(name, _)| name);
         // Commands such as `hadoop fs` parse their flags themselves.
         let is_raw = flags.iter().any(|flag| flag.is_trailing_var_arg_set());

@@ -244,6 +244,7 @@ impl JobFlags {
         if let Some((flag, _)) = needs_folder.into_iter().find(|(_, given)| *given && self.folder().is_none()) {
             return Err(Failure::Usage(format!("{flag} needs an output folder; add -o DIR")));
         }
+
         match &self.temp_dir {
             Some(path) => writable(path).map_err(|source| {
                 let action = "write temporary files to";

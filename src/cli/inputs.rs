@@ -32,7 +32,9 @@ pub(crate) fn list(flags: &JobFlags, named: &BTreeMap<String, Vec<String>>) -> R
     if named.values().flatten().filter(|spec| *spec == STDIN).count() > 1 {
         return Err(Error::from(input::Error::StdinTwice).into());
     }
-    let (mut all, mut files) = (Listing::default(), Named::new());
+
+    let mut all = Listing::default();
+    let mut files = Named::new();
     for (name, specs) in named {
         let own = list_specs(&Vec::from_iter(specs.iter().map(Into::into)), Hidden::of_input(name), flags)?;
         files.insert(name.clone(), own.inputs.clone());
@@ -84,6 +86,7 @@ fn listing(specs: &[OsString], hidden: Hidden, flags: &JobFlags) -> Result<Listi
         listing.inputs.sort_by(|a, b| a.path.as_os_str().cmp(b.path.as_os_str()));
         return Ok(listing);
     }
+
     #[cfg(not(feature = "objects"))]
     let _ = flags;
     Ok(input::listing_without(specs, hidden).map_err(Error::from)?)
@@ -119,6 +122,7 @@ fn refuse_own_output(specs: &[OsString], inputs: &[Input], output: &Path, verb: 
     if specs.iter().any(|spec| lies_within(Path::new(spec))) {
         return Ok(());
     }
+
     let mut seen: Option<(&Path, bool)> = None;
     for input in inputs.iter().filter(|input| matches!(input.source, Source::File | Source::Remote(_))) {
         let folder = input.path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
@@ -129,7 +133,8 @@ fn refuse_own_output(specs: &[OsString], inputs: &[Input], output: &Path, verb: 
         };
         seen = Some((folder, within));
         if within {
-            let (input, output) = (input.name(), output.display());
+            let input = input.name();
+            let output = output.display();
             return Err(Failure::Usage(format!(
                 "input {input} is inside {output}, which the job would {verb}; choose another output, or a name that begins with '_'"
             )));
@@ -150,6 +155,7 @@ pub(crate) fn notes(listing: &Listing, threads: usize) -> Vec<String> {
             first(&listing.repeated)
         )),
     }
+
     match listing.outputs.len() {
         0 => {}
         1 => all.push(format!("reading {} as input, although it is the output of a job", first(&listing.outputs))),
@@ -172,6 +178,7 @@ pub(crate) fn read_list(from: &Path, from_stdin: bool) -> Result<Vec<OsString>, 
     if bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") {
         return Err(Failure::Usage(format!("{}: the list of inputs is UTF-16; save it as UTF-8", from.display())));
     }
+
     let names = names(&bytes);
     match names.is_empty() {
         true => Err(Failure::Usage(format!("{}: the list of inputs is empty", from.display()))),
@@ -196,6 +203,7 @@ fn unsplittable(inputs: &[Input]) -> Option<String> {
     if compressed().map(|input| input.len).sum::<u64>() < LARGE {
         return None;
     }
+
     match (compressed().count(), inputs.len()) {
         (0, _) => None,
         (1, 1) => Some("the input is compressed and cannot be split: it is read by one thread".into()),

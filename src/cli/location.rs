@@ -20,14 +20,17 @@ pub(crate) fn path(location: &OsStr, otherwise: &str) -> Result<OsString, String
     if is_bucket(location) {
         return Ok(location.into());
     }
+
     if BUCKETS.contains(&scheme) {
         return Err(format!(
             "{scheme}:// needs a program with the feature 'objects'; use such a build, or {otherwise}"
         ));
     }
+
     if !scheme.eq_ignore_ascii_case("file") {
         return Err(format!("{scheme}:// is not supported; {otherwise}"));
     }
+
     match rest.strip_prefix(b"localhost").unwrap_or(rest) {
         path @ [b'/', ..] => Ok(OsString::from_vec(decoded(path))),
         _ => Err("this file URL names another machine; write an absolute path, as in file:///path".into()),

@@ -43,6 +43,7 @@ pub(crate) fn main(apps: Vec<Entry>) -> ExitCode {
     if let Some(code) = gristmill_code::process::supervisor::run_if_requested(std::env::args_os()) {
         return code;
     }
+
     panics::quieten();
     let program = program();
     let done = catch_unwind(AssertUnwindSafe(|| commanded(&program, &apps, arguments())));
@@ -85,6 +86,7 @@ fn commanded(program: &str, all: &[Entry], arguments: Vec<OsString>) -> Result<(
     {
         return commands::session::session(program, &here, folder.into());
     }
+
     #[cfg(feature = "cluster")]
     let (arguments, pushed) = cluster::of_pushed(&here, cluster::of_context(arguments))?;
     let arguments = normalised(arguments);
@@ -97,6 +99,7 @@ fn commanded(program: &str, all: &[Entry], arguments: Vec<OsString>) -> Result<(
         let program = program.to_string();
         output::library_log::install(move |level, line| output::say(&format!("{program}: {level} {line}")));
     }
+
     match matches.subcommand() {
         Some(("run", of)) => app_of(&here, of).map_or(Ok(()), |(entry, flags)| {
             let repeated = tree::repeated(&command, entry.name(), &arguments);

@@ -24,6 +24,7 @@ pub(crate) fn listen() -> io::Result<()> {
     if LISTENS.swap(true, Ordering::SeqCst) {
         return Ok(());
     }
+
     for signal in [SIGINT, SIGTERM, SIGHUP] {
         // Under nohup, SIGHUP is ignored, and must stay ignored.
         if signal == SIGHUP && is_ignored(signal) {
@@ -34,6 +35,7 @@ pub(crate) fn listen() -> io::Result<()> {
         flag::register_usize(signal, &SIGNAL, signal as usize)?;
         flag::register(signal, &STOP)?;
     }
+
     flag::register(SIGXFSZ, &FILE_LIMIT)?;
     Ok(())
 }

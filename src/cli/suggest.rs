@@ -21,6 +21,7 @@ const CODE: [(&str, &str); 2] = [(".py", "python"), (".wasm", "wasm")];
 pub(super) fn of_arguments(command: &Command, apps: &[Entry], arguments: &[OsString], e: clap::Error) -> Failure {
     let program = command.get_name();
     let word = |n: usize| arguments.get(n).and_then(|word| word.to_str()).unwrap_or_default();
+
     // If only one path is given, clap assigns it to DEST and reports the source as missing, which is confusing.
     if e.kind() == ErrorKind::MissingRequiredArgument && word(1) == "data" && ["put", "get", "fetch"].contains(&word(2))
     {
@@ -29,15 +30,18 @@ pub(super) fn of_arguments(command: &Command, apps: &[Entry], arguments: &[OsStr
             "{typed} needs a source and then a destination; see '{program} {typed} --help'"
         ));
     }
+
     if let (ErrorKind::UnknownArgument, "mrjob", Some(flag)) = (e.kind(), word(2), e.get(ContextKind::InvalidArg)) {
         let help = format!("{program} {} mrjob --help", word(1));
         return Failure::Usage(format!("unknown flag {flag}; give the script's own options after --, or see '{help}'"));
     }
+
     let Some(ContextValue::String(name)) = e.get(ContextKind::InvalidSubcommand) else { return e.into() };
     let is_app = |name: &str| apps.iter().any(|entry| entry.name() == name);
     if is_app(name) {
         return Failure::Usage(format!("'{name}' is an app, not a command; did you mean: {program} run {name}"));
     }
+
     let meant = match word(1) {
         "run" => {
             CODE.iter().find(|(end, app)| name.ends_with(end) && is_app(app)).map(|c| format!("run {} {name}", c.1))
@@ -48,6 +52,7 @@ pub(super) fn of_arguments(command: &Command, apps: &[Entry], arguments: &[OsStr
         }
         parent => OTHER_NAMES.iter().find(|other| (other.0, other.1) == (parent, name)).map(|other| other.2.into()),
     };
+
     match meant {
         Some(meant) => Failure::Usage(format!("unknown command '{name}'; did you mean: {program} {meant}")),
         None => e.into(),

@@ -115,6 +115,7 @@ pub(crate) fn beside(entry: &Entry, mut ours: Command) -> Result<Command, Failur
             // The app keeps its flag, and the common table flag gets a prefix: `--append` becomes `--table-append`.
             ours = ours.mut_arg(id, |arg| arg.long(format!("table-{long}")));
         }
+
         if let Some(taken) = ours.get_arguments().find(same) {
             let flag = taken.get_long().unwrap_or(taken.get_id().as_str());
             let e = format!(
@@ -123,11 +124,13 @@ pub(crate) fn beside(entry: &Entry, mut ours: Command) -> Result<Command, Failur
             );
             return Err(Failure::Usage(e));
         }
+
         let short = ours.get_arguments().find(|o| o.get_short().is_some() && o.get_short() == theirs.get_short());
         if let Some(id) = short.map(|o| o.get_id().clone()) {
             ours = ours.mut_arg(id, |arg| arg.short(None));
         }
     }
+
     // If a flag is given twice, the last value wins, as scripts and aliases expect. `repeated` detects such flags.
     Ok(entry.command().args(ours.get_arguments().cloned()).args_override_self(true))
 }

@@ -108,9 +108,12 @@ impl Client {
             // If there is no home directory, and so no credentials file, continue without a token.
             (None, None)
         };
+
         let Some(token) = token else { return Ok(self) };
         let client = self.with_token(&token)?;
-        source.into_iter().for_each(|source| client.keep_renewing(source));
+        for source in source {
+            client.keep_renewing(source);
+        }
         Ok(client)
     }
 

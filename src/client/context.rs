@@ -49,6 +49,7 @@ impl Contexts {
         let wrong = |e| {
             Error::settings(format!("cannot read the contexts in {}: {e}; correct or remove the file", path.display()))
         };
+
         let read: Self = serde_json::from_slice(&text).map_err(wrong)?;
         Ok(Self { path, ..read })
     }

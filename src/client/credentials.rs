@@ -93,6 +93,7 @@ pub(crate) fn read_secret(path: &Path) -> Result<Option<Zeroizing<String>>, Erro
         let what = format!("other users have access to it; restrict it to yourself: chmod 600 {}", path.display());
         return Err(failed(io::Error::new(io::ErrorKind::PermissionDenied, what)));
     }
+
     // Allocate room for the whole file: a reallocation would leave a copy of the secrets in freed memory.
     let mut text = Zeroizing::new(String::with_capacity(usize::try_from(about.len()).unwrap_or(0) + 1));
     file.read_to_string(&mut text).map_err(failed)?;
@@ -198,6 +199,7 @@ impl Store {
         let opened = OpenOptions::new().create(true).write(true).truncate(false).mode(0o600).open(&path);
         let file = opened.map_err(failed)?;
         let begun = Instant::now();
+
         loop {
             match flock(&file, FlockOperation::NonBlockingLockExclusive) {
                 Ok(()) => return Ok(Lock { _file: file }),

@@ -30,7 +30,8 @@ impl Client {
     /// Lists all files that match a name, a folder or a glob, sorted by name. Fetches all pages and merges them into
     /// one response.
     pub async fn list(&self, pattern: &str) -> Result<api::ListDataResponse, Error> {
-        let (mut data, mut all) = (DataClient::new(self.clone()), api::ListDataResponse::default());
+        let mut data = DataClient::new(self.clone());
+        let mut all = api::ListDataResponse::default();
         let mut request = api::ListDataRequest { pattern: pattern.into(), page_size: PAGE_SIZE, ..Default::default() };
         loop {
             let call = data.list(grpc_status::request(request.clone(), LISTED_WITHIN));
@@ -66,9 +67,11 @@ impl Client {
         reader: Box<dyn Read + Send>,
         shown: &Path,
     ) -> Result<api::FileInfo, Error> {
-        let ((send, messages), (report, mut outcome)) = (mpsc::channel(QUEUED_PIECES), oneshot::channel());
+        let (send, messages) = mpsc::channel(QUEUED_PIECES);
+        let (report, mut outcome) = oneshot::channel();
         let begin = api::PutBegin { name: name.into(), overwrite };
         let unreadable = |e| Error::file("read", shown, e);
+
         // The thread is never joined, because a read may block forever. It sends its error before it closes the stream,
         // so the error is available when the call returns.
         let reading = move || drop(report.send(read(reader, begin, &send)));
@@ -109,7 +112,8 @@ impl Client {
 /// Sends a file in pieces. Ends early, without an error, when the receiver is gone.
 fn read(mut reader: impl Read, begin: api::PutBegin, send: &mpsc::Sender<api::PutRequest>) -> io::Result<()> {
     let tell = |part| send.blocking_send(api::PutRequest { part: Some(part) }).is_ok();
-    let (mut end, mut more) = (api::PutEnd::default(), tell(Part::Begin(begin)));
+    let mut end = api::PutEnd::default();
+    let mut more = tell(Part::Begin(begin));
     while more {
         let mut piece = Vec::with_capacity(PIECE);
         let got = reader.by_ref().take(PIECE as u64).read_to_end(&mut piece)?;

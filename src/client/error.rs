@@ -147,6 +147,7 @@ fn why_it_ended(job: &api::JobStatus) -> String {
         return format!("the job ended in state '{state}'");
     };
     let has_code = job.spec.as_ref().and_then(|spec| spec.app.as_ref()).is_some_and(|app| !app.files.is_empty());
+
     // A retry would run the job's old code, so advise resubmitting instead. The text is replaced here because on the
     // masters it is part of the replicated state and cannot change.
     let next_step = match has_code {

@@ -47,6 +47,7 @@ impl Client {
         if needed <= self.level.load(Relaxed).max(TEAMS_LEVEL) {
             return Ok(());
         }
+
         let level = match self.answered(ClusterClient::new(self.clone()).status(request(api::StatusRequest {}))).await {
             Ok(status) => status.feature_level,
             Err(error) if error.kind == ErrorKind::Unreachable => return Err(error),
@@ -67,8 +68,11 @@ impl Client {
     pub async fn submit_with_key(&self, key: &str, spec: JobSpec) -> Result<api::SubmitResponse, Error> {
         self.check_level(spec::level(&spec)).await?;
         let submission = api::SubmitRequest { key: key.into(), spec: Some(spec) };
-        let (mut jobs, begun) = (JobsClient::new(self.clone()), Instant::now());
-        let (mut first_failure, mut may_exist) = (None, false);
+        let mut jobs = JobsClient::new(self.clone());
+        let begun = Instant::now();
+        let mut first_failure = None;
+        let mut may_exist = false;
+
         loop {
             let mut error = match self.answered(jobs.submit(request(submission.clone()))).await {
                 Ok(done) => return Ok(done),
@@ -152,7 +156,9 @@ impl Watch {
                 }
                 Err(failure) => failure,
             };
-            (self.updates, self.failures) = (None, self.failures + 1);
+
+            self.updates = None;
+            self.failures = self.failures + 1;
             if FATAL.contains(&failure.code()) || self.failures > RECONNECTS {
                 let text = failure.message().to_string();
                 return Err(Error::new(Error::from(failure).kind, text));

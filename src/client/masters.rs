@@ -60,6 +60,7 @@ pub(crate) async fn login_address(store: &Store, address: &str, client: &Client)
     if store.get(address)?.is_some() {
         return Ok(address.into());
     }
+
     for (other, members) in load(store) {
         let is_listed = address.split(',').all(|one| members.addresses.iter().any(|master| master == one));
         if is_listed && store.get(&other)?.is_some() {

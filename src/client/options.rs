@@ -90,7 +90,8 @@ impl Options {
 
     /// A certificate and its private key, in PEM, to present if the server asks for one. Needs [`Options::tls_ca`].
     pub fn tls_cert(mut self, cert: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
-        (self.target.secured.tls_cert, self.target.secured.tls_key) = (Some(cert.into()), Some(key.into()));
+        self.target.secured.tls_cert = Some(cert.into());
+        self.target.secured.tls_key = Some(key.into());
         self
     }
 

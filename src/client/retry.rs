@@ -51,10 +51,12 @@ impl Client {
         if ONCE.contains(&call.as_str()) {
             return self.once(request).await;
         }
+
         let (head, body) = request.into_parts();
         let body =
             Full::new(body.collect().await?.to_bytes()).map_err(|never: Infallible| -> Status { match never {} });
         let mut first_failure = None;
+
         loop {
             let answer = self.once(Request::from_parts(head.clone(), Body::new(body.clone()))).await;
             let repeats = match &answer {
@@ -66,6 +68,7 @@ impl Client {
                     Status::from_header_map(answer.headers()).is_some_and(|status| is_repeated(&call, &status))
                 }
             };
+
             if !repeats || first_failure.get_or_insert_with(Instant::now).elapsed() >= self.wait {
                 return answer;
             }

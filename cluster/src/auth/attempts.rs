@@ -136,6 +136,7 @@ impl Attempts {
                 (failures.count, failures.last) = failures.before.take().unwrap_or(fewer);
             }
         }
+
         self.counters.insert(success_key(name, from), Failures { count: 0, last: now, before: None });
         self.bound();
     }

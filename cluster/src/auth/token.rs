@@ -52,7 +52,10 @@ pub struct Claims {
 impl Claims {
     /// Claims for a user's session, valid from `now_s`.
     pub fn new(cluster: u64, user: &str, role: &str, session: u64, now_s: u64) -> Self {
-        let (iss, aud, sub, role) = (issuer(cluster), AUDIENCE.to_string(), user.to_string(), role.to_string());
+        let iss = issuer(cluster);
+        let aud = AUDIENCE.to_string();
+        let sub = user.to_string();
+        let role = role.to_string();
         Self { iss, aud, sub, sid: format!("{session:x}"), iat: now_s, nbf: now_s, exp: now_s + HOLDS_S, role }
     }
 
@@ -137,15 +140,18 @@ pub fn verified(token: &str, cluster: u64, key: impl FnOnce(&str) -> Option<Byte
     if header.alg != Algorithm::EdDSA {
         return Err(Refusal::Foreign);
     }
+
     let kid = header.kid.unwrap_or_default();
     let public = key(&kid).ok_or(Refusal::Key)?;
     let mut validation = Validation::new(Algorithm::EdDSA);
     validation.set_audience(&[AUDIENCE]);
     validation.set_issuer(&[issuer(cluster)]);
     validation.set_required_spec_claims(&["exp", "nbf", "aud", "iss", "sub"]);
+
     // `Claims::holds` checks these times against a time that the caller passes in. `jsonwebtoken` would read the system
     // clock.
-    (validation.validate_exp, validation.validate_nbf) = (false, false);
+    validation.validate_exp = false;
+    validation.validate_nbf = false;
     let read = decode::<Claims>(token, &DecodingKey::from_ed_der(&public), &validation);
     read.map(|read| Verified { kid, claims: read.claims }).map_err(|_| Refusal::Foreign)
 }

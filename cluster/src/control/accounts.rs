@@ -128,9 +128,11 @@ impl Access {
             rights = rights.both(self.rights_of(&session.role));
             role = &session.role;
         }
+
         if user.must_change {
             rights = Rights::default();
         }
+
         Ok(Principal {
             name: user.name.as_str().into(),
             role: role.as_str().into(),
@@ -232,7 +234,9 @@ impl Access {
         }
         let over = |key: &wire::SigningKeyRecord| key.expires_ms != 0 && key.expires_ms <= now_ms;
         let over: Vec<Arc<str>> = self.keys.iter().filter(|(_, key)| over(key)).map(|(kid, _)| kid.clone()).collect();
-        over.iter().for_each(|kid| drop(self.keys.remove(kid)));
+        for kid in over.iter() {
+            drop(self.keys.remove(kid));
+        }
     }
 
     /// Adds an audit event. If there are more than [`limits::AUDIT`] events, drops the oldest. That happens only if the

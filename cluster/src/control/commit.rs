@@ -235,6 +235,7 @@ impl Publication {
             bytes: if segments { result.done.length } else { result.done.output_bytes },
             crc32c: result.done.crc32c,
         };
+
         let results = tasks.filter_map(|(partition, task)| Some((partition, task.result.as_deref()?)));
         (job.state == JobState::Committing).then(|| Self {
             job: job.id,

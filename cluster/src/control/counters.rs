@@ -78,8 +78,11 @@ impl Job {
                 }
             }
         }
+
         let mut status = JobStatus::default();
-        self.counter_names.iter().zip(sums).for_each(|(name, sum)| status.count(name, sum));
+        for (name, sum) in self.counter_names.iter().zip(sums) {
+            status.count(name, sum);
+        }
         status
     }
 }

@@ -38,24 +38,29 @@ pub fn events(cluster: u64, job: &Job, from_ms: u64) -> Vec<JobEvent> {
         let what = format!("earlier events left out: {}", job.incidents_left_out);
         events.push(event(job.submitted_ms, Kind::LeftOut, what));
     }
+
     if let Some(plan) = &job.plan {
         let detail = format!("map tasks: {}, parts: {}, bytes of input: {}", plan.maps, plan.reduces, plan.input_bytes);
         events.push(JobEvent { detail, ..event(job.started_ms, Kind::Planned, "planned") });
     }
+
     let stages = [(Stage::Map, &job.maps), (Stage::Reduce, &job.reduces)];
     let tasks = stages.into_iter().flat_map(|(stage, tasks)| (0..).zip(tasks).map(move |(n, task)| (stage, n, task)));
     for (stage, partition, task) in job.survey.iter().map(|task| (Stage::Survey, 0, task)).chain(tasks) {
         let new = task.result.iter().filter(|result| is_new(result.info.given_ms, result.info.ended_ms));
         events.extend(new.flat_map(|result| done_events(stage, partition, result)));
     }
+
     let new = job.incidents.iter().filter(|incident| is_new(incident.given_ms, incident.at_ms));
     events.extend(new.flat_map(|incident| incident_events(cluster, incident)));
     if job.decided_ms > 0 {
         events.push(event(job.decided_ms, Kind::Committed, "committed"));
     }
+
     events.extend(ended(cluster, job));
     // An attempt that ended after `from_ms` may still have produced an assignment event before `from_ms`. Drop those.
     events.retain(|event| event.time_ms >= from_ms);
+
     // The sort is stable: events with the same time stay in causal order.
     events.sort_by_key(|event| event.time_ms);
     events
@@ -99,7 +104,8 @@ fn done_events(stage: Stage, partition: u32, result: &TaskResult) -> impl Iterat
     let wire::Done { input_bytes, output_records, output_bytes, length, .. } = result.done;
     let wire::Done { spilled_bytes, fetched_after_ms, .. } = result.done;
     let output_bytes = if stage == Stage::Reduce { output_bytes } else { length };
-    let (time_ms, kind) = (result.info.ended_ms, Kind::Done.into());
+    let time_ms = result.info.ended_ms;
+    let kind = Kind::Done.into();
     let done = JobEvent { time_ms, kind, what, input_bytes, output_records, output_bytes, ..about };
     let done = JobEvent { spilled_bytes, fetched_after_ms, ..done };
     assigned(stage, partition, result.attempt, &result.info).into_iter().chain([done])
@@ -125,6 +131,7 @@ fn incident_events(cluster: u64, incident: &wire::Incident) -> impl Iterator<Ite
         Incident::Restarted => (Kind::Restarted, "began again".into()),
         Incident::Unspecified => (Kind::Unspecified, "an event of a later release".into()),
     };
+
     // Add an assignment event only for attempts that did not finish. Incidents about segments and epochs refer to
     // finished attempts, whose assignment is listed together with their `Done` event.
     let begins = matches!(kind, Kind::Failed | Kind::Stopped | Kind::Gone);

@@ -201,6 +201,7 @@ impl Job {
                 sum > allowed
             })
         };
+
         // Compare the total first. That is cheap, and avoids scanning the maps of most jobs.
         self.bad_records > allowed && exceeded()
     }
@@ -212,6 +213,7 @@ impl Job {
             // not advance.
             return;
         }
+
         let is_computed = if self.ends_with_maps() { self.maps_missing == 0 } else { self.reduces_open == 0 };
         let committing = is_computed && !self.has_unread_parts();
         let next = match self.state {
@@ -251,7 +253,9 @@ impl Job {
     /// results, because they may be based on the old output.
     pub(super) fn raise_epoch(&mut self) {
         self.epoch += 1;
-        self.reduces.iter_mut().for_each(|task| task.result = None);
+        for task in self.reduces.iter_mut() {
+            task.result = None;
+        }
         self.heaviest = Arc::default();
         self.recount();
     }

@@ -205,14 +205,17 @@ impl State {
     /// As [`State::restore`].
     pub fn restored(&self, snapshot: &mut dyn io::Read) -> Result<Self, Damage> {
         let mut state = Self::understanding(self.understands.0);
-        let (mut last, mut records) = (None, 0);
+        let mut last = None;
+        let mut records = 0;
         let mut bytes = Vec::new();
+
         loop {
             read_record(snapshot, &mut bytes)?;
             let kind = wire::Record::decode(bytes.as_slice())?.kind.ok_or(Damage::Unknown)?;
             if records == 0 && !matches!(kind, Kind::Head(_)) {
                 return Err(Damage::Record("its header is missing"));
             }
+
             let end = if let Kind::End(end) = &kind { Some(end.records) } else { None };
             state.add_record(kind, &mut last)?;
             match end {
@@ -226,14 +229,17 @@ impl State {
     /// Digest of the state, equal on all replicas that applied the same commands. Costs as much as a snapshot.
     pub fn digest(&self) -> Digest {
         let mut hash = Sha256::new();
-        self.snapshot().for_each(|chunk| hash.update(&chunk));
+        for chunk in self.snapshot() {
+            hash.update(&chunk);
+        }
         ids::first(hash)
     }
 }
 
 /// Reads the next record into `bytes`.
 fn read_record(snapshot: &mut dyn io::Read, bytes: &mut Vec<u8>) -> Result<(), Damage> {
-    let (mut len, mut shift) = (0u64, 0);
+    let mut len = 0u64;
+    let mut shift = 0;
     loop {
         let mut byte = [0];
         snapshot.read_exact(&mut byte)?;
@@ -246,6 +252,7 @@ fn read_record(snapshot: &mut dyn io::Read, bytes: &mut Vec<u8>) -> Result<(), D
             return Err(Damage::Record("a record is larger than 1 MiB"));
         }
     }
+
     let len = usize::try_from(len).ok().filter(|len| *len <= SNAPSHOT_CHUNK);
     bytes.resize(len.ok_or(Damage::Record("a record is larger than 1 MiB"))?, 0);
     Ok(snapshot.read_exact(bytes)?)

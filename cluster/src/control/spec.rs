@@ -80,12 +80,14 @@ pub(super) fn check(spec: &JobSpec) -> Decision<()> {
             "use fewer inputs or flags",
         );
     }
+
     if sequence(spec).nth(limits::SEQUENCE).is_some() {
         return invalid(
             format!("the sequence has more than {} jobs", limits::SEQUENCE),
             "submit the last ones separately",
         );
     }
+
     let mut outputs: Vec<&str> = Vec::new();
     for (position, spec) in sequence(spec).enumerate() {
         check_one(spec, position > 0)?;
@@ -106,6 +108,7 @@ fn check_one(spec: &JobSpec, follows: bool) -> Decision<()> {
             "",
         );
     }
+
     let paths: BTreeSet<&str> = app.files.iter().map(|file| file.path.as_str()).collect();
     let bounds = [
         (app.arguments.len().max(app.flags.len()) <= limits::ARGUMENTS, "too many flags for the app: at most 256"),

@@ -62,8 +62,10 @@ impl Workers {
         let mut live = BTreeMap::<&str, u32>::new();
         let workers = self.live.values().filter_map(|worker| worker.info.as_ref());
         let able = workers.filter(|info| is_able(&info.capabilities));
-        able.flat_map(|info| info.apps.iter().filter(fits))
-            .for_each(|offer| *live.entry(&offer.build).or_default() += 1);
+        for offer in able.flat_map(|info| info.apps.iter().filter(fits)) {
+            *live.entry(&offer.build).or_default() += 1;
+        }
+
         let rank = |(build, number): &(&str, u32)| (pooled.contains(build), *number, Reverse(build.to_string()));
         let best = live.into_iter().max_by_key(rank).map(|(build, _)| build);
         best.or_else(|| pooled.first().copied()).map(str::to_string)
@@ -72,7 +74,8 @@ impl Workers {
     /// Another build on which a job can restart. `None` if there is none, if the job must keep its build, or if a pool
     /// can still start workers with the job's current build.
     pub(super) fn other_build(&self, level: u32, job: &Job) -> Option<String> {
-        let (app, requires) = (job.spec.app.as_ref()?, &job.spec.requires);
+        let app = job.spec.app.as_ref()?;
+        let requires = &job.spec.requires;
         let is_pooled =
             self.pools.values().any(|pool| !pool.apps.is_empty() && can_serve(pool, (&app.name, &app.build), requires));
         self.build_of(level, (&app.name, ""), requires)

@@ -128,6 +128,7 @@ fn read_head(name: &str, start: &[u8]) -> Result<(BackupInfo, usize), Error> {
     if !start.starts_with(MAGIC) {
         return Err(later(name, "it has another format"));
     }
+
     let (Some(length), Some(crc)) = (number(8), number(12)) else { return Err(damaged(name, "its header is missing")) };
     let length = usize::try_from(length).ok().filter(|length| *length <= HEAD_BYTES);
     let end = length.ok_or_else(|| damaged(name, "its header is too long"))? + BEFORE_HEAD;
@@ -141,7 +142,8 @@ fn understood(info: &BackupInfo, name: &str, level: u32) -> Result<(), Error> {
     if info.feature_level <= level {
         return Ok(());
     }
-    let (level_of_backup, version) = (info.feature_level, &info.version);
+    let level_of_backup = info.feature_level;
+    let version = &info.version;
     Err(later(name, format!("{version} with feature level {level_of_backup}, while this one has {level}")))
 }
 
@@ -162,6 +164,7 @@ pub(crate) async fn list<E: Env>(env: &E, cluster: u64) -> Result<Vec<BackupInfo
     let mut found = patiently::<E::Rt, _, _>(|| store::list_all(env.store(), &folder)).await?;
     found.sort_by_key(|(_, meta)| meta.modified_ms);
     let mut all = Vec::new();
+
     for (name, meta) in found.split_off(found.len().saturating_sub(knob!(MAX_LISTED, 8, 16))) {
         match listing_entry(env, &name, meta.len).await {
             // The backup was deleted since it was listed.
@@ -169,6 +172,7 @@ pub(crate) async fn list<E: Env>(env: &E, cluster: u64) -> Result<Vec<BackupInfo
             info => all.push(info?),
         }
     }
+
     all.sort_by(|a, b| (a.time_ms, &a.name).cmp(&(b.time_ms, &b.name)));
     Ok(all)
 }
@@ -176,7 +180,8 @@ pub(crate) async fn list<E: Env>(env: &E, cluster: u64) -> Result<Vec<BackupInfo
 /// Ids of the clusters that have objects in the store.
 async fn clusters<E: Env>(env: &E) -> Result<Vec<u64>, store::Error> {
     let root = format!("{ROOT}/");
-    let (mut found, mut after) = (Vec::new(), None::<Name>);
+    let mut found = Vec::new();
+    let mut after = None::<Name>;
     loop {
         let page = patiently::<E::Rt, _, _>(|| env.store().list(&root, after.as_ref())).await?;
         let Some((first, _)) = page.objects.first() else { return Ok(found) };
@@ -197,6 +202,7 @@ pub async fn find<E: Env>(env: &E, wanted: &str) -> Result<Name, Error> {
     if wanted.contains('/') {
         return Ok(Name::new(wanted)?);
     }
+
     let mut found = Vec::new();
     for cluster in clusters(env).await? {
         let mut readable = list(env, cluster).await?;
@@ -204,6 +210,7 @@ pub async fn find<E: Env>(env: &E, wanted: &str) -> Result<Name, Error> {
         let meant = readable.into_iter().rfind(|info| wanted == LATEST || info.name == folder(cluster) + wanted);
         found.extend(meant.map(|info| info.name));
     }
+
     match found.len() {
         0 => Err(Error::None(wanted.into())),
         1 => Ok(Name::new(found.remove(0))?),
@@ -225,7 +232,8 @@ pub struct Loaded {
 pub async fn load<E: Env>(env: &E, name: &Name) -> Result<Loaded, Error> {
     spool::remove(env, SCRATCH.into()).await?;
     let file = fetch(env, name).await?;
-    let (level, named) = (env.level(), name.to_string());
+    let level = env.level();
+    let named = name.to_string();
     let loaded = env.blocking(move || read(&named, file.bytes(), level)).await;
     spool::remove(env, SCRATCH.into()).await?;
     let (info, state) = loaded.unwrap_or_else(|| Err(damaged(name.as_str(), "decoding it panicked")))?;
@@ -238,11 +246,13 @@ async fn fetch<E: Env>(env: &E, name: &Name) -> Result<Arc<dyn Mapping>, Error> 
         Kind::NotFound => Error::None(name.to_string()),
         _ => e.into(),
     })?;
+
     // Check the head before downloading the rest.
     let max_head = (BEFORE_HEAD + HEAD_BYTES) as u64;
     let start = patiently::<E::Rt, _, _>(|| env.store().get(name, 0..max_head)).await?;
     understood(&read_head(name.as_str(), &start)?.0, name.as_str(), env.level())?;
     let mut spool = Spool::create(env, format!("{SCRATCH}fetched")).await?;
+
     while spool.len() < meta.len {
         let range = spool.len()..meta.len.min(spool.len() + READ);
         let bytes = patiently::<E::Rt, _, _>(|| env.store().get(name, range.clone())).await?;
@@ -263,6 +273,7 @@ fn read(name: &str, bytes: &[u8], level: u32) -> Result<(BackupInfo, State), Err
     if Sha256::digest(covered)[..] != digest[..] {
         return Err(damaged(name, "its SHA-256 does not match"));
     }
+
     let (before, length) = covered.split_last_chunk::<8>().ok_or_else(short)?;
     let body = before.get(begins..).filter(|body| body.len() as u64 == u64::from_be_bytes(*length));
     let mut rest = body.ok_or_else(short)?;
@@ -332,6 +343,7 @@ async fn next_generation<E: Env>(env: &E, state: &State, info: &BackupInfo) -> R
     let known = patiently::<E::Rt, _, _>(|| store::list_all(env.store(), &folder)).await?;
     let number = |name: &Name| name.as_str().strip_prefix(&folder)?.parse::<u64>().ok();
     let known = known.iter().filter_map(|(name, _)| number(name)).max().unwrap_or(0);
+
     // The store may be a copy that lacks the generation markers, so also derive the generation from the log index.
     let last = known.max(state.applied() >> INDEX_BITS);
     let note: Arc<dyn Mapping> = Arc::new(format!("{} at {}\n", info.name, env.wall_ms()).into_bytes());

@@ -61,6 +61,7 @@ impl Masters {
                     self.addresses.join(", ")
                 )));
             }
+
             let failed = match net.call(&to, method, request.clone(), deadline - now).await {
                 Ok(answer) => {
                     self.set_leader(Some(to));
@@ -83,6 +84,7 @@ impl Masters {
                 }
                 CallError::Refused(_) => return Err(failed),
             }
+
             Rt::sleep(pause.min(deadline - now)).await;
             pause = (pause * 2).min(knob!(MAX_PAUSE, 200, 800));
         }

@@ -105,7 +105,8 @@ pub(crate) fn planned_range<'r, E: Env>(
 ) -> BoxStream<'r, Result<Vec<u8>, Error>> {
     let size = knob!(store::READ, input / 16);
     let read = move |at: u64| async move {
-        let (name, version) = (&Name::new(object.name.as_str())?, &Version(object.version.clone()));
+        let name = &Name::new(object.name.as_str())?;
+        let version = &Version(object.version.clone());
         let bytes = patiently::<E::Rt, _, _>(|| env.store().get_version(name, version, at..end.min(at + size))).await;
         bytes.map_err(|e| since_planning(name, e))
     };

@@ -56,6 +56,7 @@ impl Mask {
         };
         let forms = |text: &str| [escaped(text), text.as_bytes().escape_ascii().to_string(), text.into()];
         let mut all = Vec::from_iter(plain.flat_map(forms));
+
         // One value may contain another, so replace the longest first.
         all.sort_by_cached_key(|text| (Reverse(text.len()), text.clone()));
         all.dedup();

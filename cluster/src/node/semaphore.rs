@@ -36,11 +36,13 @@ impl BoundedSemaphore {
                 slots.free -= 1;
                 return Some(Permit(Some(self.clone())));
             }
+
             // Cancelled waiters must not count towards `max_waiting`.
             slots.waiting.retain(|waiting| !waiting.is_canceled());
             if slots.waiting.len() >= self.max_waiting {
                 return None;
             }
+
             let (send, waits) = oneshot::channel();
             slots.waiting.push_back(send);
             waits

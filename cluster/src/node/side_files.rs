@@ -36,6 +36,7 @@ pub(crate) async fn upload<E: Env>(env: &E, folder: &str, files: &[SideFile]) ->
     if files.is_empty() {
         return Ok(());
     }
+
     let mut index = Vec::new();
     for (number, side) in files.iter().enumerate() {
         // Validate the name here, so that an invalid name fails the task right away instead of failing the job during
@@ -45,6 +46,7 @@ pub(crate) async fn upload<E: Env>(env: &E, folder: &str, files: &[SideFile]) ->
         objects::put_intact(env, &format!("{folder}{number}"), bytes, side.digest).await?;
         index.push(Entry { name: side.name.clone(), bytes: side.bytes, digest: side.digest.0, part: side.part });
     }
+
     let name = format!("{folder}{INDEX}");
     let index =
         serde_json::to_vec(&index).map_err(|e| Error::new(Kind::Corrupt, format!("cannot encode {name}: {e}")))?;
@@ -75,6 +77,7 @@ pub(crate) async fn collect<E: Env>(
         if !listed.contains(&name) {
             continue;
         }
+
         let index = serde_json::from_slice::<Vec<Entry>>(&objects::whole(env, &name).await?);
         let index = index.map_err(|e| Error::new(Kind::Corrupt, format!("cannot decode {name}: {e}")))?;
         all.extend(index.into_iter().enumerate().map(|(number, entry)| (entry, format!("{folder}{number}"))));
@@ -82,10 +85,12 @@ pub(crate) async fn collect<E: Env>(
             return Err(refused(side_files::too_many()));
         }
     }
+
     all.sort_by(|a, b| a.0.name.cmp(&b.0.name));
     if let Some(pair) = all.windows(2).find(|pair| pair[0].0.name == pair[1].0.name) {
         return Err(refused(side_files::left_twice(&pair[0].0.name)));
     }
+
     let mut collected = Collected::default();
     for (Entry { name, bytes, digest, part }, key) in all {
         let source = Source { key: Name::new(key)?, len: bytes, digest: Digest(digest) };

@@ -22,9 +22,11 @@ pub fn options(spec: &JobSpec, memory: u64) -> Result<Options, String> {
         "" => None,
         encoding => Some(encoding.parse()?),
     };
+
     let compress = compression(spec.compress());
     let reducers = (spec.reducers > 0).then_some(spec.reducers);
-    let (skip_bad_records, named) = (spec.skip_bad_records, spec.inputs[..].into());
+    let skip_bad_records = spec.skip_bad_records;
+    let named = spec.inputs[..].into();
     Ok(Options { reducers, format, encoding, named, compress, memory, skip_bad_records, ..Options::default() })
 }
 

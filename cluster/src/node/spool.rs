@@ -24,13 +24,16 @@ struct Unclaimed(Arc<dyn scratch::Scratch>, Option<String>);
 impl Drop for Unclaimed {
     fn drop(&mut self) {
         // A file that cannot be removed now is deleted at the node's next start.
-        self.1.iter().for_each(|file| drop(self.0.remove(file)));
+        for file in self.1.iter() {
+            drop(self.0.remove(file));
+        }
     }
 }
 
 impl Spool {
     pub(crate) async fn create<E: Env>(env: &E, name: String) -> Result<Self, scratch::Error> {
-        let (scratch, file) = (env.scratch().clone(), name.clone());
+        let scratch = env.scratch().clone();
+        let file = name.clone();
         let created =
             env.blocking(move || scratch.create(&file).map(|writer| (writer, Unclaimed(scratch, Some(file))))).await;
         let (writer, mut unclaimed) = created.unwrap_or_else(|| Err(lost("create", env, &name)))?;
@@ -54,7 +57,8 @@ impl Spool {
     /// Flushes the file and maps it.
     pub(crate) async fn map<E: Env>(self, env: &E) -> Result<Arc<dyn Mapping>, scratch::Error> {
         let Some(mut writer) = self.writer else { return Err(lost("write", env, &self.name)) };
-        let (scratch, file) = (env.scratch().clone(), self.name.clone());
+        let scratch = env.scratch().clone();
+        let file = self.name.clone();
         let mapped = env.blocking(move || {
             writer.flush().map_err(scratch::Error::at("write", scratch.place(&file)))?;
             drop(writer);
@@ -71,13 +75,15 @@ pub(crate) async fn write<E: Env>(env: &E, name: String, bytes: Vec<u8>) -> Resu
 }
 
 pub(crate) async fn map<E: Env>(env: &E, name: String) -> Result<Arc<dyn Mapping>, scratch::Error> {
-    let (scratch, file) = (env.scratch().clone(), name.clone());
+    let scratch = env.scratch().clone();
+    let file = name.clone();
     env.blocking(move || scratch.map(&file)).await.unwrap_or_else(|| Err(lost("map", env, &name)))
 }
 
 /// Removes all files whose names start with `prefix`.
 pub(crate) async fn remove<E: Env>(env: &E, prefix: String) -> Result<(), scratch::Error> {
-    let (scratch, below) = (env.scratch().clone(), prefix.clone());
+    let scratch = env.scratch().clone();
+    let below = prefix.clone();
     let removed = env.blocking(move || {
         let files = scratch.list(&below)?;
         files.iter().try_for_each(|(name, _)| scratch.remove(name))

@@ -48,9 +48,11 @@ async fn current<S: Store>(store: &S, output: &Name) -> Result<Option<(Table, Ve
         },
         meta => meta?,
     };
+
     if meta.len > MAX_MANIFEST {
         return Err(refused(format!("its {SUCCESS} has more than {} MiB", MAX_MANIFEST >> 20)));
     }
+
     let bytes = match meta.len {
         0 => Vec::new(),
         len => store.get_version(&name, &meta.version, 0..len).await.map_err(raced)?,
@@ -97,10 +99,12 @@ pub async fn append<S: Store>(
     before: impl Fn(&Operation),
 ) -> Result<(), Error> {
     check(decision)?;
-    let (output, job) = (&decision.output, decision.manifest.job.as_deref().unwrap_or_default());
+    let output = &decision.output;
+    let job = decision.manifest.job.as_deref().unwrap_or_default();
     if append.has_nothing_new() {
         return Ok(());
     }
+
     let mut failed: Option<(Table, Error)> = None;
     for _ in 0..=knob!(MAX_RACES, 2, 3) {
         // List the intents (the files in which writers announce their new parts) before reading the table, as
@@ -114,23 +118,28 @@ pub async fn append<S: Store>(
                 _ => continue,
             }
         };
+
         if table.has_job(job) || failed.is_some() {
             sweep(store, output, &table, &intents).await?;
         }
+
         match failed.take() {
             _ if table.has_job(job) => return Ok(()),
             Some((tried, e)) if tried.is_same(&table) && e.kind != Kind::Changed => return Err(e),
             _ => {}
         }
+
         let commit = table.commit(&addition(store, decision, append).await?).map_err(refused)?;
         let intent = output.join(&commit.intent.0)?;
         let mut operations = vec![Operation::Put(intent.clone(), commit.intent.1.into())];
         for (_, bad_records) in &decision.files {
             operations.push(Operation::Put(output.join(&table::bad_records_of(job))?, bad_records.clone()));
         }
+
         for (n, name) in &commit.parts {
             operations.push(Operation::Copy(decision.parts[*n].clone(), output.join(name)?));
         }
+
         operations.push(Operation::Replace(output.join(SUCCESS)?, version, commit.manifest.into()));
         match run_in_order(store, &operations, &before).await {
             Ok(()) => {
@@ -149,13 +158,15 @@ pub async fn append<S: Store>(
 /// Describes the job's output as an addition to the table. The output's source objects are deleted when the job ends,
 /// so a late caller fails here before it changes anything.
 async fn addition<'d, S: Store>(store: &S, decision: &'d Decision, append: &'d Append) -> Result<Addition<'d>, Error> {
-    let (manifest, job) = (&decision.manifest, decision.manifest.job.as_deref().unwrap_or_default());
+    let manifest = &decision.manifest;
+    let job = decision.manifest.job.as_deref().unwrap_or_default();
     let sample = table::sample(manifest).and_then(|sample| manifest.parts.iter().position(|part| part == sample));
     let schema = match (sample, decision.parts.first()) {
         (Some(n), _) => schema_of(store, &decision.parts[n].key, &manifest.parts[n].name).await?,
         (None, Some(first)) => store.head(&first.key).await.map(|_| Schema::default())?,
         (None, None) => Schema::default(),
     };
+
     let files = decision.files.iter().map(|(name, _)| name).chain(decision.copies.iter().map(|(name, _)| name));
     let addition = Addition::new((append, job), manifest, schema, files.map(String::as_str)).map_err(refused)?;
     let is_output = async |partition: &str| exists(store, &decision.output.join(partition)?.join(SUCCESS)?).await;

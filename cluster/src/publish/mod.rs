@@ -163,15 +163,18 @@ fn rename_operations(decision: &Decision, call: &str) -> Result<Vec<Operation>, 
     for (name, bytes) in &decision.files {
         operations.push(Operation::Put(folder.join(name)?, bytes.clone()));
     }
+
     operations.push(Operation::Put(folder.join(SUCCESS)?, encoded(&decision.manifest)?.into()));
     // Copy after the puts. If the job's folder was cleared in the meantime, the copies fail for lack of sources, so an
     // incomplete staging folder is never renamed into place.
     for (name, source) in &decision.copies {
         operations.push(Operation::Copy(source.clone(), folder.join(name)?));
     }
+
     for (source, part) in decision.parts.iter().zip(&decision.manifest.parts) {
         operations.push(Operation::Copy(source.clone(), folder.join(&part.name)?));
     }
+
     operations.push(Operation::Rename(folder, decision.output.clone(), decision.overwrite));
     Ok(operations)
 }
@@ -183,23 +186,30 @@ fn copy_operations(decision: &Decision, replaced: &Replaced) -> Result<Vec<Opera
     let old = |name: &Name| versions.get(name).map(|version| (*version).clone());
     let mut manifest = decision.manifest.clone();
     if !replaced.is_empty() {
-        manifest.parts.iter_mut().for_each(|part| part.name = renamed(&part.name, &decision.job));
+        for part in manifest.parts.iter_mut() {
+            part.name = renamed(&part.name, &decision.job);
+        }
     }
+
     let success = (SUCCESS.to_string(), Content::from(encoded(&manifest)?));
     let files: Vec<&(String, Content)> = decision.files.iter().chain([&success]).collect();
     let mut operations = Vec::new();
     for (name, bytes) in &files {
         operations.push(Operation::Put(ready.join(name)?, bytes.clone()));
     }
+
     if old(&output.join(PUBLISHING)?).is_none() {
-        let (key, mark) = (ready.join(PUBLISHING)?, Content::from(decision.job.clone().into_bytes()));
+        let key = ready.join(PUBLISHING)?;
+        let mark = Content::from(decision.job.clone().into_bytes());
         let (len, digest) = mark.summary();
         operations.push(Operation::Put(key.clone(), mark));
         operations.push(Operation::Copy(Source { key, len, digest }, output.join(PUBLISHING)?));
     }
+
     for (source, part) in decision.parts.iter().zip(&manifest.parts) {
         operations.push(Operation::Copy(source.clone(), output.join(&part.name)?));
     }
+
     let mut kept = BTreeSet::new();
     for (name, source) in &decision.copies {
         let to = output.join(name)?;
@@ -214,6 +224,7 @@ fn copy_operations(decision: &Decision, replaced: &Replaced) -> Result<Vec<Opera
         });
         kept.insert(to);
     }
+
     for (name, bytes) in &files {
         let to = output.join(name)?;
         operations.push(match old(&to) {
@@ -225,6 +236,7 @@ fn copy_operations(decision: &Decision, replaced: &Replaced) -> Result<Vec<Opera
         });
         kept.insert(to);
     }
+
     let gone = replaced.iter().filter(|(name, _)| !kept.contains(name));
     operations.extend(gone.map(|(name, meta)| Operation::Delete(name.clone(), meta.version.clone())));
     Ok(operations)
@@ -267,10 +279,12 @@ pub async fn publish_stepwise<S: Store>(
     if is_published(store, decision).await? {
         return finish(store, decision).await;
     }
+
     let replaced = match decision.overwrite {
         true => replaced(store, decision).await?,
         false => Replaced::new(),
     };
+
     // Refuse to publish into a folder in which somebody put files while the job ran. Publishing would add a
     // `_PUBLISHING` marker, which makes the folder look like a job's output, so a later `--overwrite` would delete
     // those files.
@@ -282,6 +296,7 @@ pub async fn publish_stepwise<S: Store>(
     {
         return Err(obstacle.error(&decision.output));
     }
+
     let operations = operations(decision, decision.way(store), call, &replaced)?;
     for batch in batches(&operations) {
         batch.iter().for_each(&before);
@@ -348,6 +363,7 @@ async fn replaced<S: Store>(store: &S, decision: &Decision) -> Result<Replaced, 
     {
         return Ok(noted);
     }
+
     let there = list_all(store, &decision.output.below()).await?;
     let marks = [decision.output.join(SUCCESS)?, decision.output.join(PUBLISHING)?];
     if !there.is_empty() && !there.iter().any(|(name, _)| marks.contains(name)) {
@@ -356,12 +372,14 @@ async fn replaced<S: Store>(store: &S, decision: &Decision) -> Result<Replaced, 
     if decision.way(store) == Publish::Rename {
         return Ok(there);
     }
+
     let json =
         serde_json::to_vec(&there).map_err(|e| Error::new(Kind::Corrupt, format!("cannot encode {note}: {e}")))?;
     match store.put(&note, Arc::new(json)).await {
         Err(e) if e.kind == Kind::AlreadyExists => {}
         done => done?,
     }
+
     noted(store, &note)
         .await?
         .ok_or_else(|| Error::new(Kind::NotFound, format!("{note} was deleted, because the job has ended")))
@@ -382,6 +400,7 @@ async fn unmark<S: Store>(store: &S, decision: &Decision) -> Result<(), Error> {
     if decision.way(store) == Publish::Rename {
         return Ok(());
     }
+
     let mark = decision.output.join(PUBLISHING)?;
     let unmarked = async {
         let meta = store.head(&mark).await?;
@@ -398,6 +417,7 @@ async fn finish<S: Store>(store: &S, decision: &Decision) -> Result<(), Error> {
     if !decision.overwrite || decision.way(store) == Publish::Rename {
         return Ok(());
     }
+
     let note = home(&decision.cluster, &decision.job)?.join("replaced")?;
     let Some(replaced) = noted(store, &note).await? else { return Ok(()) };
     let mut deletions = copy_operations(decision, &replaced)?;

@@ -57,6 +57,7 @@ pub async fn obstacle<S: Store>(store: &S, output: &Name, overwrite: bool) -> Re
             is_object => Ok(is_object?.then_some(Obstacle::Object)),
         };
     }
+
     // Check `_PUBLISHING` first. It is deleted only after `_SUCCESS` is written, so this order cannot miss both.
     let is_publishing = exists(store, &output.join(PUBLISHING)?).await?;
     let is_complete = exists(store, &output.join(SUCCESS)?).await?;

@@ -71,6 +71,7 @@ pub(super) fn made_above(root: &impl AsFd, name: &str) -> io::Result<OwnedFd> {
         Err(e) if e.kind() == io::ErrorKind::NotFound => {}
         found => return found,
     }
+
     let mut folder = openat(root, ".", LOOKUP, Mode::empty())?;
     for part in split(name).0.split('/') {
         match mkdirat(&folder, part, FOLDER) {

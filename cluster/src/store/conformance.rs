@@ -70,11 +70,13 @@ async fn objects<S: Store>(store: &S) {
     for (range, want) in [(0..3, "012"), (8..20, "89"), (4..4, ""), (20..30, "")] {
         assert_eq!(good("get", store.get(&name("a/b"), range).await), want.as_bytes());
     }
+
     let meta = good("head", store.head(&name("a/b")).await);
     assert_eq!((meta.len, &meta), (10, &good("head", store.head(&name("a/b")).await)));
     for missing in ["a", "a/b/c", "c"] {
         bad(Kind::NotFound, store.head(&name(missing)).await.map_err(|e| Error { kind: not_found(e.kind), ..e }));
     }
+
     bad(Kind::NotFound, store.get(&name("c"), 0..1).await);
     good("copy", store.copy(&name("a/b"), &name("d/e/f")).await);
     bad(Kind::AlreadyExists, store.copy(&name("empty"), &name("d/e/f")).await);
@@ -87,6 +89,7 @@ async fn objects<S: Store>(store: &S) {
     if let Some(path) = store.local_path(&name("d/e/f")) {
         assert!(path.ends_with("d/e/f"));
     }
+
     good("put again", put(store, "a/b", b"new").await);
     assert_eq!(content(store, "a/b").await, b"new");
     for object in ["a/b", "d/e/f", "empty"] {
@@ -105,6 +108,7 @@ async fn listings<S: Store>(store: &S) {
     for object in &names {
         good("put", put(store, object, b"x").await);
     }
+
     names.sort();
     for prefix in ["", "a", "a/", "a/c/", "a/b", "b/", "zzz", "a/c/d", "a/c/d/", "."] {
         let want: Vec<&String> = names.iter().filter(|n| n.starts_with(prefix)).collect();
@@ -114,12 +118,14 @@ async fn listings<S: Store>(store: &S) {
         if let Some((first, meta)) = got.first() {
             assert_eq!(good("head", store.head(first).await), *meta, "the listing and head differ for {first}");
         }
+
         for (i, after) in want.iter().enumerate() {
             let page = good("list", store.list(prefix, Some(&name(after))).await);
             let next = page.objects.first().map(|(n, _)| n.as_str());
             assert_eq!(next, want.get(i + 1).map(|n| n.as_str()), "'{prefix}' after {after}");
         }
     }
+
     for object in &names {
         good("delete", store.delete(&name(object), None).await);
     }
@@ -143,6 +149,7 @@ async fn renames<S: Store>(store: &S) {
     for object in ["other/x", "w/2/x", "w/2/y/z"] {
         good("delete", store.delete(&name(object), None).await);
     }
+
     bad(
         Kind::Denied,
         store.rename(&name("other"), &name("x"), false).await.map_err(|e| Error { kind: Kind::Denied, ..e }),

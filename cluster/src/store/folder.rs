@@ -55,6 +55,7 @@ impl Folder {
             Err(e) if e.kind() == ErrorKind::NotFound => return Ok(()),
             folder => folder.map_err(fail)?,
         };
+
         for entry in Dir::read_from(&folder).map_err(|e| fail(e.into()))?.flatten() {
             let opened = openat(&folder, entry.file_name(), OPEN_ENTRY, Mode::empty());
             if opened.is_ok_and(|file| File::from(file).try_lock().is_ok()) {
@@ -95,6 +96,7 @@ impl Folder {
                 // Another node's `clean` removed the file before it was locked. Try again.
                 continue;
             }
+
             file.write_all(bytes)?;
             if self.sync {
                 file.as_file().sync_all()?;
@@ -107,12 +109,14 @@ impl Folder {
     /// Hard-links an existing, complete file of `len` bytes as the object `name`, which avoids a copy. Fails if the
     /// file is on another file system, or if its group differs from the group that new objects inherit.
     fn adopt(&self, path: &Path, len: usize, name: &Name) -> io::Result<()> {
-        let (file, root) = (File::open(path)?, fs::metadata(&self.root)?);
+        let file = File::open(path)?;
+        let root = fs::metadata(&self.root)?;
         let own = file.metadata()?;
         let inherits_group = root.mode() & Mode::SGID.bits() != 0;
         if own.dev() != root.dev() || own.len() != len as u64 || (inherits_group && own.gid() != root.gid()) {
             return Err(ErrorKind::CrossesDevices.into());
         }
+
         file.set_permissions(fs::Permissions::from_mode(own.mode() & readable().mode()))?;
         if self.sync {
             file.sync_all()?;
@@ -123,7 +127,8 @@ impl Folder {
     /// Hard-links a file to `name`. Retries if the parent folder disappears, which can happen because other nodes
     /// remove empty folders.
     fn link(&self, (folder, from): (BorrowedFd<'_>, &Path), name: &Name) -> io::Result<()> {
-        let (root, last) = (self.root()?, beneath::split(name.as_str()).1);
+        let root = self.root()?;
+        let last = beneath::split(name.as_str()).1;
         for _ in 0..MAX_TRIES {
             let linked = beneath::made_above(&root, name.as_str()).and_then(|above| {
                 linkat(folder, from, &above, last, AtFlags::empty())?;
@@ -268,11 +273,13 @@ impl Store for Folder {
             Err(e) if beneath::is_link(&e) => return Err(failed("put", name, e)),
             Err(_) => {}
         }
+
         match bytes.file().map(|file| self.adopt(file, bytes.bytes().len(), name)) {
             Some(Ok(())) => return Ok(()),
             Some(Err(e)) if e.kind() == ErrorKind::AlreadyExists => return Err(failed("put", name, e)),
             _ => {}
         }
+
         let hidden = self.hidden(bytes.bytes()).map_err(|e| failed("put", name, e))?;
         self.link((CWD, hidden.path()), name).map_err(|e| failed("put", name, e))
     }
@@ -286,6 +293,7 @@ impl Store for Folder {
             Ok(stat) if meta_of(&stat).version == *version => Ok(()),
             _ => Err(changed()),
         };
+
         is_current()?;
         let hidden = self.hidden(bytes.bytes()).map_err(fail)?;
         let above = self.root().and_then(|root| beneath::above(&root, name.as_str())).map_err(|_| changed())?;
@@ -315,6 +323,7 @@ impl Store for Folder {
         if !below.is_empty() {
             Name::new(below)?;
         }
+
         let fail = |e| failed("list", format!("'{prefix}'"), e);
         let root = self.root().map_err(fail)?;
         let folder = match below {
@@ -325,6 +334,7 @@ impl Store for Folder {
             Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) || beneath::is_link(&e) => {}
             folder => folder.and_then(|folder| self.walk(&folder, below, prefix, &mut found)).map_err(fail)?,
         }
+
         found.retain(|(name, _)| after.is_none_or(|after| name > after));
         // Sort by full name. Walking folder by folder gives a different order: for example, `a-b` must come before
         // `a/b`.
@@ -341,6 +351,7 @@ impl Store for Folder {
         {
             return Ok(());
         }
+
         let removed = |root: &OwnedFd, name: &str, flags| -> io::Result<()> {
             Ok(unlinkat(beneath::above(root, name)?, beneath::split(name).1, flags)?)
         };
@@ -374,11 +385,14 @@ impl Store for Folder {
         if self.sync {
             sync_folder(&source).map_err(fail)?;
         }
+
         let source = beneath::above(&root, from.as_str()).map_err(fail)?;
         let target = beneath::made_above(&root, to.as_str()).map_err(fail)?;
-        let (first, last) = (beneath::split(from.as_str()).1, beneath::split(to.as_str()).1);
+        let first = beneath::split(from.as_str()).1;
+        let last = beneath::split(to.as_str()).1;
         let there = statat(&target, last, AtFlags::SYMLINK_NOFOLLOW);
         let swaps = exchange && there.is_ok_and(|stat| is_folder(&stat));
+
         // Lock the old output's `_SUCCESS`, so that no single-machine job appends to it during the exchange.
         let old = openat(&target, last, OPEN_FOLDER, Mode::empty()).ok().filter(|_| swaps);
         let _held = match old.map(|old| lock(&old, SUCCESS)) {
@@ -393,6 +407,7 @@ impl Store for Folder {
             }
             e => fail(e.into()),
         })?;
+
         if self.sync {
             sync_folder(&target).map_err(fail)?;
         }

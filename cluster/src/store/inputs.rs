@@ -54,6 +54,7 @@ pub async fn list_inputs_without<S: Store>(
             return Ok(vec![(name, meta)]);
         }
     }
+
     let (named, listed) = list_folder_or_glob(store, pattern).await?;
     // Keys that are not valid names cannot be read. A glob skips them, but for a folder they are an error, because the
     // job would silently miss part of the folder.
@@ -65,6 +66,7 @@ pub async fn list_inputs_without<S: Store>(
         );
         return Err(Error::new(Kind::Denied, text));
     }
+
     let markers = folder_markers(&listed.objects);
     let (inputs, others): (Vec<_>, Vec<_>) =
         listed.objects.into_iter().partition(|(name, _)| named.selects(name, hidden) && !markers.contains(name));
@@ -164,15 +166,19 @@ impl<S: Store> Listing<'_, S> {
             let ends = above.match_indices('/').map(|(end, _)| end).filter(|end| *end >= Name::scheme(above).len());
             folders.extend(ends.map(|end| &above[..end]));
         }
+
         let examined = Vec::from_iter(folders.iter().map(|folder| self.examine(folder)));
         let mut examined = stream::iter(examined).buffered(knob!(ABREAST, 1, 2));
-        let (mut outputs, mut all) = (BTreeMap::new(), Vec::new());
+        let mut outputs = BTreeMap::new();
+        let mut all = Vec::new();
+
         for folder in &folders {
             if let Some((listed, late)) = examined.next().await.transpose()?.flatten() {
                 outputs.insert(*folder, listed);
                 all.extend(late);
             }
         }
+
         // Outputs may be nested, so use the manifest of the nearest enclosing output.
         let is_stray = |name: &str| {
             let mut above =
@@ -186,7 +192,8 @@ impl<S: Store> Listing<'_, S> {
 
     /// Reads a file of an output, unless it is known to be missing.
     async fn read(&self, output: &Name, file: &str) -> Result<Option<Vec<u8>>, Error> {
-        let (mark, is_above) = (output.join(file)?, self.is_above(output));
+        let mark = output.join(file)?;
+        let is_above = self.is_above(output);
         if !is_above && !is_listed(self.others, &mark) {
             return Ok(None);
         }
@@ -212,6 +219,7 @@ impl<S: Store> Listing<'_, S> {
         if inputs.is_empty() {
             return Ok(None);
         }
+
         // If the listing contains `_PUBLISHING`, treat the output as being published even if the marker has since been
         // deleted, because the listing may lack parts that were copied later.
         let is_publishing = is_listed(self.others, &output.join(PUBLISHING)?)
@@ -224,9 +232,12 @@ impl<S: Store> Listing<'_, S> {
             );
             return if is_publishing { Err(Error::new(Kind::Denied, text)) } else { Ok(None) };
         };
-        let (listed, mut late) = (Listed::new(manifest), Vec::new());
+
+        let listed = Listed::new(manifest);
+        let mut late = Vec::new();
         let is_wanted = |part: &Name| part.as_str().starts_with(self.named.prefix()) && self.named.names_input(part);
         let mut missing = None;
+
         for part in listed.parts() {
             let part = output.join(part)?;
             if is_wanted(&part) && !is_listed(inputs, &part) {
@@ -238,6 +249,7 @@ impl<S: Store> Listing<'_, S> {
                 }
             }
         }
+
         match missing {
             Some(_) if self.read(&output, SUCCESS).await? != stored => {
                 Err(Error::new(Kind::Retryable, format!("a job has replaced parts of {output} while it was listed")))

@@ -65,6 +65,7 @@ impl Objects {
         if self.all.contains_key(name) {
             return Err(Error::new(Kind::AlreadyExists, format!("{name} already exists")));
         }
+
         self.writes += 1;
         self.all.insert(name.into(), (bytes, self.writes, now_ms));
         Ok(())
@@ -155,7 +156,9 @@ impl Store for Memory {
         if objects.all.contains_key(to.as_str()) || (objects.has_below(to.as_str()) && !exchange) {
             return Err(Error::new(Kind::AlreadyExists, format!("{to} already exists")));
         }
-        let (new, old) = (objects.take_below(from.as_str()), objects.take_below(to.as_str()));
+
+        let new = objects.take_below(from.as_str());
+        let old = objects.take_below(to.as_str());
         for (folder, all) in [(to, new), (from, old)] {
             objects.all.extend(all.into_iter().map(|(name, object)| (format!("{folder}/{name}"), object)));
         }

@@ -36,6 +36,7 @@ impl Name {
         if name.chars().any(|c| c.is_control() || c == '\\') {
             return fail("it contains a control character or a backslash");
         }
+
         for part in name[Self::scheme(&name).len()..].split('/') {
             match part {
                 "" => return fail("it begins or ends with a slash, or contains two in a row"),

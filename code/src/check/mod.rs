@@ -91,14 +91,19 @@ impl Check {
         (limit, allowed): (u64, &[Allowed]),
         context: &Context<'_>,
     ) -> Result<Verdict, Error> {
-        let (trial, count) = (&*self.0, inputs.len());
-        inputs.iter_mut().for_each(|files| files.truncate(MAX_TASKS));
+        let trial = &*self.0;
+        let count = inputs.len();
+        for files in inputs.iter_mut() {
+            files.truncate(MAX_TASKS);
+        }
+
         *lock(&trial.sample) = Sample::new(usize::try_from(limit).unwrap_or(usize::MAX));
         job(inputs, Target::Writer(Box::new(io::sink())), context)?;
         let sample = std::mem::take(&mut *lock(&trial.sample));
         if sample.records.is_empty() {
             return Err(Error::Usage("the input has no records to check the job with".into()));
         }
+
         // Discard the code's messages, because every run would repeat them.
         let context = Context { observer: &(), ..*context };
         Search { trial, job, context, sample: &sample, inputs: count }.verdict(allowed)
@@ -141,7 +146,9 @@ impl Search<'_> {
             let applies = |one: &&Function| one.id.kind == probe.kind && (one.reads_splits || !probe.splits());
             probes.extend(self.functions().iter().filter(applies).map(|function| (probe, Some(function.id))));
         }
-        let (mut runs, mut reference) = (1, None);
+
+        let mut runs = 1;
+        let mut reference = None;
         for (probe, function) in probes {
             let [first, second] = variations(probe, function);
             // Consecutive probes usually have the same first run, so reuse its outcome.
@@ -151,6 +158,7 @@ impl Search<'_> {
             if two[0].differs_from(&two[1]) {
                 return self.report(probe, function, two).map(Verdict::Mistake);
             }
+
             let [outcome, _] = two;
             reference = Some((first, outcome));
         }
@@ -168,7 +176,8 @@ impl Search<'_> {
         mut function: Option<FunctionId>,
         mut two: [Outcome; 2],
     ) -> Result<String, Error> {
-        let (all, mut ways) = (Vec::from_iter(&self.sample.records), variations(probe, function));
+        let all = Vec::from_iter(&self.sample.records);
+        let mut ways = variations(probe, function);
         if function.is_some() {
             // Code that reads the clock may have passed the `AGAIN` probe only because both runs saw the same time.
             // Repeat that probe before blaming this function.
@@ -177,13 +186,17 @@ impl Search<'_> {
                 (probe, function, ways[1], two[1]) = (&AGAIN, None, ways[0], again);
             }
         }
-        let (begun, mut error) = (Instant::now(), None);
+
+        let begun = Instant::now();
+        let mut error = None;
         let records = shrink::smallest(all, MAX_SHRINKS, |records| {
             if records.is_empty() || error.is_some() || begun.elapsed() > MAX_SHRINKING {
                 return false;
             }
+
             let new = self.run(ways[0], records).and_then(|first| Ok([first, self.run(ways[1], records)?]));
             let Ok(new) = new.map_err(|e| error = Some(e)) else { return false };
+
             // If a run succeeds on one input and fails on the other, the smaller input shows a different problem, so
             // reject it.
             let is_alike = new.iter().zip(&two).all(|(new, old)| new.output.is_ok() == old.output.is_ok());
@@ -193,6 +206,7 @@ impl Search<'_> {
             }
             fails
         });
+
         error.map_or(Ok(()), Err)?;
         let first_different = || two[0].tasks.iter().zip(&two[1].tasks).find(|(a, b)| a != b).map(|(task, _)| task.0);
         let function = function.or_else(first_different);
@@ -208,7 +222,8 @@ impl Search<'_> {
         let empty =
             Input { path: "/dev/null".into(), len: 0, compression: None, source: Source::Memory(Arc::default()) };
         let inputs = tasks.iter().map(|tasks| vec![empty.clone(); tasks.len().max(1)]).collect();
-        let (run, output) = (Arc::new(Run { variation, tasks, outputs: Mutex::default() }), Collected::default());
+        let run = Arc::new(Run { variation, tasks, outputs: Mutex::default() });
+        let output = Collected::default();
         *lock(&self.trial.run) = Some(run.clone());
         self.trial.needs_new_interpreter.store(true, Ordering::Relaxed);
         let output = match (self.job)(inputs, Target::Writer(Box::new(output.clone())), &self.context) {

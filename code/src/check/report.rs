@@ -17,6 +17,7 @@ pub(super) fn text(function: &str, probe: &Probe, sample: &Sample, records: &[&R
     text += &section(&format!("input, {}", counted(records.len() as u64, "record")), input.collect());
     let outputs = two.each_ref().map(|outcome| outcome.output.as_deref().unwrap_or_default());
     let is_long = outputs.iter().any(|output| output.lines().count() > MAX_LINES);
+
     for (n, (outcome, (_, words))) in two.iter().zip(probe.runs).enumerate() {
         let mut title = format!("result {words}");
         if n == 1 && probe.splits() {
@@ -24,6 +25,7 @@ pub(super) fn text(function: &str, probe: &Probe, sample: &Sample, records: &[&R
             let places = if places.is_empty() { "each file, in a new process".into() } else { places.join(", ") };
             title += &format!(" {places}");
         }
+
         let lines = match &outcome.output {
             Err(error) => vec![format!("(the job fails) {error}")],
             Ok(output) if is_long => {

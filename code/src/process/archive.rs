@@ -68,6 +68,7 @@ impl<'r> Room<'r> {
         // Unlink any earlier file of this name instead of overwriting it, since hard links may share its content.
         let _ = fs::remove_file(path);
         let mut made = File::create(path)?;
+
         loop {
             let copied = io::copy(&mut Read::take(&mut *from, STRETCH.min(self.bytes.saturating_add(1))), &mut made)?;
             self.take(copied)?;
@@ -76,6 +77,7 @@ impl<'r> Room<'r> {
                 break;
             }
         }
+
         if mode.is_some_and(|mode| mode & 0o111 != 0) {
             use std::os::unix::fs::PermissionsExt;
             made.set_permissions(fs::Permissions::from_mode(0o755))?;
@@ -118,6 +120,7 @@ pub(crate) fn unpack_pieces(
         true => zip(file, to, room, &mut links),
         false => tar(name, further.iter().try_fold(Box::new(file) as Input, chain)?, to, room, &mut links),
     });
+
     // Skip the links of wheels. Several wheels are unpacked into one folder, so a later wheel could write through a
     // link of an earlier wheel.
     let unpacked = unpacked.and_then(|()| if name.ends_with(".whl") { Ok(()) } else { links.create(to) });
@@ -174,6 +177,7 @@ impl Links {
             let _ = fs::remove_file(path);
             symlink(target, path).or_else(|e| if path.is_dir() { Ok(()) } else { Err(e) })?;
         }
+
         let is_allowed = |real: &Path| real.starts_with(&root) || SYSTEM.iter().any(|folder| real.starts_with(folder));
         for path in self.all.into_keys() {
             if !path.canonicalize().is_ok_and(|real| is_allowed(&real)) {
@@ -230,13 +234,16 @@ fn tar(name: &str, file: Input, to: &Path, room: &mut Room<'_>, links: &mut Link
     };
     let left = Rc::new(Cell::new(HEADERS));
     let mut archive = tar::Archive::new(LimitedReader { from, left: left.clone() });
+
     for entry in archive.entries()? {
         let mut entry = entry?;
         room.one_more()?;
         let kind = entry.header().entry_type();
         let path = to.join(below(&entry.path()?)?);
+
         // Lift the limit on headers while reading the entry's content, which `room` limits instead.
         left.set(u64::MAX);
+
         // Other kinds of entries, such as devices, pipes and sparse files, are skipped.
         if kind.is_dir() {
             fs::create_dir_all(&path)?;
@@ -255,6 +262,7 @@ fn tar(name: &str, file: Input, to: &Path, room: &mut Room<'_>, links: &mut Link
                 links.add(path, std::path::absolute(first)?)?;
             }
         }
+
         // The content of a skipped entry still counts towards the size limit.
         let rest = io::copy(&mut Read::take(&mut entry, room.bytes.saturating_add(1)), &mut io::sink())?;
         room.take(rest)?;

@@ -80,7 +80,8 @@ pub(super) fn of_signal(command: &Command, signal: i32) -> String {
             return format!("it was killed because a process used {seconds} s of CPU time, the limit (--task-cpu)");
         }
         _ if signal == Signal::XFSZ.as_raw() => {
-            let (most, flag) = (Size(command.limits.scratch), flag(command, "scratch"));
+            let most = Size(command.limits.scratch);
+            let flag = flag(command, "scratch");
             return format!("it was killed because a file reached {most}, the limit of a task ({flag})");
         }
         6 => " (SIGABRT)",
@@ -99,7 +100,8 @@ pub(super) fn of_signal(command: &Command, signal: i32) -> String {
 
 /// Describes why a process was killed for exceeding a limit. `used` is the measured amount.
 pub(super) fn of_excess(command: &Command, bound: Bound, used: u64) -> String {
-    let (size, limits) = (Size(used), command.limits);
+    let size = Size(used);
+    let limits = command.limits;
     let why = match bound {
         Bound::Memory => {
             format!("it used {size} of memory; the limit is {} ({})", Size(limits.memory), flag(command, "memory"))
@@ -149,10 +151,12 @@ fn path_in(line: &str) -> Option<&str> {
 fn of_path(command: &Command, named: &Path) -> String {
     let Some(sandbox) = &command.sandbox else { return String::new() };
     let whole = command.folder.join(named);
+
     // Do not resolve symlinks on a worker: the advice must not reveal paths that the code did not print itself.
     let path = if command.is_foreign { whole } else { resolved(&whole) };
     let is_below = |folders: &[PathBuf]| folders.iter().any(|folder| path.starts_with(resolved(folder)));
-    let (shown, folder) = (path.display(), path.parent().unwrap_or(&path).display());
+    let shown = path.display();
+    let folder = path.parent().unwrap_or(&path).display();
     let is_shipped = is_below(std::slice::from_ref(&command.shipped));
     match command.is_foreign {
         _ if path.starts_with("/dev/shm") => {

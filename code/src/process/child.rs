@@ -34,9 +34,11 @@ pub(crate) fn begin_afresh() -> io::Result<()> {
         libc::signal(libc::SIGCHLD, libc::SIG_DFL);
         libc::syscall(libc::SYS_close_range, 3, libc::c_uint::MAX, libc::CLOSE_RANGE_CLOEXEC)
     };
+
     if done == 0 {
         return Ok(());
     }
+
     // Kernels before 5.11 do not support the flag.
     for entry in std::fs::read_dir("/proc/self/fd")?.flatten() {
         let fd = entry.file_name().to_str().and_then(|name| name.parse::<libc::c_int>().ok());
@@ -88,8 +90,10 @@ impl Program {
             limits: &self.limits,
             failed: None,
         };
+
         let top = self.stack.as_mut_ptr_range().end;
         let flags = libc::CLONE_VM | libc::CLONE_VFORK | libc::SIGCHLD;
+
         // SAFETY: this thread is suspended until the process has executed its program or has exited, so the process is the
         // only user of `start` and of the stack, which grows downwards from `top`.
         let pid = unsafe { libc::clone(execute, top.cast(), flags, (&raw mut start).cast()) };

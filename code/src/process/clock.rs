@@ -10,7 +10,8 @@ use rustix::process::Pid;
 
 /// The CPU time of all threads of the process, including finished ones. `None` once the process is gone.
 pub(super) fn processor_time(process: Pid) -> Option<Duration> {
-    let (mut clock, mut time) = (0, libc::timespec::default());
+    let mut clock = 0;
+    let mut time = libc::timespec::default();
     // SAFETY: both calls only write to these two variables.
     let is_read = unsafe {
         libc::clock_getcpuclockid(process.as_raw_nonzero().get(), &raw mut clock) == 0

@@ -34,7 +34,10 @@ fn is_attempt(folder: &Path) -> bool {
 /// Bytes on disk below a folder. Links are not followed.
 pub(super) fn bytes_in(folder: &Path) -> u64 {
     use std::os::unix::fs::MetadataExt;
-    let (mut folders, mut bytes, mut files) = (vec![folder.to_path_buf()], 0u64, 0);
+    let mut folders = vec![folder.to_path_buf()];
+    let mut bytes = 0u64;
+    let mut files = 0;
+
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
             let Ok(metadata) = entry.metadata() else { continue };

@@ -72,9 +72,11 @@ impl Shipped {
         if !self.copies.is_empty() {
             // The original path is on another machine, so only the names can be compared.
             let plain = |path: &Path| path.components().filter(|c| *c != Component::CurDir).collect::<PathBuf>();
-            let (one, other) = (plain(word), plain(&self.path));
+            let one = plain(word);
+            let other = plain(&self.path);
             return one == other || (one.is_absolute() && one.ends_with(&other));
         }
+
         match (self.path.canonicalize(), word.canonicalize()) {
             (Ok(one), Ok(other)) => one == other,
             _ => false,
@@ -94,10 +96,12 @@ impl Shipped {
             let from = self.copies.first().map_or(&self.path, |(_, copy)| copy);
             return archive::unpack(&self.path.to_string_lossy(), from, &to, room);
         }
+
         if self.copies.is_empty() {
             let path = self.path.canonicalize().map_err(failed)?;
             return if path.is_dir() || self.link { symlink(path, to) } else { copy(&path, &to) }.map_err(failed);
         }
+
         for (below, from) in &self.copies {
             let to = if below.is_empty() { to.clone() } else { to.join(below) };
             let made = to.parent().map_or(Ok(()), fs::create_dir_all);
@@ -117,6 +121,7 @@ pub(crate) fn copies_of(path: &Path, all: &BTreeMap<String, PathBuf>) -> Result<
     if let Some(copy) = all.get(&*name) {
         return Ok(vec![(String::new(), copy.clone())]);
     }
+
     let below = format!("{}/", name.trim_end_matches('/'));
     let found = all.range(below.clone()..).take_while(|(name, _)| name.starts_with(&below));
     let found: Vec<_> = found.map(|(name, copy)| (name[below.len()..].to_string(), copy.clone())).collect();
@@ -141,6 +146,7 @@ pub(crate) fn shipped(plain: &[PathBuf], named: &[String], archives: &[String]) 
     let plain = plain.iter().map(|path| (path.clone(), None, false));
     let named = named.iter().map(apart).map(|(path, name)| (path, name, false));
     let archives = archives.iter().map(apart).map(|(path, name)| (path, name, true));
+
     for (path, name, unpack) in plain.chain(named).chain(archives) {
         if unpack && !archive::is_archive(&path.to_string_lossy()) {
             let path = path.display();
@@ -148,6 +154,7 @@ pub(crate) fn shipped(plain: &[PathBuf], named: &[String], archives: &[String]) 
                 "'{path}' is not a supported archive; use zip, jar, tar, tgz, tar.gz, tar.zst or tar.bz2"
             ));
         }
+
         let own = || path.file_name().map(|name| name.to_string_lossy().into_owned());
         let name = name.or_else(own).unwrap_or_default();
         if name.is_empty() || name.contains('/') || name == "." || name == ".." || RESERVED.contains(&name.as_str()) {
@@ -156,10 +163,12 @@ pub(crate) fn shipped(plain: &[PathBuf], named: &[String], archives: &[String]) 
                 path.display()
             ));
         }
+
         match all.iter().find(|other| other.name == name) {
             Some(other) if other.path == path => {}
             Some(other) => {
-                let (one, two) = (other.path.display(), path.display());
+                let one = other.path.display();
+                let two = path.display();
                 return Err(format!("{one} and {two} have the same name, {name}; rename one with -files {two}#NAME"));
             }
             None if unpack => all.push(Shipped::archive(name, path)),
@@ -229,6 +238,7 @@ impl Files {
             let passes = fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o711));
             passes.map_err(failed)?;
         }
+
         let files = folder.path().join(SHIPPED);
         let mut names = Vec::new();
         fs::create_dir(&files).map_err(failed)?;
@@ -292,7 +302,8 @@ impl Files {
             fs::symlink_metadata(path).is_ok_and(|at| at.is_dir() && at.permissions().mode() & 0o700 == 0o700)
                 && fs::read_dir(path).is_ok_and(|all| all.take(entries + 1).count() == entries)
         };
-        let (folder, shipped) = (folder.path(), self.shipped());
+        let folder = folder.path();
+        let shipped = self.shipped();
         has(folder, self.names.len() + 2)
             && [TMP, OUTPUT].iter().all(|name| has(&folder.join(name), 0))
             && self.names.iter().all(|name| fs::read_link(folder.join(name)).is_ok_and(|to| to == shipped.join(name)))
@@ -316,6 +327,7 @@ impl Files {
             fs::write(&script, run_again(command, &self.shipped(), &files))?;
             fs::set_permissions(&script, fs::Permissions::from_mode(0o755))
         };
+
         copy().map_err(written)?;
         Ok(folder.keep().join("run.sh"))
     }
@@ -350,7 +362,8 @@ fn copy_all(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir(to)?;
     for entry in fs::read_dir(from)? {
         let (entry, kind) = entry.and_then(|entry| entry.file_type().map(|kind| (entry, kind)))?;
-        let (path, to) = (entry.path(), to.join(entry.file_name()));
+        let path = entry.path();
+        let to = to.join(entry.file_name());
         match kind {
             kind if kind.is_symlink() => symlink(fs::read_link(path)?, to)?,
             kind if kind.is_dir() => copy_all(&path, &to)?,
@@ -371,6 +384,7 @@ fn run_again(command: &Command, shipped: &Path, files: &Path) -> String {
         let pair = format!("{}={}", name.to_string_lossy(), moved(value.to_string_lossy().into_owned()));
         text += &format!(" \\\n  {}", quoted(&pair));
     }
+
     for word in &command.words {
         text += &format!(" \\\n  {}", quoted(&moved(word.clone())));
     }

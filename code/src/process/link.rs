@@ -61,6 +61,7 @@ impl Supervisor {
             limits: command.limits,
             forks: command.forks,
         };
+
         supervisor.request(&serde_json::to_vec(&plan)?, &[])?;
         Ok(supervisor)
     }
@@ -82,6 +83,7 @@ impl Supervisor {
                 self.inbox.drain(..=end);
                 return report.ok();
             }
+
             let mut block = [0; 256];
             match retry_on_intr(|| rustix::net::recv(&self.socket, &mut block[..], RecvFlags::DONTWAIT)) {
                 Ok((n @ 1.., _)) => self.inbox.extend_from_slice(&block[..n]),
@@ -130,6 +132,7 @@ pub(super) fn send(socket: &UnixStream, payload: &[u8], streams: &[BorrowedFd<'_
     if payload.len() > LONGEST {
         return Err(Errno::TOOBIG.into());
     }
+
     let message = [&(payload.len() as u32).to_le_bytes()[..], payload].concat();
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
     let mut control = SendAncillaryBuffer::new(&mut space);
@@ -151,6 +154,7 @@ pub(super) fn receive(mut socket: &UnixStream) -> io::Result<(Vec<u8>, Vec<Owned
             streams.extend(fds);
         }
     }
+
     socket.read_exact(&mut length[got.bytes..])?;
     let mut payload = vec![0; (u32::from_le_bytes(length) as usize).min(LONGEST)];
     socket.read_exact(&mut payload)?;

@@ -18,6 +18,7 @@ pub(super) fn advice(words: &[String], folder: &Path) -> Option<&'static str> {
     if words.windows(3).any(|three| OPERATORS.contains(&three[1].as_str()) && !takes_value(&three[0])) {
         return Some("; commands run without a shell, so write a pipeline as sh -c 'A | B'");
     }
+
     let script = folder.join(words.first()?);
     let mut head = Vec::new();
     File::open(Some(&script).filter(|script| script.is_file())?).ok()?.take(HEAD).read_to_end(&mut head).ok()?;

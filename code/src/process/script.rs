@@ -82,7 +82,9 @@ impl<'a> Running<'a> {
             return Err(Failed { what: "it has ended already".into(), words: Vec::new() });
         };
         let done = step(process);
-        process.take_lines().for_each(|line| self.observer.log(&self.name, &line));
+        for line in process.take_lines() {
+            self.observer.log(&self.name, &line);
+        }
         done
     }
 }

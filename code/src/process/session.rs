@@ -80,6 +80,7 @@ impl Process {
             end: None,
             buffer: vec![0; READ],
         };
+
         process.start().map_err(unstarted)?;
         Ok(process)
     }
@@ -106,21 +107,32 @@ impl Process {
             if name.as_bytes().contains(&0) || value.as_bytes().contains(&0) {
                 return Err(io::Error::other(format!("the variable {} contains NUL", name.to_string_lossy())));
             }
-            [name.as_bytes(), b"=", value.as_bytes(), b"\0"].iter().for_each(|part| variables.extend_from_slice(part));
+            for part in [name.as_bytes(), b"=", value.as_bytes(), b"\0"].iter() {
+                variables.extend_from_slice(part);
+            }
         }
+
         let pipe = || rustix::pipe::pipe_with(PipeFlags::CLOEXEC);
-        let ((stdin, input), (output, stdout), (error, stderr)) = (pipe()?, pipe()?, pipe()?);
+        let (stdin, input) = pipe()?;
+        let (output, stdout) = pipe()?;
+        let (error, stderr) = pipe()?;
         for pipe in [&input, &output, &error] {
             // Make our ends of the pipes non-blocking. Otherwise a read or write could block forever.
             rustix::io::ioctl_fionbio(pipe, true)?;
         }
+
         for pipe in [&input, &output] {
             // A larger pipe only improves speed, so an error is ignored.
             let _ = rustix::pipe::fcntl_setpipe_size(pipe, PIPE);
         }
+
         self.supervisor.request(&variables, &[stdin.as_fd(), stdout.as_fd(), stderr.as_fd()])?;
-        (self.input, self.output, self.error) = (Some(input), Some(output), Some(error));
-        (self.idle, self.end, self.unread) = (false, None, 0);
+        self.input = Some(input);
+        self.output = Some(output);
+        self.error = Some(error);
+        self.idle = false;
+        self.end = None;
+        self.unread = 0;
         self.begin_attempt();
         Ok(())
     }
@@ -141,10 +153,12 @@ impl Process {
         if self.end.is_none() {
             fds.push((Descriptor::End, self.supervisor.as_fd(), PollFlags::IN));
         }
+
         // If the process has closed its standard input, discard `input` at once instead of waiting for output.
         let wait = if self.input.is_none() && !input.is_empty() { Duration::ZERO } else { LOOK };
         let ready = poll(&fds, wait).map_err(|e| failed(&format!("waiting for it failed: {e}")))?;
         let mut taken = 0;
+
         for who in ready {
             match who {
                 Descriptor::Input => taken = self.put(input)?,
@@ -155,6 +169,7 @@ impl Process {
                 }
             }
         }
+
         if self.input.is_none() && !input.is_empty() {
             // The process may have ended successfully before reading all input, as `head` does.
             if let Some(status) = self.poll_end()? {
@@ -162,6 +177,7 @@ impl Process {
             }
             return Ok(input.len());
         }
+
         self.be_patient()?;
         Ok(taken)
     }
@@ -237,6 +253,7 @@ impl Process {
                 }
             }
         }
+
         match self.end {
             None if self.supervisor.gone => Err(self.failure("its supervisor was killed".into())),
             end => Ok(end),
@@ -283,6 +300,7 @@ impl Process {
     fn last_words(&mut self) -> (String, Vec<String>) {
         self.kill();
         let shown = &mut self.shown;
+
         // Bound the number of reads: a process that survived the kill might write forever.
         let mut rounds = 0..READS;
         while rounds.next().is_some()
@@ -291,6 +309,7 @@ impl Process {
         {
             self.stderr.parse(&self.buffer[..n], &mut |line| shown.push(line.into()));
         }
+
         self.stderr.end(&mut |line| shown.push(line.into()));
         let status = self.stderr.status.as_ref().map_or(String::new(), |it| format!(" (its last status: {it})"));
         (status, self.stderr.words.iter().cloned().collect())
@@ -354,7 +373,8 @@ impl Process {
     /// Begins another attempt in the same process. Forgets earlier messages and idle time.
     pub(crate) fn begin_attempt(&mut self) {
         self.stderr.forget();
-        (self.active, self.left) = (Instant::now(), None);
+        self.active = Instant::now();
+        self.left = None;
     }
 
     /// Counters that the code reported on standard error since the attempt began.
@@ -406,10 +426,12 @@ impl Process {
             self.unread = if end.is_some() { rustix::io::ioctl_fionread(&pipe).unwrap_or(0) } else { 0 };
             self.active = Instant::now();
         }
+
         if self.output.is_some() || self.error.is_some() || end.is_none() {
             self.step(&[], out)?;
             end = self.poll_end()?;
         }
+
         // Processes that the code left behind may still produce output, so wait until standard output is closed. Wait
         // for standard error only until it has been quiet for `LINGER`.
         let silent = self.output.is_none() && (self.error.is_none() || self.active.elapsed() > LINGER);
@@ -420,6 +442,7 @@ impl Process {
             }
             _ => {}
         }
+
         self.left = Some(Instant::now());
         Ok(None)
     }

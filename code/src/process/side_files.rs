@@ -25,6 +25,7 @@ pub(crate) fn each(folder: &Path, take: &mut TakeFile<'_>) -> Result<(), Error> 
         Err(e) if e.kind() == io::ErrorKind::NotFound => {}
         _ => return Err(failed(io::Error::other("their folder was replaced"))),
     }
+
     for name in names {
         let file = OpenOptions::new().read(true).custom_flags(libc::O_NOFOLLOW).open(folder.join(&name));
         take(&name, &mut file.map_err(failed)?)?;
@@ -37,12 +38,14 @@ fn list(folder: &Path, prefix: &str, names: &mut Vec<String>) -> io::Result<()> 
     let mut entries = fs::read_dir(folder)?.collect::<io::Result<Vec<_>>>()?;
     entries.sort_by_key(fs::DirEntry::file_name);
     for entry in entries {
-        let (name, kind) = (entry.file_name(), entry.file_type()?);
+        let name = entry.file_name();
+        let kind = entry.file_type()?;
         let name = name.to_str().ok_or_else(|| io::Error::other(format!("the name {name:?} is not UTF-8")))?;
         let path = format!("{prefix}{name}");
         if names.len() == MAX_FILES {
             return Err(io::Error::other(format!("a task may leave at most {MAX_FILES} files there")));
         }
+
         match kind {
             kind if kind.is_dir() => list(&entry.path(), &format!("{path}/"), names)?,
             kind if kind.is_file() => names.push(path),

@@ -55,6 +55,7 @@ impl StderrLog {
         if self.line.is_empty() {
             return;
         }
+
         let is_cut = self.line.len() >= LONGEST;
         let mut line = String::from_utf8_lossy(&std::mem::take(&mut self.line)).into_owned();
         if is_cut {
@@ -74,6 +75,7 @@ impl StderrLog {
             self.status = Some(status.to_string());
             return true;
         }
+
         let Some(counter) = told.strip_prefix("counter:") else { return false };
         if is_cut {
             // The line was truncated, so the amount is lost. Add the counter anyway, so that its overlong name fails
@@ -81,6 +83,7 @@ impl StderrLog {
             counters::add(&mut self.counters, counter.into(), 0);
             return true;
         }
+
         let fields: Vec<&str> = counter.split(',').collect();
         let [group, name, amount] = fields[..] else { return false };
         let Ok(amount) = amount.trim().parse::<i64>() else { return false };
@@ -94,6 +97,7 @@ impl StderrLog {
             SHOWN => show("further messages are omitted"),
             _ => {}
         }
+
         self.shown = self.shown.saturating_add(1);
         if self.words.len() == KEPT {
             self.words.pop_front();

@@ -56,10 +56,12 @@ fn supervise() -> io::Result<()> {
     signal_hook::flag::register(signal_hook::consts::SIGTERM, told_to_end.clone())?;
     rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
     let starter = Starter::new(&plan);
+
     // Dropping `watch` ends all remaining processes, so none of them survives an error here.
     let (child, server, times) = Default::default();
     let mut watch =
         Watch { plan: &plan, child, server, is_forked: false, none_left: true, measured: Instant::now(), times };
+
     loop {
         // SIGTERM interrupts this wait, and so ends an idle supervisor.
         rustix::event::poll(&mut [PollFd::new(&socket, PollFlags::IN)], None)?;
@@ -69,6 +71,7 @@ fn supervise() -> io::Result<()> {
         {
             return link::report(&socket, &[report]);
         }
+
         if !watch.until_idle(&socket, &told_to_end)? {
             return Ok(());
         }
@@ -96,6 +99,7 @@ impl Starter {
                 let _ = tell.send(Err(SupervisorReport::NoSandbox(why)));
                 return;
             }
+
             // Each iteration drops its streams. If we kept the write end of a pipe open, its reader would never see
             // EOF.
             for (environment, streams) in requested {
@@ -130,6 +134,7 @@ fn user(plan: &Plan) -> Result<(Identity, u64), SupervisorReport> {
             .give(folder)
             .map_err(|e| SupervisorReport::NoSandbox(format!("cannot change the owner of its folder: {e}")))?;
     }
+
     // `RLIMIT_NPROC` counts all processes of a user, not just those of this task. So the kernel's limit only stops fork
     // bombs, and the supervisor enforces the task's own limit.
     let used = match identity {
@@ -167,18 +172,22 @@ impl Watch<'_> {
         // The code may reopen its streams by path, such as `/dev/stderr`, which requires that its user owns them.
         starter.identity.give_streams(&streams);
         self.reap();
-        (self.measured, self.times) = (Instant::now(), Vec::new());
+        self.measured = Instant::now();
+        self.times = Vec::new();
         if !self.plan.forks {
             return self.spawn(starter, environment, streams).map(drop);
         }
+
         let failed = |e: io::Error| SupervisorReport::Ended(End::NotBegun(e.raw_os_error().unwrap_or(0)));
         if self.server.is_none() {
             // Give the server the first task's output streams. If the server fails to start, that task then reports the
             // error message.
-            let ((ours, theirs), [_, output, error]) = (UnixStream::pair().map_err(failed)?, &streams);
+            let (ours, theirs) = UnixStream::pair().map_err(failed)?;
+            let [_, output, error] = &streams;
             let own = [theirs.into(), output.try_clone().map_err(failed)?, error.try_clone().map_err(failed)?];
             self.server = Some(ForkServer::new(self.spawn(starter, environment.clone(), own)?, ours));
         }
+
         self.is_forked = true;
         match self.server.iter().try_for_each(|server| server.fork(&environment, &streams)) {
             // The server has exited. `reap` will report its exit status as the cause.
@@ -194,7 +203,8 @@ impl Watch<'_> {
         streams: [OwnedFd; 3],
     ) -> Result<Pid, SupervisorReport> {
         let child = starter.start(environment, streams)?;
-        (self.child, self.none_left) = (Some(child), false);
+        self.child = Some(child);
+        self.none_left = false;
         Ok(child)
     }
 
@@ -209,14 +219,17 @@ impl Watch<'_> {
         loop {
             let closed = self.wait(socket);
             let mut reports = Vec::from_iter(self.reap().map(SupervisorReport::Ended));
-            let (ends, is_idle) = (closed || told_to_end.load(Ordering::Relaxed), self.is_idle());
+            let ends = closed || told_to_end.load(Ordering::Relaxed);
+            let is_idle = self.is_idle();
             if is_idle && !ends {
                 reports.push(SupervisorReport::Idle);
             }
+
             link::report(socket, &reports)?;
             if is_idle || ends {
                 return Ok(!ends);
             }
+
             if let Some((bound, used)) = self.over() {
                 // Report the exceeded limit before killing the child, whose death would otherwise be reported as a
                 // signal. This overrides an earlier report of a normal exit: processes that the code left behind are
@@ -249,7 +262,8 @@ impl Watch<'_> {
                     if self.server.take().is_none() || self.is_forked {
                         end = status.terminating_signal().map(End::Signal).or(status.exit_status().map(End::Code));
                     }
-                    (self.child, self.is_forked) = (None, false);
+                    self.child = None;
+                    self.is_forked = false;
                 }
                 Ok(Some(_)) | Err(Errno::INTR) => {}
                 Ok(None) => return end,
@@ -265,20 +279,24 @@ impl Watch<'_> {
     fn over(&mut self) -> Option<(Bound, u64)> {
         let limits = Some(&self.plan.limits).filter(|limits| **limits != Limits::INHERITED)?;
         let mut times = Vec::from_iter(self.times.iter().map(|(pid, _)| (*pid, clock::processor_time(*pid))));
+
         // Skip the costly scan of `/proc` if no process has used CPU time since the last check. In that case no process
         // can have allocated memory or started a child.
         if !times.is_empty() && times == self.times && self.measured.elapsed() <= MEASURE {
             return None;
         }
+
         let pids = tree::descendants();
         if !times.iter().map(|(pid, _)| pid).eq(&pids) {
             times = pids.iter().map(|pid| (*pid, None)).collect();
         }
+
         self.times = times;
         let used = tree::used(&pids);
         if used.threads > limits.processes {
             return Some((Bound::Processes, used.threads));
         }
+
         if used.memory > limits.memory {
             // `used` overestimates: it counts shared pages once per process, and includes reclaimable file pages.
             // Confirm with the slower, exact measurement.
@@ -287,6 +305,7 @@ impl Watch<'_> {
                 return Some((Bound::Memory, memory));
             }
         }
+
         if self.measured.elapsed() > MEASURE {
             let bytes = disk::bytes_in(&self.plan.folder);
             self.measured = Instant::now();

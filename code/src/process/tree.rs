@@ -97,6 +97,7 @@ pub(crate) fn end_all() {
     /// process limit.
     const ROUNDS: usize = 100;
     let mut stopped = Vec::new();
+
     for _ in 0..ROUNDS {
         let new: Vec<Pid> = descendants().into_iter().filter(|pid| !stopped.contains(pid)).collect();
         if new.is_empty() {
@@ -107,6 +108,7 @@ pub(crate) fn end_all() {
         }
         stopped.extend(new);
     }
+
     for pid in descendants() {
         let _ = rustix::process::kill_process(pid, Signal::KILL);
     }

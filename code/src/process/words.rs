@@ -19,12 +19,14 @@ pub(crate) fn split(line: &str) -> Vec<String> {
             (None, ' ') => true,
             _ => false,
         };
+
         if !ends {
             word.push(c);
         } else if !word.is_empty() {
             words.push(std::mem::take(&mut word));
         }
     }
+
     if !word.is_empty() {
         words.push(word);
     }

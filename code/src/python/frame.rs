@@ -192,7 +192,8 @@ impl Address {
         let (site, rest) = payload.split_first()?;
         let (function, rest) = rest.split_first_chunk()?;
         let (piece, rest) = rest.split_first_chunk()?;
-        let (function, piece) = (u32::from_le_bytes(*function), u32::from_le_bytes(*piece));
+        let function = u32::from_le_bytes(*function);
+        let piece = u32::from_le_bytes(*piece);
         Some((Self { site: Site::of(*site)?, function, piece }, rest))
     }
 }
@@ -202,7 +203,9 @@ pub(crate) fn append(kind: Down, payload: &[&[u8]], out: &mut Vec<u8>) {
     let len: usize = payload.iter().map(|part| part.len()).sum();
     out.extend_from_slice(&(len as u32).to_le_bytes());
     out.push(kind as u8);
-    payload.iter().for_each(|part| out.extend_from_slice(part));
+    for part in payload.iter() {
+        out.extend_from_slice(part);
+    }
 }
 
 /// A frame from an interpreter.

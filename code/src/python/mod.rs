@@ -58,11 +58,14 @@ pub(crate) fn entry_with(policy: Option<Policy>, trial: Option<Arc<Trial>>) -> E
     let build = move |mut flags: Flags, files: Files<'_>| {
         if trial.is_some() {
             // A check takes its own sample, and must run every task.
-            (flags.limit, flags.checkpoint) = (None, None);
+            flags.limit = None;
+            flags.checkpoint = None;
         }
+
         flags.settle(files)?;
         flags.sandbox = flags.sandbox.under(files, policy.as_ref())?;
-        let (pass, rows) = (flags.passes.pass.take(), flags.rows.clone());
+        let pass = flags.passes.pass.take();
+        let rows = flags.rows.clone();
         let file = Arc::new(File::new(flags, files, trial.clone())?);
         let build: Build = Arc::new(move |rows, pass| Ok((job(file.clone(), rows, pass), &["key", "value"])));
         rows.job(pass, &build)
@@ -75,6 +78,7 @@ fn job(file: Arc<File>, rows: Rows, pass: Option<Pass>) -> Box<dyn Job> {
     if let Some(job) = file.flags.plan.as_ref().zip(pass.as_ref()).and_then(|(plan, pass)| plan.native_job(pass)) {
         return job;
     }
+
     let unloaded = job_with(file.clone(), rows.clone(), pass.clone(), None);
     let Some((dataset, pass)) = pass.and_then(|pass| Some((pass.broadcast()?, pass))) else { return unloaded };
     let own = pass.clone();
@@ -90,22 +94,32 @@ fn job(file: Arc<File>, rows: Rows, pass: Option<Pass>) -> Box<dyn Job> {
 }
 
 fn job_with(file: Arc<File>, mut rows: Rows, pass: Option<Pass>, table: Option<Broadcast>) -> Box<dyn Job> {
-    let (flags, writes_output) = (&file.flags, pass.as_ref().is_none_or(|pass| pass.writes == Writes::Output));
+    let flags = &file.flags;
+    let writes_output = pass.as_ref().is_none_or(|pass| pass.writes == Writes::Output);
     let reduces = if flags.map_only { Reduces::None } else { Reduces::Code };
-    let (planned, pairs) = (flags.plan.as_ref().zip(pass.as_ref()), flags.pairs && writes_output);
+    let planned = flags.plan.as_ref().zip(pass.as_ref());
+    let pairs = flags.pairs && writes_output;
     rows.writes &= writes_output;
     let functions = Functions::new(file.clone(), rows.clone(), pass.clone(), pairs, table, job);
     let mut job = RunnerJob::new(Box::new(functions), Shape::Packed, reduces, None, false);
-    (job.splits_by_key, job.notes) = (flags.split_by_key, file.installation.notes.clone());
-    pass.iter().for_each(|pass| steps::set_up(&mut job, pass));
+    job.splits_by_key = flags.split_by_key;
+    job.notes = file.installation.notes.clone();
+    for pass in pass.iter() {
+        steps::set_up(&mut job, pass);
+    }
+
     job.writes_records |= rows.writes || pairs;
     job.columns = if job.reads_records { Vec::new() } else { rows.columns };
-    planned.iter().for_each(|(plan, pass)| plan.set_up(&mut job, pass));
+    for (plan, pass) in planned.iter() {
+        plan.set_up(&mut job, pass);
+    }
+
     if let Some(trial) = &file.trial {
         let (mapper, input) = mapper(&file, pass.as_ref());
         let codec = RowCodec { encode: rows::pickle_each_row, frame: rows::frame_of_rows };
         job = trial::vary(job, trial, mapper, input, Some(codec));
     }
+
     job.checkpoint = file.checkpoint.as_ref().map(|all| pass.map_or_else(|| all.clone(), |pass| all.of_pass(&pass)));
     Box::new(job)
 }
@@ -151,12 +165,14 @@ pub fn fuzz(bytes: &[u8]) {
         let to = &mut input::router::Router::new(Takes::Rows, Default::default());
         let _ = joiner.push(bytes, to, &mut Vec::new()).and_then(|_| joiner.finish(to, &mut Vec::new()));
     }
+
     for takes in [Takes::Rows, Takes::Nothing, Takes::Tables, Takes::Views] {
         let to = &mut input::router::Router::new(takes, Default::default());
         let columns = if takes == Takes::Tables { vec!["a".into()] } else { Vec::new() };
         to.reads = Some(vec!["a".into()]);
         let _ = input::json::JsonRows::new(u64::MAX, columns).push(bytes, to, &mut Vec::new());
     }
+
     let _ = output::rows::rows_of_frame(bytes);
     let mut packed = gristmill_engine::row::Unpacker::default();
     let _ = packed.push(bytes).map(|()| packed.take(true));
@@ -166,12 +182,15 @@ pub fn fuzz(bytes: &[u8]) {
     codec::cells::fuzz(bytes);
     let _ = Unmapped::new(0, 3).exchange(bytes, &mut Vec::new());
     let _ = output::fold::Fold::default().push(b'+', bytes, &mut |_, _| Some(()));
-    let (mut sorts, mut key, mut again) = (Vec::new(), Vec::new(), Vec::new());
+    let mut sorts = Vec::new();
+    let mut key = Vec::new();
+    let mut again = Vec::new();
     if key::encode(bytes, &mut sorts).is_some() {
         key::decode(&sorts, &mut key).expect("an encoded key can be decoded");
         key::encode(&key, &mut again).expect("a decoded key can be encoded");
         assert_eq!(sorts, again, "encoding a key again changes it");
     }
+
     // Keys that are read from shuffle segments are untrusted too.
     let _ = key::decode(bytes, &mut Vec::new());
 }

@@ -70,7 +70,10 @@ impl EncodeBatch for Functions {
                 out,
             )?,
         };
-        note.iter().for_each(|note| self.file.notes.add(note, observer));
+
+        for note in note.iter() {
+            self.file.notes.add(note, observer);
+        }
         Ok(())
     }
 }
@@ -89,10 +92,8 @@ impl Functions {
             Some((plan, pass)) => plan.limit(pass),
             None => file.flags.limit.filter(|_| reads_files).map(|most| (most, Stage::Map)),
         };
-        let (limit, actors) = (
-            limit.map(|(most, stage)| Limit::new(most, stage)),
-            Actors::new(&file, &function_name(pass.as_ref(), Stage::Map)),
-        );
+        let limit = limit.map(|(most, stage)| Limit::new(most, stage));
+        let actors = Actors::new(&file, &function_name(pass.as_ref(), Stage::Map));
         let delivery = file.flags.deliver.as_ref().zip(pass.as_ref().and_then(plan::last_stage));
         let delivery = delivery.map(|(folder, stage)| Delivery::new(folder, stage));
         Self { file, rows, pass, pairs, table, limit, delivery, actors, precautions: Precautions::default(), job_of }
@@ -152,13 +153,18 @@ impl Functions {
     /// Builds the feeder of an attempt. `guard` is `None` when the input is saved to reproduce a failure: that
     /// interpreter will run alone, without helpers.
     fn feeder(&self, attempt: &Attempt<'_>, limited: Option<Limited<'_>>, guard: Option<&Guard<'_>>) -> Feeder {
-        let (room, is_exact) = (limited.map(|limited| limited.room), limited.is_some_and(|limited| limited.is_exact));
+        let room = limited.map(|limited| limited.room);
+        let is_exact = limited.is_some_and(|limited| limited.is_exact);
         let shares = self.file.shares() && guard.is_some_and(|guard| !guard.has(Precaution::NoHelpers));
         let isolates = guard.is_some_and(|guard| guard.has(Precaution::Actors));
-        let (flags, pass) = (&self.file.flags, self.pass.as_ref());
+        let flags = &self.file.flags;
+        let pass = self.pass.as_ref();
         let plan = self.file.plan_path();
-        let (reads_pairs, rows, pairs) = (self.reads_pairs(), self.rows.writes, self.pairs);
-        let (Route { takes, reads, end, keeps_empty, .. }, read) = (self.route(attempt.stage), self.read());
+        let reads_pairs = self.reads_pairs();
+        let rows = self.rows.writes;
+        let pairs = self.pairs;
+        let Route { takes, reads, end, keeps_empty, .. } = self.route(attempt.stage);
+        let read = self.read();
         let compress = if let End::Table { compress: Some(name), .. } = &end { name.parse().ok() } else { None };
         let is_last = attempt.stage == Stage::Reduce || attempt.reduces == 0;
         let outlet = Outlet::new(end, flags.rows.encoder(compress).filter(|_| rows && is_last), attempt.task);
@@ -183,7 +189,8 @@ impl Functions {
             self.joining(),
             outlet,
         );
-        (feeder.router.reads, feeder.router.keeps_tables) = (reads, keeps_empty);
+        feeder.router.reads = reads;
+        feeder.router.keeps_tables = keeps_empty;
         feeder
     }
 
@@ -212,7 +219,10 @@ impl Runner for Functions {
         let name = &self.file.installation.name;
         let defined = self.file.load(folder, context)?;
         self.actors.set_threads(context.exec.threads());
-        self.file.checkpoint.iter().for_each(|checkpoint| checkpoint.compare(&defined.dependencies, context.observer));
+        for checkpoint in self.file.checkpoint.iter() {
+            checkpoint.compare(&defined.dependencies, context.observer);
+        }
+
         match (&defined.graph, &self.pass) {
             (Some(_), None) => Err(Error::Usage(format!(
                 "{name} has steps that were not found when it was submitted or pushed; write them as steps = \
@@ -237,6 +247,7 @@ impl Runner for Functions {
             None if steps::may_be_in(&text()) => file.load(folder, context)?.graph.clone(),
             None => None,
         };
+
         let Some(graph) = graph else { return Ok(None) };
         let checked =
             graph.check().and_then(|()| if file.flags.plan.is_some() { Ok(()) } else { graph.refuse_concatenation() });
@@ -244,7 +255,9 @@ impl Runner for Functions {
         if file.flags.map_only {
             return Err(Error::Usage("--map-only does not apply to steps; leave reduce out of a step instead".into()));
         }
-        let (rows, job_of) = (self.rows.clone(), self.job_of);
+
+        let rows = self.rows.clone();
+        let job_of = self.job_of;
         let job = Box::new(move |pass: &Pass| Ok(job_of(file.clone(), rows.clone(), Some(pass.clone()))));
         Ok(Some(Steps { graph, job, flags: Vec::new() }))
     }
@@ -296,13 +309,16 @@ impl Runner for Functions {
         if self.is_unmapped(attempt) || self.is_partial(attempt.stage) || route.takes == Takes::Nothing {
             return None;
         }
-        let (flags, pass) = (&self.file.flags, self.pass.as_ref());
+
+        let flags = &self.file.flags;
+        let pass = self.pass.as_ref();
         let name = function_name(pass, attempt.stage);
         let variables = flags.script.variables_without_secrets();
         let code = (env!("CARGO_PKG_VERSION"), self.file.defined()?.fingerprints.get(&name)?, variables);
         let has_fixed_parts = flags.plan.is_none() && pass.is_none_or(|pass| pass.writes != Writes::Dataset);
         let place = (has_fixed_parts.then_some(attempt.reduces), self.samples().then_some(attempt.task));
         let input = (attempt.format.to_string(), attempt.skip_bad_records, self.table.as_ref().map(|table| &table.1));
+
         // Include the output format, which determines how rows are stored, and the plan's settings, which determine how
         // they are parsed.
         let output = (
@@ -314,7 +330,8 @@ impl Runner for Functions {
     }
 
     fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError> {
-        let (file, pass) = (&*self.file, self.pass.as_ref());
+        let file = &*self.file;
+        let pass = self.pass.as_ref();
         if self.is_unmapped(attempt) {
             let side = pass.zip(attempt.split).and_then(|(pass, split)| pass.dataset_of(split.name));
             let side = side.ok_or_else(|| failed("its input is not the result of a step"))?;
@@ -323,11 +340,15 @@ impl Runner for Functions {
                 None => Box::new(Unmapped::new(side, attempt.reduces)),
             });
         }
-        let (pool, limited, route) = (&file.interpreters.pool, self.limited(attempt), self.route(attempt.stage));
+
+        let pool = &file.interpreters.pool;
+        let limited = self.limited(attempt);
+        let route = self.route(attempt.stage);
         let loaded = file.interpreters.loaded.get().ok_or_else(|| failed("the files of its job are missing"))?;
         if file.trial.as_ref().is_some_and(|trial| trial.take_restart()) {
             while pool.take().is_some() {}
         }
+
         let interpreter = match pool.take() {
             Some(interpreter) => interpreter,
             None => file.interpreter(loaded)?,
@@ -337,6 +358,7 @@ impl Runner for Functions {
             // of input.
             attempt.observer.records(&attempt.to_string(), 0, Some(0.0));
         }
+
         let guard = self.precautions.guard(attempt, route.may_need_actors && file.shares());
         let feeder = self.feeder(attempt, limited, Some(&guard));
         let calls = Calls::new(&file.offers, &self.actors, self.entries(attempt), feeder.router.frames.clone());
@@ -365,6 +387,7 @@ impl Runner for Functions {
         let folder = loaded.place.files.attempt().ok()?;
         let mut command = self.file.command(loaded, folder.path());
         command.environment.push(("GRISTMILL_AGAIN".into(), "1".into()));
+
         // Save the input as frames, the form in which an interpreter reads it.
         let mut frames = |to: &mut dyn std::io::Write| {
             let mut feeder = self.feeder(attempt, self.limited(attempt), None);
@@ -375,6 +398,7 @@ impl Runner for Functions {
                 .and_then(|_| to.write_all(&feeder.router.frames));
             written.map_err(|source| Error::Write { action: "keep", path: "input".into(), source })
         };
+
         let kept = loaded.place.files.keep(&command, &mut frames).ok()?;
         Some(format!("sh {}", kept.display()))
     }

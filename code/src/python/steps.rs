@@ -22,13 +22,15 @@ pub(super) fn may_be_in(text: &str) -> bool {
         })
     };
     let is_call = |(at, word): (usize, &str)| {
-        let (before, mut lines) = (&text[..at], text[at + word.len()..].lines().map(str::trim_start));
+        let before = &text[..at];
+        let mut lines = text[at + word.len()..].lines().map(str::trim_start);
         let is_ours = match before.chars().next_back() {
             Some('.') => text.contains("gristmill"),
             last => !last.is_some_and(|c| c.is_alphanumeric() || c == '_') && !before.ends_with("def "),
         };
         is_ours && lines.find(|line| !line.is_empty() && !line.starts_with('#')).is_some_and(is_argument)
     };
+
     let assigns = |line: &str| {
         let rest = line.trim_start_matches(['\u{feff}', ' ', '\t']).strip_prefix("steps");
         rest.is_some_and(|rest| rest.trim_start().starts_with(['=', ':']))

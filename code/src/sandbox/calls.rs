@@ -134,11 +134,13 @@ fn rules(sandbox: &Sandbox, same_user: bool) -> Result<BTreeMap<i64, Vec<Seccomp
         SeccompRule::new(vec![is(0, SeccompCmpOp::MaskedEq(bit), bit)?])
     };
     rules.insert(libc::SYS_clone, NAMESPACES.iter().map(namespace).collect::<Result<_, _>>()?);
+
     // CUDA does not start without `memfd_create` (NVIDIA/OpenShell, issue 1696), nor without a local socket of the type
     // SOCK_SEQPACKET (snapd's interface `cuda-support`).
     if sandbox.has_devices {
         rules.remove(&libc::SYS_memfd_create);
     }
+
     let families = FAMILIES.iter().filter(|_| sandbox.network).chain(sandbox.has_devices.then_some(&libc::AF_UNIX));
     let other: Vec<_> = families.map(|family| is(0, SeccompCmpOp::Ne, *family as u64)).collect::<Result<_, _>>()?;
     let of_kind = |(family, kind): (i32, i32)| {
@@ -147,11 +149,13 @@ fn rules(sandbox: &Sandbox, same_user: bool) -> Result<BTreeMap<i64, Vec<Seccomp
             is(1, SeccompCmpOp::MaskedEq(0xf), kind as u64)?,
         ])
     };
+
     let sockets = match other.is_empty() {
         true => Vec::new(),
         false => REFUSED_SOCKETS.map(of_kind).into_iter().chain([SeccompRule::new(other)]).collect::<Result<_, _>>()?,
     };
     rules.insert(libc::SYS_socket, sockets);
+
     // Allow `socketpair` only for Unix sockets that stay connected to each other. A datagram socket could send to any
     // path.
     let foreign = SeccompRule::new(vec![is(0, SeccompCmpOp::Ne, libc::AF_UNIX as u64)?]);
@@ -161,14 +165,17 @@ fn rules(sandbox: &Sandbox, same_user: bool) -> Result<BTreeMap<i64, Vec<Seccomp
         for call in OF_PROCESS {
             rules.insert(call, vec![SeccompRule::new(vec![is(0, SeccompCmpOp::Ne, 0)?])?]);
         }
+
         for call in OF_KIND {
             let other = |argument| SeccompRule::new(vec![is(argument, SeccompCmpOp::Ne, 0)?]);
             rules.insert(call, vec![other(0)?, other(1)?]);
         }
+
         // `ioprio_set` is like the calls in `OF_KIND`, except that the kind 1 means a process.
         let other = |argument, this| SeccompRule::new(vec![is(argument, SeccompCmpOp::Ne, this)?]);
         rules.insert(libc::SYS_ioprio_set, vec![other(0, 1)?, other(1, 0)?]);
     }
+
     #[cfg(target_arch = "x86_64")]
     {
         let others: Vec<_> = rules.iter().map(|(call, rules)| (call | OTHER_NUMBERS, rules.clone())).collect();
@@ -188,9 +195,11 @@ pub(crate) fn restrict(sandbox: &Sandbox, same_user: bool) -> Result<(), String>
     if !supported() {
         return Ok(());
     }
+
     let failed = |e: &dyn std::fmt::Display| format!("seccomp: {e}");
     let arch = TargetArch::try_from(std::env::consts::ARCH).map_err(|e| failed(&e))?;
     let refused = rules(sandbox, same_user).map_err(|e| failed(&e))?;
+
     // A filter cannot inspect the flags of `clone3`, because they are behind a pointer. Make the call fail with ENOSYS,
     // so that programs fall back to `clone`.
     let unknown = BTreeMap::from([(libc::SYS_clone3, Vec::new())]);

@@ -87,6 +87,7 @@ impl Policy {
         if !super::restricts_files() {
             return Err("all jobs could read it, because this kernel has no Landlock".into());
         }
+
         let of_path = super::needed(&[], |name| std::env::var(name).ok());
         let readable = [of_path, self.readable.clone()].concat();
         let sandbox = Sandbox { readable, has_devices: !self.devices.is_empty(), ..Sandbox::default() };
@@ -126,6 +127,7 @@ impl SandboxFlags {
         if !self.sandbox_write.is_empty() {
             return Err("--sandbox-write works only with run".into());
         }
+
         self.foreign = true;
         // There is no policy if the job is only being inspected, or if its user is rerunning a task by hand.
         let Some(policy) = policy else { return Ok(self) };
@@ -135,12 +137,14 @@ impl SandboxFlags {
         if policy.required {
             self.sandbox = SandboxMode::Required;
         }
+
         self.task_memory = Some(crate::within("--task-memory", self.task_memory, Size(policy.memory))?);
         self.task_scratch = Some(crate::within("--task-scratch", self.task_scratch, Size(policy.scratch))?);
         if self.task_processes > PROCESSES {
             let asked = self.task_processes;
             return Err(format!("--task-processes {asked} exceeds {PROCESSES}, the limit on a cluster"));
         }
+
         self.shared_scratch = policy.shared_scratch;
         self.sandbox_read.clone_from(&policy.readable);
         self.sandbox_write.clone_from(&policy.devices);
@@ -152,6 +156,7 @@ impl SandboxFlags {
         if self.inherits_limits {
             return Limits::INHERITED;
         }
+
         let share = || (limit::whole() / threads.max(1) as u64).max(MIN_MEMORY);
         Limits {
             memory: self.task_memory.map_or_else(share, |size| size.0),
@@ -179,6 +184,7 @@ impl SandboxFlags {
             let pair = environment.iter().find(|(other, _)| other == name)?;
             Some(pair.1.to_string_lossy().into_owned())
         };
+
         let named = |word: &String| !self.foreign || !word.starts_with('/');
         let words: Vec<String> = words.iter().filter(|word| named(word)).cloned().collect();
         let mut readable = super::needed(&words, variable);

@@ -79,6 +79,7 @@ impl Limits {
         if *self == Self::INHERITED {
             return Vec::new();
         }
+
         let limits = [
             (Resource::Nofile, Some(OPEN_FILES)),
             // Allow 1 MiB more than the task's limit, so that the supervisor detects the excess first. Its error
@@ -164,6 +165,7 @@ impl Sandbox {
             let _ = rustix::thread::clear_ambient_capability_set();
             drop_capabilities(CapabilitySet::empty()).map_err(|e| format!("cannot drop capabilities: {e}"))?;
         }
+
         rustix::thread::set_no_new_privs(true).map_err(|e| format!("no_new_privs: {e}"))?;
         self.restrict_files().map_err(|e| format!("Landlock: {e}"))?;
         calls::restrict(self, identity == Identity::Same)
@@ -185,6 +187,7 @@ impl Sandbox {
         if !self.network {
             rules = rules.handle_access(AccessNet::from_all(LANDLOCK))?;
         }
+
         let mut rules = rules.create()?;
         let all = [
             (paths::SYSTEM.iter().map(PathBuf::from).collect::<Vec<_>>(), read),
@@ -194,6 +197,7 @@ impl Sandbox {
             (self.own.clone(), write),
             (self.writable.clone(), write),
         ];
+
         // Do not make /proc writable for code that runs as root. Root owns the kernel's settings there, and could
         // change them even without capabilities.
         let names_threads = !rustix::process::geteuid().is_root();
@@ -229,6 +233,7 @@ fn become_user(id: u32) -> rustix::io::Result<()> {
     thread::set_thread_res_gid(Gid::from_raw(id), Gid::from_raw(id), Gid::from_raw(id))?;
     thread::set_thread_res_uid(Uid::from_raw(id), Uid::from_raw(id), Uid::from_raw(id))?;
     drop_capabilities(CapabilitySet::DAC_READ_SEARCH)?;
+
     // Root in a container may lack this capability. The code can then only read files that all users can read.
     let has = thread::capabilities(None)?.permitted.contains(CapabilitySet::DAC_READ_SEARCH);
     if has { thread::configure_capability_in_ambient_set(CapabilitySet::DAC_READ_SEARCH, true) } else { Ok(()) }
@@ -275,6 +280,7 @@ pub(crate) fn missing() -> Vec<&'static str> {
         }
         _ => {}
     }
+
     if !calls::supported() {
         all.push("system calls and the network are not restricted (no seccomp)");
     }

@@ -118,6 +118,7 @@ pub(crate) fn needed(words: &[String], variable: impl Fn(&str) -> Option<String>
             all.extend(path.parent().into_iter().flat_map(beside));
         }
     }
+
     // The program in `PATH` may be a symlink. Its libraries are then near the link's target.
     if let Some(program) = words.first().filter(|word| !word.contains('/')) {
         let paths = variable("PATH").unwrap_or_default();
@@ -127,12 +128,15 @@ pub(crate) fn needed(words: &[String], variable: impl Fn(&str) -> Option<String>
             all.push(real);
         }
     }
+
     for folder in std::env::split_paths(&variable("PATH").unwrap_or_default()).filter(|folder| folder.is_absolute()) {
         all.extend(beside(&folder));
         all.push(folder);
     }
+
     let folders = LIBRARIES.iter().filter_map(|name| variable(name));
     all.extend(folders.flat_map(|value| std::env::split_paths(&value).collect::<Vec<_>>()).filter(|p| p.is_absolute()));
+
     // Resolve links, as the checks below compare real paths.
     let mut whole: Vec<PathBuf> = all.iter().filter_map(|path| path.canonicalize().ok()).collect();
     let above = |path: &PathBuf| {
@@ -142,6 +146,7 @@ pub(crate) fn needed(words: &[String], variable: impl Fn(&str) -> Option<String>
         };
         path == Path::new("/") || home.as_ref().is_some_and(of_home)
     };
+
     whole.retain(|path| !above(path));
     whole.sort();
     whole.dedup();

@@ -110,6 +110,7 @@ fn java_double(n: f64) -> String {
     if n == 0.0 || (1e-3..1e7).contains(&n.abs()) {
         return format!("{n:?}");
     }
+
     let text = format!("{n:E}");
     match text.split_once('E') {
         Some((digits, exponent)) if !digits.contains('.') => format!("{digits}.0E{exponent}"),
@@ -143,6 +144,7 @@ impl Aggregate {
         {
             return sum.add(&value).map_err(of);
         }
+
         self.flush(out);
         let Some(colon) = key.iter().position(|b| *b == b':') else {
             return Err(format!("key '{}' has no type; write it as TYPE:ID", key.escape_ascii()));
@@ -155,10 +157,14 @@ impl Aggregate {
     fn flush(&mut self, out: &mut Vec<u8>) {
         let Some((key, sum)) = self.current.take() else { return };
         let mut put = |key: &[u8], value: &str| {
-            [key, &self.out, value.as_bytes(), b"\n"].iter().for_each(|bytes| out.extend_from_slice(bytes));
+            for bytes in [key, &self.out, value.as_bytes(), b"\n"].iter() {
+                out.extend_from_slice(bytes);
+            }
         };
         if self.combines {
-            sum.partial().iter().for_each(|value| put(&key, value));
+            for value in sum.partial().iter() {
+                put(&key, value);
+            }
         } else {
             let id = key.iter().position(|b| *b == b':').map_or(0, |colon| colon + 1);
             put(&key[id..], &sum.report());

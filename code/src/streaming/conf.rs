@@ -40,7 +40,8 @@ impl Property {
 /// Reads the settings of these files in order, each as `NAME=VALUE`. `defines` are the settings of `-D`, and are used
 /// here only to expand references. The caller appends them to the result, so that they override even `final` settings.
 pub(super) fn defines(files: &[PathBuf], defines: &[String]) -> Result<Vec<String>, String> {
-    let (mut all, mut finals) = (Vec::new(), BTreeSet::new());
+    let mut all = Vec::new();
+    let mut finals = BTreeSet::new();
     for file in files {
         let properties = read(file).map_err(|e| format!("cannot read -conf {}: {e}", file.display()))?;
         for Property { name, value, is_final } in properties {
@@ -51,6 +52,7 @@ pub(super) fn defines(files: &[PathBuf], defines: &[String]) -> Result<Vec<Strin
             all.extend(value.filter(|_| is_open).map(|value| (name, value)));
         }
     }
+
     let of_files = all.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     let pairs = of_files.chain(defines.iter().filter_map(|define| define.split_once('=')));
     let values = pairs.map(|(name, value)| (names::newest(name.trim()), value)).collect();
@@ -73,6 +75,7 @@ fn expanded(value: &str, values: &BTreeMap<&str, &str>, room: &mut usize) -> Res
         None if name == "user.name" => std::env::var("USER").ok(),
         None => values.get(names::newest(name)).map(ToString::to_string),
     };
+
     let mut value = value.to_string();
     for _ in 0..=REFERENCES {
         let end = value.find("${").and_then(|first| Some(first + value[first..].find('}')?));
@@ -94,6 +97,7 @@ fn read(file: &Path) -> Result<Vec<Property>, Box<dyn std::error::Error>> {
     if bytes.len() as u64 > FILE_BYTES {
         return Err("it exceeds 1 MiB".into());
     }
+
     let text = String::from_utf8(bytes).map_err(|_| "it is not UTF-8; save it in that encoding")?;
     let text = text.trim_start_matches('\u{feff}');
     let mut reader = Reader::from_str(text);
@@ -105,7 +109,11 @@ fn read(file: &Path) -> Result<Vec<Property>, Box<dyn std::error::Error>> {
 }
 
 fn parse(reader: &mut Reader<&[u8]>) -> Result<Vec<Property>, Box<dyn std::error::Error>> {
-    let (mut all, mut property, mut text, mut depth) = (Vec::new(), Property::default(), String::new(), 0_usize);
+    let mut all = Vec::new();
+    let mut property = Property::default();
+    let mut text = String::new();
+    let mut depth = 0_usize;
+
     loop {
         match reader.read_event()? {
             Event::Start(tag) => {
@@ -130,6 +138,7 @@ fn parse(reader: &mut Reader<&[u8]>) -> Result<Vec<Property>, Box<dyn std::error
                     field if !text.is_empty() => property.set(field, &text),
                     _ => {}
                 }
+
                 depth = depth.saturating_sub(1);
                 if depth == 0 {
                     return Ok(all);

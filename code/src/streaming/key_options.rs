@@ -6,9 +6,12 @@ use gristmill_engine::runner::KeySpec;
 /// that Hadoop ignores.
 pub(super) fn parse(options: &str) -> Result<(Vec<KeySpec>, Vec<&str>), String> {
     let key = |spec| key(spec).ok_or_else(|| format!("'-k{spec}' is not a key option; use -kF[.C][nr][,F[.C][nr]]"));
-    let (mut keys, mut ignored) = (Vec::new(), Vec::new());
-    let (mut numeric, mut reverse) = (false, false);
+    let mut keys = Vec::new();
+    let mut ignored = Vec::new();
+    let mut numeric = false;
+    let mut reverse = false;
     let mut words = options.split_whitespace();
+
     while let Some(word) = words.next() {
         match (word, word.strip_prefix("-k")) {
             ("-n", _) => numeric = true,
@@ -19,12 +22,15 @@ pub(super) fn parse(options: &str) -> Result<(Vec<KeySpec>, Vec<&str>), String> 
             _ => ignored.push(word),
         }
     }
+
     if keys.is_empty() && !options.is_empty() {
         keys.push(KeySpec { last_field: None, ..KeySpec::fields(1) });
     }
+
     // As in sort(1), the global `-n` and `-r` do not apply to a key that has its own options.
     for key in keys.iter_mut().filter(|key| !key.numeric && !key.reverse) {
-        (key.numeric, key.reverse) = (numeric, reverse);
+        key.numeric = numeric;
+        key.reverse = reverse;
     }
     Ok((keys, ignored))
 }
@@ -46,6 +52,7 @@ fn key(text: &str) -> Option<KeySpec> {
         };
         Some((field.parse::<usize>().ok()?, byte))
     };
+
     let (first_field, first_byte) = place(first)?;
     let last = match last {
         Some(last) => Some(place(last)?),
@@ -54,6 +61,7 @@ fn key(text: &str) -> Option<KeySpec> {
     if !flags.chars().all(|c| "nr".contains(c)) || first_byte == Some(0) {
         return None;
     }
+
     Some(KeySpec {
         first_field: first_field.max(1),
         first_byte: first_byte.unwrap_or(1),

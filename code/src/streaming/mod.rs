@@ -134,6 +134,7 @@ pub(crate) fn entry_with(policy: Option<Policy>, trial: Option<Arc<Trial>>) -> E
         let shipped = folder::shipped(&flags.file, &flags.files, &flags.archives)?;
         Ok(shipped.iter().map(|file| file.path.to_string_lossy().into_owned()).collect())
     };
+
     Entry::with_code::<Flags>(NAME, build, named).with_example(
         "-input logs/ -output out -mapper map.py -reducer reduce.py -file map.py -file reduce.py -numReduceTasks 4",
     )
@@ -164,6 +165,7 @@ fn job(flags: &Flags, files: Files<'_>, policy: Option<&Policy>) -> Result<Runne
             "-conf {file} works only with run and submit streaming; give its settings with -D NAME=VALUE"
         ));
     }
+
     let settings = Settings::new(&[conf::defines(&flags.conf, &flags.define)?, flags.define.clone()].concat())?;
     let parts = scripts::reducers(flags.reduces, &settings)?;
     let mut shipped = folder::shipped(&flags.file, &flags.files, &flags.archives)?;
@@ -172,6 +174,7 @@ fn job(flags: &Flags, files: Files<'_>, policy: Option<&Policy>) -> Result<Runne
         let commands = [Some(&flags.mapper), flags.combiner.as_ref(), flags.reducer.as_ref()];
         unshipped::add(commands.into_iter().flatten().map(String::as_str), &mut shipped);
     }
+
     let code = |line: &str, flag: &str| Code::new(line, &shipped).map_err(|e| format!("{flag}: {e}"));
     let reducer = flags.reducer.as_deref().map(str::trim);
     let map_only = parts == Some(0) || reducer == Some("NONE");
@@ -181,6 +184,7 @@ fn job(flags: &Flags, files: Files<'_>, policy: Option<&Policy>) -> Result<Runne
         Some(name) if class(name) == "IdentityReducer" => None,
         Some(line) => Some(code(line, "-reducer")?),
     };
+
     let combiner = match flags.combiner.as_deref() {
         _ if map_only => None,
         Some(line) => Some(code(line, "-combiner")?),
@@ -196,8 +200,11 @@ fn job(flags: &Flags, files: Files<'_>, policy: Option<&Policy>) -> Result<Runne
         bare: flags.bare,
         reduces: reducer.is_some(),
     };
-    let (mapper, notes) = (code(&flags.mapper, "-mapper")?, settings.notes());
-    let (variables, kit) = (&flags.cmdenv, Kit::Files(shipped));
+
+    let mapper = code(&flags.mapper, "-mapper")?;
+    let notes = settings.notes();
+    let variables = &flags.cmdenv;
+    let kit = Kit::Files(shipped);
     let (reads_files, prepared) = Default::default();
     let setup =
         Setup { mapper, combiner, reducer, map_only, parts, reads_files, settings, variables, kit, sandbox, prepared };
@@ -206,7 +213,10 @@ fn job(flags: &Flags, files: Files<'_>, policy: Option<&Policy>) -> Result<Runne
     if job.division.combines && job.division.lines.is_some() {
         return Err("NLineInputFormat gives each mapper lines of one file; leave --combine-files out".into());
     }
-    (job.lazy, job.splits_by_key, job.notes) = (flags.lazy, flags.split_by_key, notes);
+
+    job.lazy = flags.lazy;
+    job.splits_by_key = flags.split_by_key;
+    job.notes = notes;
     Ok(job)
 }
 
@@ -223,6 +233,7 @@ fn checked(job: RunnerJob, flags: &Flags, trial: &Arc<Trial>) -> RunnerJob {
         // With NLineInputFormat the user has chosen the splits, so the mapper may depend on them.
         Some(Function { id: id(kind), name, reads_splits: kind == Kind::Map && job.division.lines.is_none() })
     });
+
     trial.define(functions.collect());
     trial::vary(job, trial, id(Kind::Map), Some(0), None)
 }

@@ -107,6 +107,7 @@ pub fn entry(policy: Option<Policy>) -> Entry {
         if let (Some(description), Some(pass)) = (&flags.description, &flags.passes.pass) {
             return pass_job(&flags, description, pass, files, Arc::default());
         }
+
         let installation = Installation::new(&flags.script, PROGRAMS, files)?;
         // The notes warn about environment variables that the job does not get. Suppress them if mrjob's own --cmdenv
         // is used, since it may pass those variables.
@@ -117,6 +118,7 @@ pub fn entry(policy: Option<Policy>) -> Entry {
         job.notes = notes;
         Ok(Box::new(job))
     };
+
     let named = |flags: &Flags| match &flags.description {
         Some(description) => description.with_files(&flags.script).paths(),
         None => flags.script.paths(),
@@ -155,6 +157,7 @@ fn pass_job(
         reduces: step.reducer.is_some(),
         ..Classes::default()
     };
+
     let settings = Settings::new(&step.settings)?;
     // As in mrjob, the script's entries of `PYTHONPATH` come before the inherited ones.
     let extended = |variable: &String| match variable.split_once('=') {
@@ -164,6 +167,7 @@ fn pass_job(
         }
         _ => variable.clone(),
     };
+
     let mut job = Setup {
         mapper: step.mapper.as_ref().map_or(Code::Identity, Start::code),
         combiner: step.combiner.as_ref().map(Start::code),
@@ -178,7 +182,8 @@ fn pass_job(
         prepared,
     }
     .job(&classes)?;
-    (job.is_stable, job.parts_by_size) = (true, true);
+    job.is_stable = true;
+    job.parts_by_size = true;
     Ok(Box::new(job))
 }
 
@@ -201,6 +206,7 @@ impl Description {
             repeat: None,
             join: None,
         };
+
         let inputs = vec![NamedInput { name: name(0), format: None }];
         Graph { inputs, steps: self.steps.iter().enumerate().map(step).collect() }
     }
@@ -217,6 +223,7 @@ impl Description {
             known.push(file);
             is_new
         };
+
         self.files.retain(&mut is_new);
         self.archives.retain(is_new);
     }
@@ -228,6 +235,7 @@ impl Description {
         let named = words.map(String::from).chain(flags.script.paths()?);
         let named: Vec<PathBuf> = named.filter_map(|path| Path::new(&path).canonicalize().ok()).collect();
         let mut folders = BTreeSet::new();
+
         for file in folder::shipped(&[], &self.files, &self.archives)? {
             let mut paths = vec![file.path];
             while let Some(path) = paths.pop() {
@@ -236,12 +244,14 @@ impl Description {
                 if named.contains(&real) {
                     continue;
                 }
+
                 if !homes.iter().any(|home| real.starts_with(home)) {
                     let path = path.display();
                     return Err(format!(
                         "it asks for {path}, which is outside of its folder; name it with --files too"
                     ));
                 }
+
                 // Check the entries of a folder too, since symlinks may point outside of it. Visit each folder once, in
                 // case they form a cycle.
                 if real.is_dir() && folders.insert(real) {
@@ -275,7 +285,9 @@ impl LazyMrjob {
         if let Some(loaded) = self.loaded.get() {
             return Ok(loaded);
         }
-        let (Flags { script, arguments, sandbox, .. }, name) = (&self.flags, &self.installation.name);
+
+        let Flags { script, arguments, sandbox, .. } = &self.flags;
+        let name = &self.installation.name;
         let wrong = |e: String| Error::Usage(format!("{name} cannot be loaded: {e}"));
         let real = script.script.canonicalize().map_err(|e| wrong(e.to_string()))?;
         let home = real.parent().unwrap_or(&real);
@@ -295,6 +307,7 @@ impl LazyMrjob {
             }
             installation::unloaded(name, error, context)
         })?;
+
         let mut description: Description = serde_json::from_slice(&printed).map_err(|_| {
             wrong("it ended without describing its steps; to see its options, run it with --help".into())
         })?;
@@ -318,17 +331,21 @@ impl Runner for LazyMrjob {
     }
 
     fn steps(&self, folder: &Path, context: &Context<'_>) -> Result<Option<Steps>, Error> {
-        let (description, flags) = (self.load(folder, context)?.description.clone(), self.flags.clone());
+        let description = self.load(folder, context)?.description.clone();
+        let flags = self.flags.clone();
         let wrong = |e: String| Error::Usage(format!("{}: {e}", self.installation.name));
         let graph = description.graph();
         graph.check().map_err(wrong)?;
+
         // Detect invalid settings before the first step runs.
         for (step, of) in graph.steps.iter().enumerate() {
-            let (work, writes) = (Work::MapReduce, Writes::Output);
+            let work = Work::MapReduce;
+            let writes = Writes::Output;
             let pass = Pass { step, round: 1, work, source: 0, reads: Vec::new(), writes, graph: None };
             pass_job(&flags, &description, &pass, Files::Here, Arc::default())
                 .map_err(|e| wrong(format!("step {}: {e}", of.name)))?;
         }
+
         let for_workers = vec![format!("--description={}", serde_json::json!(description))];
         let prepared = Arc::<Prepared>::default();
         let job = Box::new(move |pass: &Pass| pass_job(&flags, &description, pass, Files::Here, prepared.clone()));

@@ -12,6 +12,7 @@ pub(super) fn marks(reader: &str) -> Result<Marks, String> {
     if !matches!(class(name), "StreamXmlRecord" | "StreamXmlRecordReader") {
         return Err(format!("unknown input reader {name}; use StreamXmlRecord,begin=<page>,end=</page>"));
     }
+
     let mark = |wanted: &str| {
         let values = settings.split(',').filter_map(|setting| setting.split_once('='));
         let mark = values.rev().find(|(name, _)| *name == wanted).map(|(_, value)| value);

@@ -64,13 +64,17 @@ impl Setup<'_> {
         if self.reads_files {
             text.records = Format::Whole;
         }
-        let (text, compression, division) = (Arc::new(text), settings.compression()?, settings.division(classes)?);
+
+        let text = Arc::new(text);
+        let compression = settings.compression()?;
+        let division = settings.division(classes)?;
         let parts = self.parts.filter(|n| *n > 0);
         let then = match reducer {
             _ if self.map_only => Reduces::None,
             None => Reduces::Identity,
             Some(_) => Reduces::Code,
         };
+
         let mut environment = if let Kit::Python(python) = &kit { python.variables.clone() } else { Vec::new() };
         environment.extend(process::variables(self.variables)?);
         let scripts = Scripts {
@@ -90,8 +94,10 @@ impl Setup<'_> {
             sandbox,
             prepared: self.prepared,
         };
+
         let mut job = RunnerJob::new(Box::new(scripts), Shape::Text(text), then, parts, false);
-        (job.compression, job.division) = (compression, division);
+        job.compression = compression;
+        job.division = division;
         Ok(job)
     }
 }
@@ -130,6 +136,7 @@ impl Code {
             [word] if class(word) == "IdentityMapper" => return Ok(Self::Identity),
             _ => {}
         }
+
         // A command that begins with the path of a shipped file runs the shipped copy.
         if let Some(file) = shipped.iter().find(|file| file.is_meant(&words[0])) {
             words[0] = file.name.clone();
@@ -183,15 +190,19 @@ impl Scripts {
             let own = |words| here.command(&self.sandbox, words, python.environment(folder), folder);
             command.sandbox = launcher.command(&[], own).sandbox;
         }
+
         if let Some(sandbox) = &mut command.sandbox {
             sandbox.readable.extend(self.whole_file(attempt));
         }
+
         self.apply_settings(&mut command);
         Some(command)
     }
 
     fn apply_settings(&self, to: &mut Command) {
-        (to.prefix, to.patience, to.codes_count) = (Some(self.prefix.clone()), self.patience, self.codes_count);
+        to.prefix = Some(self.prefix.clone());
+        to.patience = self.patience;
+        to.codes_count = self.codes_count;
     }
 
     /// The local file that an attempt reads as a whole, if any. The sandbox lets the attempt open this file.
@@ -211,10 +222,17 @@ impl Scripts {
                 all.insert(name.chars().map(plain).collect::<String>().into(), value.into());
             }
         };
-        self.settings.iter().for_each(|(name, value)| set(name, value));
-        for (names, value) in self.attempt_facts(attempt, folder) {
-            names.iter().for_each(|name| set(name, &value));
+
+        for (name, value) in self.settings.iter() {
+            set(name, value);
         }
+
+        for (names, value) in self.attempt_facts(attempt, folder) {
+            for name in names.iter() {
+                set(name, &value);
+            }
+        }
+
         all.insert("TMPDIR".into(), folder.join(TMP).into());
         all.extend(self.environment.iter().map(|(name, value)| (name.into(), value.into())));
         if let Some(Code::Python(arguments)) = self.code(attempt.stage) {
@@ -250,6 +268,7 @@ impl Scripts {
             let whole = std::path::absolute(split.name).map(|path| path.to_string_lossy().into_owned());
             // On a cluster, `split.name` is a name in the store and not a local path, so leave it unchanged.
             let path = whole.ok().filter(|_| attempt.job.is_empty()).unwrap_or_else(|| split.name.into());
+
             // Like mrjob's inline runner, use the name as it was given instead of an absolute path, except for
             // `mapper_raw`.
             let path = match self.kit {
@@ -298,8 +317,10 @@ impl Runner for Scripts {
             Some(Code::Identity) => return Ok(Box::new(identity::Identity)),
             Some(Code::Process(_) | Code::Python(_)) => {}
         }
+
         let missing = || failed("the files of its job are missing".into());
-        let (idle, (here, _)) = (&self.prepared.idle, self.prepared.here.get().ok_or_else(missing)?);
+        let idle = &self.prepared.idle;
+        let (here, _) = self.prepared.here.get().ok_or_else(missing)?;
         let fits = |command: &Command| match self.code(attempt.stage) {
             Some(Code::Process(words)) => command.words == *words,
             _ => command.forks,
@@ -308,6 +329,7 @@ impl Runner for Scripts {
             command.environment = here.completed(self.environment(attempt, &command.folder));
             self.apply_settings(command);
         };
+
         // A sandbox that grants access to this attempt's input file cannot be reused by another attempt.
         let may_reuse = self.whole_file(attempt).is_none();
         let script = match may_reuse.then(|| idle.restart(fits, change)).flatten() {

@@ -64,6 +64,7 @@ impl Settings {
                 notes.push(format!("{name}: '{}' is ignored, as in Hadoop; use -k, -n, -r or -nr", ignored.join(" ")));
             }
         }
+
         let unknown = |name: &&String| names::all(name).is_none() && !names::are_without_effect(name);
         let unknown: Vec<&str> = self.values.keys().filter(unknown).map(String::as_str).collect();
         if !unknown.is_empty() {
@@ -116,6 +117,7 @@ impl Settings {
         if !self.is("mapreduce.output.fileoutputformat.compress", false)? {
             return Ok(None);
         }
+
         let name = self.get("mapreduce.output.fileoutputformat.compress.codec");
         let name = name.filter(|name| !name.trim().is_empty()).unwrap_or("DefaultCodec");
         match class(name) {
@@ -162,6 +164,7 @@ impl Settings {
         let format = self.input_format(classes);
         let key_only = self.key_only("stream.map.input", classes)?;
         let between = self.separator("stream.map.input.field.separator");
+
         // By default, Hadoop omits the key (the line's offset) only for `TextInputFormat`.
         let ignores_key = self.is("stream.map.input.ignoreKey", class(format) == "TextInputFormat")?;
         match class(format) {
@@ -193,6 +196,7 @@ impl Settings {
                 "unknown output format {output}; use TextOutputFormat, or --split-by-key for a folder for each key"
             ));
         }
+
         let key_only = |side| self.key_only(side, classes);
         let [mapped, reduced] = [key_only("stream.map.output")?, key_only("stream.reduce.output")?];
         let fields = |whole: bool, separator, keys| match whole {

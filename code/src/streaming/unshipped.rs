@@ -17,11 +17,13 @@ pub(super) fn add<'c>(commands: impl IntoIterator<Item = &'c str>, shipped: &mut
         for (n, word) in words.filter(|word| !word.is_empty()).enumerate() {
             let name = word.strip_prefix("./").unwrap_or(word);
             let is_plain = !name.contains('/') && !name.starts_with('.') && !name.is_empty();
+
             // `-mapper cat` means the program, even if there is an input called `cat`.
             let is_program = n == 0 && in_path(word);
             if !is_plain || is_program || shipped.iter().any(|file| file.name == name) {
                 continue;
             }
+
             let Some(meta) = fs::metadata(name).ok().filter(fs::Metadata::is_file) else { continue };
             let ship = if meta.len() > LARGE { Shipped::linked } else { Shipped::new };
             shipped.push(ship(name.into(), name.into()));

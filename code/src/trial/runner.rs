@@ -41,7 +41,9 @@ pub(crate) fn vary(
     // Keep values in input order. Hadoop's order depends on the splits, so varying the splits would also vary the
     // order.
     job.is_stable = true;
-    (job.division.combines, job.splits_by_key, job.compression) = (false, false, None);
+    job.division.combines = false;
+    job.splits_by_key = false;
+    job.compression = None;
     job
 }
 
@@ -141,6 +143,7 @@ impl Session for Buffered<'_> {
             Stage::Combine => FunctionId { kind: Kind::Combine, source: 0, ..runner.mapper },
             Stage::Reduce => FunctionId { kind: Kind::Reduce, source: 0, ..runner.mapper },
         };
+
         let tasks = if run.variation.function == Some(function) { run.variation.tasks } else { Tasks::Once };
         let sampled = self.input.and_then(|input| run.tasks.get(input)?.get(attempt.task as usize));
         let once = |attempt: &Attempt<'_>| match (sampled, &runner.text) {
@@ -152,6 +155,7 @@ impl Session for Buffered<'_> {
         if tasks == Tasks::Repeated {
             made = once(&Attempt { number: 1, id: attempt.id.wrapping_add(1), ..*attempt })?;
         }
+
         lock(&run.outputs).push((function, Digest::of(&made.bytes)));
         out.append(&mut made.bytes);
         Ok(Some(made.counters))
@@ -168,14 +172,17 @@ struct Made {
 impl Made {
     fn append(&mut self, mut other: Self) {
         self.bytes.append(&mut other.bytes);
-        other.counters.into_iter().for_each(|(name, n)| counters::add(&mut self.counters, name, n));
+        for (name, n) in other.counters {
+            counters::add(&mut self.counters, name, n);
+        }
     }
 }
 
 impl Varied {
     /// Maps a task of the sample.
     fn map(&self, attempt: &Attempt<'_>, task: &Task, is_split: bool) -> Result<Made, Failed> {
-        let (mut all, mut start) = (Made::default(), task.start);
+        let mut all = Made::default();
+        let mut start = task.start;
         for bytes in if is_split { &task.splits[..] } else { std::slice::from_ref(&task.whole) } {
             self.trial.needs_new_interpreter.fetch_or(is_split, Ordering::Relaxed);
             let split = Some(SplitOf { name: &task.name, start, len: bytes.len() as u64 });
@@ -195,6 +202,7 @@ impl Varied {
             Order::Reversed => groups.iter_mut().for_each(|group| group.reverse()),
             Order::Rotated => groups.iter_mut().for_each(|group| group.rotate_left(1)),
         }
+
         let call = |skipped: usize, most: usize| {
             let lines = groups.iter().flat_map(|group| group.iter().skip(skipped).take(most).copied());
             self.call(attempt, &Vec::from_iter(lines).concat())
@@ -232,6 +240,7 @@ impl Varied {
                 break counters;
             }
         };
+
         if let Some(bad) = session.bad_records().get(attempt.skip_bad_records as usize) {
             return Err(failed(format!("bad record: {}", bad.reason)));
         }

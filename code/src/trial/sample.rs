@@ -105,14 +105,18 @@ impl Sample {
         let is_same_file = |last: &&Record| split.start > 0 && self.tasks[last.task].name == split.name;
         let before = self.records.last().filter(is_same_file).map_or(0, |last| last.number);
         let taken = self.inputs.entry(input).or_insert(Taken { reader, tasks: 0, records: 0, bytes: 0 });
+
         for (number, record) in (before + 1..).zip(records) {
             if taken.records >= self.limit || taken.bytes >= MAX_BYTES {
                 break;
             }
-            (taken.records, taken.bytes) = (taken.records + 1, taken.bytes + record.len());
-            let (task, split) = (self.tasks.len(), taken.records.ilog2());
+            taken.records = taken.records + 1;
+            taken.bytes = taken.bytes + record.len();
+            let task = self.tasks.len();
+            let split = taken.records.ilog2();
             self.records.push(Record { task, number, split, bytes: record.into() });
         }
+
         taken.tasks += 1;
         self.tasks.push(Origin { input, name: split.name.into(), start: split.start, format: of.format, form });
     }

@@ -128,8 +128,10 @@ impl App {
             [b'\0', b'a', b's', b'm', ..] => bytes,
             _ => return Err("it is not a WebAssembly component or module".into()),
         };
+
         let mut config = Config::new();
         config.wasm_component_model(true).epoch_interruption(true).cache(cache());
+
         // Copy the initial data into an instance's memory instead of mapping it, since only anonymous memory gets huge
         // pages.
         config.with_host_memory(Arc::new(HugePages)).memory_init_cow(false);
@@ -142,10 +144,12 @@ impl App {
             let advice = "build it for wasm32-unknown-unknown, or with --stub-wasi";
             return Err(format!("it imports {}, which is not available to apps; {advice}", one_line(name)));
         }
+
         let has = |name: &str| component.get_export_index(None, name).is_some();
         if !has(NEEDED) {
             return Err(format!("it exports no function {NEEDED}; see docs/guides/wasm.md"));
         }
+
         let [_, has_combine, has_reduce, _] = OPTIONAL.map(has);
         let instance = linker.instantiate_pre(&component).map_err(failed)?;
         let clock = Clock::begin(engine.clone())
@@ -165,6 +169,7 @@ impl App {
             entries: 0,
             denied: None,
         };
+
         let mut store = Store::new(&self.engine, state);
         store.limiter(|state| state);
         store.epoch_deadline_trap();
@@ -195,11 +200,13 @@ fn offer(linker: &mut Linker<HostState>) -> wasmtime::Result<()> {
         counters::add(&mut state.counters, format!("{group}:{name}"), amount);
         Ok(())
     })?;
+
     host.func_wrap("status", |mut store, (text,): (String,)| {
         let state: &mut HostState = store.data_mut();
         state.status = Some(text.chars().take(MAX_LINES.1).collect());
         Ok(())
     })?;
+
     host.func_wrap("log", |mut store, (line,): (String,)| {
         let state: &mut HostState = store.data_mut();
         state.log(line);
@@ -214,6 +221,7 @@ fn of_module(module: &[u8]) -> Result<Vec<u8>, String> {
     if !exports.iter().any(|name| name == NEEDED) {
         return Err(format!("it exports no function {NEEDED}; see docs/guides/wasm.md"));
     }
+
     // Build a WIT world that declares only the functions that this module exports.
     let mut wit = String::new();
     for line in WIT.lines() {
@@ -225,6 +233,7 @@ fn of_module(module: &[u8]) -> Result<Vec<u8>, String> {
             wit.push('\n');
         }
     }
+
     let mut resolve = Resolve::default();
     let package = resolve.push_str("app.wit", &wit).map_err(|e| failed(&e))?;
     let world = resolve.select_world(&[package], Some("app")).map_err(|e| failed(&e))?;

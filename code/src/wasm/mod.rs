@@ -82,6 +82,7 @@ fn job(flags: Flags, files: Files<'_>, most: Option<u64>) -> Result<Box<dyn Job>
     {
         return Err(format!("{name} is larger than {}, the limit for apps on a worker", Size(MAX_APP)));
     }
+
     let read = path.map_or(Ok(Vec::new()), std::fs::read);
     let bytes = read.map_err(|e| format!("cannot read {name}: {e}"))?;
     if let Some(most) = most {
@@ -91,6 +92,7 @@ fn job(flags: Flags, files: Files<'_>, most: Option<u64>) -> Result<Box<dyn Job>
             return Err(format!("--timeout {} exceeds {MAX_TIME} s, the limit of a call on a cluster", flags.timeout));
         }
     }
+
     let reduces = if flags.map_only { Reduces::None } else { Reduces::Code };
     let component = Component { bytes, flags, memory: most, app: OnceLock::new() };
     Ok(Box::new(RunnerJob::new(Box::new(component), Shape::Packed, reduces, None, false)))
@@ -113,6 +115,7 @@ impl Runner for Component {
             memory: self.flags.task_memory.map_or_else(share, |size| size.0).min(MAX_MEMORY),
             time: Duration::from_secs(self.flags.timeout),
         };
+
         // Report a status, because compiling a large app can take a minute.
         let status = format!("compiling {}", self.flags.app.display());
         context.observer.so_far("setup", &Counters::new(), Some(&status));
@@ -167,6 +170,7 @@ pub fn fuzz(bytes: &[u8]) {
         reduces: 2,
         observer: &(),
     };
+
     let Ok(mut task) = Task::begin(&app, &attempt) else { return };
     let mut out = Vec::new();
     let mapped = task.exchange(b"one\ntwo\nthree\n", &mut out).and_then(|_| task.finish(&mut out));

@@ -60,11 +60,14 @@ impl Reserved {
         // One additional huge page, to align the start.
         let mapped = capacity.checked_add(guard).and_then(|n| n.checked_add(HUGE)).ok_or(Errno::NOMEM)?;
         let flags = MapFlags::PRIVATE | MapFlags::NORESERVE;
+
         // SAFETY: this creates a new mapping, at an address that the kernel chooses.
         let mapping = unsafe { mmap_anonymous(ptr::null_mut(), mapped, ProtFlags::empty(), flags)? };
         let skip = mapping.cast::<u8>().align_offset(HUGE);
+
         // SAFETY: `skip` is less than a huge page, and the mapping includes one extra huge page.
         let base = unsafe { mapping.cast::<u8>().add(skip) }.cast();
+
         // SAFETY: the range is within the mapping. If the kernel rejects the advice, only speed is affected.
         let _ = unsafe { madvise(base, capacity, Advice::LinuxHugepage) };
         Ok(Self { mapping, mapped, base, usable: 0, capacity })

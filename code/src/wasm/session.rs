@@ -73,7 +73,9 @@ impl<'t> Task<'t> {
             taken: 0,
             done: 0,
         };
-        let (stage, input) = (attempt.stage.to_string(), attempt.split.map_or("", |split| split.name));
+
+        let stage = attempt.stage.to_string();
+        let input = attempt.split.map_or("", |split| split.name);
         let records = if lines { "lines" } else { "framed" };
         if let Ok(begin) =
             task.instance.get_typed_func::<(&str, &str, &str), (Result<(), String>,)>(&mut task.store, "begin")
@@ -152,10 +154,14 @@ impl<'t> Task<'t> {
         let pairs = std::mem::take(&mut self.pairs);
         let mut all = Vec::new();
         each(&pairs, |key, value| all.push((key, value)))?;
+
         // The sort is stable: values of a key stay in their order.
         all.sort_by_key(|(key, _)| *key);
         let mut sorted = Vec::with_capacity(pairs.len());
-        all.iter().for_each(|(key, value)| pack(key, value, &mut sorted));
+        for (key, value) in all.iter() {
+            pack(key, value, &mut sorted);
+        }
+
         let combined = self.bytes("combine", &sorted)?;
         self.hand_on(combined, out)
     }
@@ -173,6 +179,7 @@ impl<'t> Task<'t> {
             }
             _ => {}
         }
+
         let mut numbered = Vec::new();
         each(&pairs, |key, value| {
             numbered.clear();
@@ -191,6 +198,7 @@ impl<'t> Task<'t> {
         if !self.app.has_reduce {
             return each(&batch, |key, value| line(key, value, out));
         }
+
         let function: ReduceFunction<'_> = match self.instance.get_typed_func(&mut self.store, "reduce") {
             Ok(function) => function,
             Err(_) => {
@@ -208,14 +216,19 @@ impl<'t> Task<'t> {
 
     /// Adds whole pairs to the batch to be reduced.
     fn add(&mut self, pairs: &[u8], out: &mut Vec<u8>) -> Result<(), Failed> {
-        let (last, mut done) = (std::mem::take(&mut self.last.0), Ok(()));
+        let last = std::mem::take(&mut self.last.0);
+        let mut done = Ok(());
+
         // `from` is the offset of the first pair not yet copied to the batch, `at` is the offset of the current pair,
         // and `before` is the previous pair's key.
-        let (mut from, mut at, mut before) = (0, 0, &last[..]);
+        let mut from = 0;
+        let mut at = 0;
+        let mut before = &last[..];
         packed::each(pairs, |key, value| {
             if done.is_err() {
                 return;
             }
+
             let same = key == before && self.batch.len() + at > from;
             if self.batch.len() + at - from > REDUCED {
                 self.batch.extend_from_slice(&pairs[from..at]);
@@ -223,12 +236,14 @@ impl<'t> Task<'t> {
                 self.last.0 = before.into();
                 done = self.reduce_most(same, out);
             }
+
             if !same {
                 self.last.1 = self.batch.len() + at - from;
                 before = key;
             }
             at += packed::HEAD + key.len() + value.len();
         });
+
         self.batch.extend_from_slice(&pairs[from..]);
         self.last.0 = before.into();
         done
@@ -245,6 +260,7 @@ impl<'t> Task<'t> {
             self.reduce(false, out)?;
             self.batch = rest;
         }
+
         self.last.1 = 0;
         Ok(())
     }
@@ -259,6 +275,7 @@ impl Session for Task<'_> {
             self.records = records;
             return done.map(|()| input.len());
         }
+
         // Take at most one batch, so that the caller can pass on output and check whether the job was stopped.
         let end = self.batch_end(input);
         let n = end.unwrap_or(input.len());
@@ -267,6 +284,7 @@ impl Session for Task<'_> {
             self.map(&input[..n], out)?;
             return Ok(n);
         }
+
         self.batch.extend_from_slice(&input[..n]);
         if end.is_some() {
             let mut batch = std::mem::take(&mut self.batch);
@@ -286,6 +304,7 @@ impl Session for Task<'_> {
             let batch = std::mem::take(&mut self.batch);
             self.map(&batch, out)?;
         }
+
         match self.instance.get_typed_func::<(), (Returned,)>(&mut self.store, "finish") {
             Ok(finish) => {
                 let (returned,) = self.call("finish", |store| finish.call(store, ()))?;
@@ -297,6 +316,7 @@ impl Session for Task<'_> {
             }
             Err(_) => self.optional("finish")?,
         }
+
         if !self.pairs.is_empty() {
             self.combine(out)?;
         }
@@ -360,6 +380,7 @@ fn failure(app: &App, store: &Store<HostState>, e: &wasmtime::Error, name: &str)
             format!("{name}: {what}{much}")
         }
     };
+
     let status = held.status.as_ref().map_or(String::new(), |status| format!(" (its last status: {status})"));
     Failed { what: what + &status, words: Vec::new() }
 }

@@ -49,9 +49,11 @@ impl App for Distinct {
         if out.wants_rows() {
             return out.row([Cell::text(key), Cell::Int(values.iter().sum::<u64>().into())]);
         }
+
         out.put(key);
         out.put(b"\t");
         out.number(values.iter().sum());
+
         // End the record with the input's separator: NUL-terminated records may contain line feeds.
         out.put(&[out.separator().unwrap_or(b'\n')]);
         out.end();

@@ -70,6 +70,7 @@ impl Search {
                 .parse(s)
                 .map_err(|e| format!("pattern '{}': {}", flags.pattern, last_line(&e.to_string())))
         };
+
         let hir = parse(&pattern)?;
         let compile = |hir: &Hir| {
             Regex::builder()
@@ -201,11 +202,13 @@ impl App for Lines {
                 let end = memchr::memchr(b'\n', &text[found.start()..]).map_or(text.len(), |n| found.start() + n);
                 let line = &text[start..end];
                 let line = line.strip_suffix(b"\r").filter(|_| end < text.len()).unwrap_or(line);
+
                 // An empty match after the last line feed belongs to no line. An empty match after a CR may disappear
                 // once the CR is stripped, so the line is checked again.
                 if start < text.len() && (!found.is_empty() || regex.is_match(line)) {
                     put(line);
                 }
+
                 at = end + 1;
                 if at >= text.len() {
                     break;
@@ -213,6 +216,7 @@ impl App for Lines {
             }
             return;
         }
+
         for record in chunk.records() {
             if regex.is_match(record) != self.invert {
                 put(record);

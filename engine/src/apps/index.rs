@@ -46,12 +46,15 @@ impl App for Index {
             let names = all.into_iter().map(|document| Cell::text(out.input_name(document).as_bytes())).collect();
             return out.row([Cell::text(word), Cell::List(names)]);
         }
+
         out.put(word);
-        let (mut separator, mut last) = (b"\t", None);
+        let mut separator = b"\t";
+        let mut last = None;
         for document in documents.iter() {
             if last.replace(document) == Some(document) {
                 continue;
             }
+
             out.put(separator);
             separator = b",";
             if self.ids {
@@ -60,6 +63,7 @@ impl App for Index {
                 put_name(out.input_name(document).as_bytes(), |text| out.put(text));
             }
         }
+
         out.put(b"\n");
         out.end();
     }
@@ -68,6 +72,7 @@ impl App for Index {
         if !self.ids {
             return Vec::new();
         }
+
         let mut lines = Vec::new();
         for (id, name) in inputs.iter().enumerate() {
             lines.extend_from_slice(format!("{id}\t").as_bytes());

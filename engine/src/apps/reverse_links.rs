@@ -106,6 +106,7 @@ impl App for Links {
             }
             return;
         }
+
         for record in chunk.records() {
             self.targets(record, |target| {
                 if !target.is_empty() {
@@ -123,27 +124,34 @@ impl App for Links {
         if !out.wants_rows() {
             put_text(target, |text| out.put(text));
         }
-        let (mut separator, mut cells) = (&b"\t"[..], Vec::new());
+
+        let mut separator = &b"\t"[..];
+        let mut cells = Vec::new();
         let mut seen: HashSet<Box<[u8]>> = HashSet::new();
         let mut last = Vec::new();
+
         while let Some(source) = sources.next() {
             // A document often links to the same target many times.
             if (last == source && !seen.is_empty()) || seen.contains(source) {
                 continue;
             }
+
             if out.wants_rows() {
                 cells.push(Cell::Text(source.to_vec().into()));
             } else {
                 out.put(std::mem::replace(&mut separator, b","));
                 put_name(source, |text| out.put(text));
             }
+
             seen.insert(source.into());
             last.clear();
             last.extend_from_slice(source);
         }
+
         if out.wants_rows() {
             return out.row([Cell::text(target), Cell::List(cells)]);
         }
+
         out.put(b"\n");
         out.end();
     }

@@ -37,8 +37,10 @@ impl App for TermVector {
                 counts.insert(word.to_vec(), 1);
             }
         });
+
         let mut counts: Vec<_> = counts.into_iter().collect();
         counts.sort_unstable();
+
         // The key is the input's number, because two inputs may share a name. The number also sorts documents in input
         // order.
         out.emit(&chunk.input().to_be_bytes(), &encode(&counts));
@@ -55,6 +57,7 @@ impl App for TermVector {
                 *totals.entry(word.to_vec()).or_default() += n;
             }
         }
+
         let mut totals: Vec<_> = totals.into_iter().filter(|(_, n)| *n >= self.min_count).collect();
         totals.sort_unstable_by(|a, b| b.1.cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
         totals.truncate(self.terms as usize);
@@ -68,6 +71,7 @@ impl App for TermVector {
                 Cell::List(totals.into_iter().map(term).collect()),
             ]);
         }
+
         put_name(out.input_name(number).as_bytes(), |text| out.put(text));
         out.put(b"\t");
         for (i, (word, n)) in totals.into_iter().enumerate() {
@@ -78,6 +82,7 @@ impl App for TermVector {
             out.put(b":");
             out.number(n);
         }
+
         out.put(b"\n");
         out.end();
     }

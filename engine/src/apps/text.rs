@@ -71,12 +71,14 @@ fn segment(text: &str, f: &mut dyn FnMut(&str)) {
     if !text.is_empty() && text.chars().all(char::is_alphanumeric) {
         return f(text);
     }
+
     let mut word = 0..0;
     for (at, part) in text.unicode_word_indices().chain([(usize::MAX, "")]) {
         if at == word.end {
             word.end += part.len();
             continue;
         }
+
         // The standard attaches invisible characters, such as the direction marks of Arabic and Hebrew, to the
         // preceding character, so trim them off the word.
         let seen = text[word].trim_end_matches(is_invisible);

@@ -37,7 +37,9 @@ impl App for TopWords {
     #[inline]
     fn map<E: Emit<u64>>(&self, chunk: &Chunk<'_>, out: &mut E) {
         if self.records {
-            chunk.records().for_each(|record| out.emit(record, 1));
+            for record in chunk.records() {
+                out.emit(record, 1);
+            }
         } else {
             self.words.emit(chunk, 1, out);
         }

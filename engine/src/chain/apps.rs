@@ -121,6 +121,7 @@ impl Functions {
         if out.failed.is_some() {
             return;
         }
+
         let mut buffer = out.buffers.pop().unwrap_or_default();
         let gathered = group::gather(values, unmarked, (&mut buffer, out.scratch), |groups| {
             self.writer.write(out, None, |out| (self.reduce)(key, groups, out));
@@ -223,7 +224,9 @@ impl<V: Fixed, C: Fn(&mut V, V) + Send + Sync + 'static> App for Folding<V, C> {
 
     fn reduce<S: Values<V>>(&self, key: &[u8], values: &mut S, out: &mut Output<'_>) {
         let Some(mut total) = values.next() else { return };
-        values.iter().for_each(|value| (self.combine)(&mut total, value));
+        for value in values.iter() {
+            (self.combine)(&mut total, value);
+        }
         self.writer.write(out, None, |out| (self.reduce)(key, total, out));
     }
 

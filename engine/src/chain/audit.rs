@@ -25,8 +25,11 @@ impl Chain {
         if let Some(Ok(found)) = self.unfused.as_ref().map(|unfused| unfused.audit(inputs, options, context)) {
             return Ok(found);
         }
-        let (graph, found) = (self.graph().map_err(Error::Usage)?, Arc::<Mutex<Vec<Mistake>>>::default());
-        let (chain, shared) = (self.clone(), found.clone());
+
+        let graph = self.graph().map_err(Error::Usage)?;
+        let found = Arc::<Mutex<Vec<Mistake>>>::default();
+        let chain = self.clone();
+        let shared = found.clone();
         let job = move |pass: &Pass| -> Result<Box<dyn Job>, String> {
             Ok(Box::new(Audited {
                 job: chain.job(pass)?,
@@ -35,6 +38,7 @@ impl Chain {
                 found: shared.clone(),
             }))
         };
+
         let steps = &Steps { graph, job: Box::new(job), flags: Vec::new() };
         let job = LocalJob { app: "audit", steps, inputs: inputs.to_vec(), options, keep: None };
         let done = job.run(Target::Writer(Box::new(std::io::sink())), context);
@@ -73,6 +77,7 @@ impl Job for Audited {
                 mistake.what = "is not associative or not commutative: its result depends on the order of values";
                 mistake.is_certain = true;
             }
+
             let (mut found, is_certain) = (lock(&self.found), mistake.is_certain);
             // All rounds of a step run the same functions, so report each function only once.
             found.retain(|other| other.function != mistake.function);

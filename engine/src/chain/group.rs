@@ -79,7 +79,9 @@ impl<'g, V: Value> Iterator for GroupIter<'g, V> {
         (self.rest.bytes, self.rest.len) = (rest, self.rest.len - 1);
         if rest.len() < self.release_below {
             self.release_below = rest.len().saturating_sub(HELD);
-            self.rest.file.into_iter().for_each(|file| file.release(0..file.bytes().len()));
+            for file in self.rest.file {
+                file.release(0..file.bytes().len());
+            }
         }
         V::decode(value)
     }
@@ -100,6 +102,7 @@ pub(super) fn gather<V: for<'v> Value<Ref<'v> = &'v [u8]>>(
 ) -> Result<(), scratch::Error> {
     // The byte range and the number of values of each side, and the total bytes so far.
     let (mut sides, mut all): ([(Range<usize>, usize); 2], usize) = Default::default();
+
     // Fills the buffer with the next values. Returns whether there may be more.
     let mut fill = |buffer: &mut Vec<u8>| {
         buffer.clear();
@@ -111,11 +114,14 @@ pub(super) fn gather<V: for<'v> Value<Ref<'v> = &'v [u8]>>(
                 bytes.start = all + buffer.len();
             }
             prefixed::put(value, buffer);
-            (bytes.end, *len) = (all + buffer.len(), *len + 1);
+            bytes.end = all + buffer.len();
+            *len = *len + 1;
         }
+
         all += buffer.len();
         buffer.len() >= HELD
     };
+
     let file = fill(buffer).then(|| {
         scratch.mapped(&mut |file| {
             file.write_all(buffer)?;
@@ -125,6 +131,7 @@ pub(super) fn gather<V: for<'v> Value<Ref<'v> = &'v [u8]>>(
             file.write_all(buffer)
         })
     });
+
     let file = file.transpose()?;
     let (file, all) = (file.as_deref(), file.as_deref().map_or(&buffer[..], Mapping::bytes));
     f(sides.map(|(bytes, len)| Group { bytes: &all[bytes], len, file, values: PhantomData }));

@@ -28,7 +28,8 @@ pub(crate) struct ChainFlags<F: clap::Args> {
 impl Chain {
     /// Builds the job of `pass`, or the job of the whole chain if `pass` is `None`.
     pub(crate) fn into_job(self: Arc<Self>, pass: Option<Pass>) -> Result<Box<dyn Job>, String> {
-        let (graph, chain) = (self.graph()?, self);
+        let graph = self.graph()?;
+        let chain = self;
         match pass {
             Some(pass) => chain.job(&pass),
             None => Ok(Box::new(ChainJob { chain, graph })),

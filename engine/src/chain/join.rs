@@ -22,10 +22,16 @@ impl Chain {
         join: impl Fn(&[u8], L::Ref<'_>, R::Ref<'_>, &mut Pairs<'_, W>) + Send + Sync + 'static,
     ) -> Dataset<W> {
         let sorted = Arc::new(join);
-        let (of_left, of_right) = (sorted.clone(), sorted.clone());
+        let of_left = sorted.clone();
+        let of_right = sorted.clone();
         let joined = self.join::<L, R, W>(name, left, right, move |key, lefts, rights, out| {
-            lefts.iter().for_each(|left| rights.iter().for_each(|right| sorted(key, left, right, out)));
+            for left in lefts.iter() {
+                for right in rights.iter() {
+                    sorted(key, left, right, out);
+                }
+            }
         });
+
         self.steps[joined.step].probes = vec![
             looking_up::<L, R, W>(move |key, left, rights, out| {
                 rights.all(key).for_each(|right| of_left(key, left, right, out));
@@ -49,8 +55,13 @@ impl Chain {
         let sorted = Arc::new(join);
         let of_left = sorted.clone();
         let joined = self.join::<L, R, W>(name, left, right, move |key, lefts, rights, out| {
-            lefts.iter().for_each(|left| or_none(rights.iter()).for_each(|right| sorted(key, left, right, out)));
+            for left in lefts.iter() {
+                for right in or_none(rights.iter()) {
+                    sorted(key, left, right, out);
+                }
+            }
         });
+
         self.steps[joined.step].probes = vec![looking_up::<L, R, W>(move |key, left, rights, out| {
             or_none(rights.all(key)).for_each(|right| of_left(key, left, right, out));
         })];

@@ -199,7 +199,8 @@ impl Chain {
     }
 
     fn add<V: Show>(&mut self, name: &str, sources: Vec<Untyped>, reducer: Reducer) -> Dataset<V> {
-        let (result, probes) = (Type::of::<V>(), Vec::new());
+        let result = Type::of::<V>();
+        let probes = Vec::new();
         self.steps.push(Code {
             name: name.into(),
             sources,
@@ -240,6 +241,7 @@ impl Chain {
             maps: of.is_some_and(|source| source.map.is_some()),
             is_lookup: of.is_none(),
         };
+
         let step = |code: &Code| Step {
             name: code.name.clone(),
             sources: code.reads().map(source).collect(),

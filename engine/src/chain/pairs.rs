@@ -197,7 +197,9 @@ impl Type {
             is_valid: is_valid::<V>,
             write: |key, value, line| {
                 line.extend_from_slice(key);
-                V::decode(value).into_iter().for_each(|value| V::show(value, line));
+                for value in V::decode(value) {
+                    V::show(value, line);
+                }
                 line.push(b'\n');
             },
         }
@@ -238,7 +240,8 @@ impl Writer {
         });
         emit(Out { to: To { sink: &mut Written { writer: self, output, chunk }, dataset }, buffer: &mut buffer });
         if matches!(self, Self::Dataset) {
-            (output.buf, output.records) = (unflushed.bytes, output.records + unflushed.pairs);
+            output.buf = unflushed.bytes;
+            output.records = output.records + unflushed.pairs;
         }
         output.buffers.push(buffer);
     }
@@ -269,7 +272,9 @@ impl Sink for Written<'_, '_> {
 
     fn bad_record(&mut self, record: &[u8], reason: &dyn Display) {
         let Some(chunk) = self.chunk else {
-            let (task, place, what) = ("reduce".into(), format!(" at '{}'", excerpt(record)), reason.to_string());
+            let task = "reduce".into();
+            let place = format!(" at '{}'", excerpt(record));
+            let what = reason.to_string();
             let failed = CodeFailed { task, attempts: 1, place, what, words: Vec::new(), again: None };
             self.output.failed.get_or_insert(Error::Code(Box::new(failed)));
             return;

@@ -32,7 +32,8 @@ impl Chain {
         let unloaded = self.job_with(pass, Table::EMPTY);
         let unloaded = unloaded.ok_or("the app has no such step here; run the same program on all machines")?;
         let Some(LookedUp { dataset, is_valid, step }) = self.looked_up(pass) else { return Ok(unloaded) };
-        let (chain, own) = (self.clone(), pass.clone());
+        let chain = self.clone();
+        let own = pass.clone();
         let load: Load = Box::new(move |parts, options, exec| {
             let slices = dataset::slices(parts);
             // Limit the table to a third of the pass's memory. Stored datasets use at most a quarter of the job's
@@ -65,12 +66,14 @@ impl Chain {
         match pass.work {
             Work::Map | Work::MapReduce => {
                 let source = code.reads().nth(pass.source)?.1?;
-                (mapper.map, mapper.takes_batches) = (Some(source.map.clone()?), source.takes_batches);
+                mapper.map = Some(source.map.clone()?);
+                mapper.takes_batches = source.takes_batches;
             }
             Work::Probe => mapper.map = Some(code.probes.get(code.sides().get(pass.source)?.0)?.clone()),
             Work::Reduce => mapper.sides = code.sides(),
             Work::Compare | Work::Write => mapper.sides = vec![(0, code.result.is_valid), (1, code.result.is_valid)],
         }
+
         let reduce = match (pass.work, &code.reducer) {
             (Work::Map | Work::Probe, _) => return Some(only_mapping(mapper, writer)),
             (Work::Write, _) => passing_on(),
@@ -80,6 +83,7 @@ impl Chain {
             (_, Reducer::Concat) => return Some(Box::new(RunnerJob::concatenating(pass, None))),
             (_, Reducer::None) => return None,
         };
+
         let functions = Functions { mapper, reduce, writer };
         Some(if pass.work.maps() {
             Box::new(AppJob(Grouping(functions)))
@@ -105,7 +109,8 @@ fn too_large(step: &str, most: Size) -> Error {
 }
 
 fn only_mapping(mapper: Mapper, writer: Writer) -> Box<dyn Job> {
-    let (format, takes_batches) = (mapper.format(), mapper.takes_batches);
+    let format = mapper.format();
+    let takes_batches = mapper.takes_batches;
     let map =
         move |chunk: &Chunk<'_>, out: &mut Output<'_>| writer.write(out, Some(chunk), |out| mapper.map(chunk, out));
     Box::new(MapJob { format, map: Box::new(map), is_hidden: matches!(writer, Writer::Dataset), takes_batches })

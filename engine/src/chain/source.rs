@@ -72,7 +72,9 @@ impl Dataset<Bytes> {
         map: impl Fn(&[(&[u8], &[u8])], &mut Pairs<'_, Bytes>) + Send + Sync + 'static,
     ) -> Source<Bytes> {
         let map: Map = Arc::new(move |chunk, _, out| {
-            let (mut out, mut bytes, mut ends) = (out.typed(), Vec::new(), vec![0]);
+            let mut out = out.typed();
+            let mut bytes = Vec::new();
+            let mut ends = vec![0];
             let read = dataset::read(chunk.bytes(), |pair| {
                 for part in [pair.key, pair.value()] {
                     bytes.extend_from_slice(part);
@@ -80,6 +82,7 @@ impl Dataset<Bytes> {
                 }
                 Some(())
             });
+
             let pairs = ends.windows(3).step_by(2).map(|at| (&bytes[at[0]..at[1]], &bytes[at[1]..at[2]]));
             map(&Vec::from_iter(pairs), &mut out);
             read.unwrap_or_else(|| out.bad_record(chunk.bytes(), DAMAGED));
@@ -93,7 +96,8 @@ impl Dataset<Bytes> {
         map: impl Fn([u64; 2], &[u8], &mut Pairs<'_, Bytes>) + Send + Sync + 'static,
     ) -> Source<Bytes> {
         let map: Map = Arc::new(move |chunk, _, out| {
-            let (mut out, mut at) = (out.typed(), 0);
+            let mut out = out.typed();
+            let mut at = 0;
             while let record @ [_, ..] = records::first(&chunk.bytes()[at..]) {
                 let read = dataset::read(record, |pair| {
                     map([chunk.input().into(), chunk.offset() + at as u64], pair.value(), &mut out);
@@ -115,12 +119,15 @@ impl Dataset<Bytes> {
         /// Number of values in a batch. Small enough for everything computed from them to stay in the L1 cache.
         const BATCH: usize = 64;
         let map: Map = Arc::new(move |chunk, table, out| {
-            let (mut out, mut bytes, mut ends) = (out.typed(), Vec::new(), vec![0]);
+            let mut out = out.typed();
+            let mut bytes = Vec::new();
+            let mut ends = vec![0];
             let mut flush = |bytes: &mut Vec<u8>, ends: &mut Vec<usize>| {
                 map(&Vec::from_iter(ends.windows(2).map(|ends| &bytes[ends[0]..ends[1]])), table.typed(), &mut out);
                 bytes.clear();
                 ends.truncate(1);
             };
+
             let read = dataset::read(chunk.bytes(), |pair| {
                 bytes.extend_from_slice(pair.value());
                 ends.push(bytes.len());
@@ -129,6 +136,7 @@ impl Dataset<Bytes> {
                 }
                 Some(())
             });
+
             flush(&mut bytes, &mut ends);
             read.unwrap_or_else(|| out.bad_record(chunk.bytes(), DAMAGED));
         });

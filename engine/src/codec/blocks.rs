@@ -39,10 +39,12 @@ impl<'s> Blocks<'s> {
         if len > PIECE_MAX {
             return Err(corrupt(format!("a piece of {len} bytes is longer than {} MiB", PIECE_MAX >> 20)));
         }
+
         self.piece.clear();
         if (self.compressed.by_ref().take(len).read_to_end(&mut self.piece)? as u64) < len {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+
         self.content.clear();
         self.given = 0;
         let most = self.left.min(PIECE_MAX) as usize;
@@ -50,6 +52,7 @@ impl<'s> Blocks<'s> {
         if self.content.is_empty() {
             return Err(corrupt("a piece without content".into()));
         }
+
         self.left -= self.content.len() as u64;
         Ok(())
     }
@@ -72,6 +75,7 @@ impl<'s> Codec<'s> for Blocks<'s> {
             }
             self.next_piece()?;
         }
+
         let ready = &self.content[self.given..];
         let len = ready.len().min(out.len());
         out[..len].copy_from_slice(&ready[..len]);

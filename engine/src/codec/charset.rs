@@ -81,7 +81,8 @@ pub(crate) struct Recoded<R> {
 impl<R: Read> Recoded<R> {
     pub(crate) fn new(encoding: Encoding, inner: R, malformed: (u32, Arc<AtomicU32>)) -> Self {
         let decoder = encoding.0.new_decoder_with_bom_removal();
-        let (raw, text) = (Vec::new(), Vec::new());
+        let raw = Vec::new();
+        let text = Vec::new();
         Self { inner, decoder, raw, start: 0, text, given: 0, ended: false, malformed }
     }
 
@@ -91,12 +92,14 @@ impl<R: Read> Recoded<R> {
             self.start = 0;
             self.ended = self.inner.by_ref().take(BLOCK as u64).read_to_end(&mut self.raw)? == 0;
         }
+
         self.text.resize(BLOCK, 0);
         self.given = 0;
         let (result, read, written, malformed) =
             self.decoder.decode_to_utf8(&self.raw[self.start..], &mut self.text, self.ended);
         self.text.truncate(written);
         self.start += read;
+
         // If the buffer was too small, the decoder has more output and must be called again.
         self.ended &= result == CoderResult::InputEmpty;
         if malformed {
@@ -114,6 +117,7 @@ impl<R: Read> Read for Recoded<R> {
             }
             self.convert_more()?;
         }
+
         let ready = &self.text[self.given..];
         let len = ready.len().min(out.len());
         out[..len].copy_from_slice(&ready[..len]);

@@ -77,7 +77,8 @@ impl<'s> Decoder<'s> {
     ///
     /// Fails only if the codec cannot be initialised. Nothing is read from `inner` yet.
     pub fn new(kind: Compression, inner: Box<dyn Read + Send + 's>, name: Arc<str>) -> io::Result<Self> {
-        let (codec, unmarked_end) = (codec(kind, Compressed::new(inner), None)?, Box::new(|| ()));
+        let codec = codec(kind, Compressed::new(inner), None)?;
+        let unmarked_end = Box::new(|| ());
         Ok(Self { codec, kind, name, state: State::Fresh, awaits_end_mark: false, unmarked_end })
     }
 
@@ -210,6 +211,7 @@ impl<'s> Decoder<'s> {
         if self.kind == Compression::Zstd && error.kind() == io::ErrorKind::OutOfMemory {
             return self.unsupported("a zstd frame whose window exceeds its memory", ADVICE);
         }
+
         let cause = lz4::cause(error).unwrap_or_else(|| error.to_string().to_lowercase());
         if self.kind == Compression::Zstd && cause.contains("too much memory") {
             // The zstd crate exposes this error only as text. A test checks that the wording has not changed.
@@ -218,6 +220,7 @@ impl<'s> Decoder<'s> {
                 "recompress the file with 'zstd --long=27' or a smaller window",
             );
         }
+
         if lz4::needs_dictionary(error) {
             return self.unsupported("an lz4 frame that needs a dictionary", "recompress the file without one");
         }
@@ -281,6 +284,7 @@ fn recognise(kind: Compression, head: &[u8]) -> Next {
         // These formats have no magic number: a block begins with its length.
         Compression::Snappy | Compression::Lz4Blocks => &[],
     };
+
     let skippable = matches!(kind, Compression::Zstd | Compression::Lz4);
     match head {
         [] => Next::End,

@@ -113,6 +113,7 @@ pub fn detect(name: &Path, head: &[u8]) -> Result<Option<Compression>, Foreign> 
     if let Some(kind) = marked(head) {
         return Ok(Some(kind));
     }
+
     let begins = |at: usize, mark: &[u8]| head.get(at..).is_some_and(|rest| rest.starts_with(mark));
     let extension = name.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
     let foreign = FOREIGN_NAMES.iter().find(|(name, ..)| extension.eq_ignore_ascii_case(name));
@@ -121,6 +122,7 @@ pub fn detect(name: &Path, head: &[u8]) -> Result<Option<Compression>, Foreign> 
         let named = foreign.filter(|_| mark == ZIP_MAGIC).map(|&(_, format, unpacker)| Foreign { format, unpacker });
         return Err(named.unwrap_or(Foreign { format, unpacker }));
     }
+
     if let Some((_, foreign)) = LETTERS.iter().find(|(mark, _)| begins(0, mark) && !is_text(head)) {
         return Err(*foreign);
     }
@@ -130,11 +132,13 @@ pub fn detect(name: &Path, head: &[u8]) -> Result<Option<Compression>, Foreign> 
     if matches!(head, [0x78, 0x01 | 0xda, ..]) && !is_text(head) {
         return Ok(Some(Compression::Deflate));
     }
+
     // Do not treat a file as text if it is empty or ends within a magic number: it may be truncated.
     let is_whole_text = !may_be_marked(head) && !matches!(head, [0x78, 0x01 | 0xda, ..]) && is_text(head);
     if extension.eq_ignore_ascii_case("xz") && !is_whole_text {
         return Err(XZ);
     }
+
     match (Compression::of(name), foreign) {
         // pzstd writes a skippable frame before each compressed frame.
         (None, None) if matches!(head, [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..]) => Ok(Some(Compression::Zstd)),

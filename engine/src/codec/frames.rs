@@ -67,9 +67,11 @@ impl<'s> Codec<'s> for Zlib<'s> {
         while !self.ended {
             let input = self.compressed.fill_buf()?;
             let at_end = input.is_empty();
-            let (taken, given) = (self.decoder.total_in(), self.decoder.total_out());
+            let taken = self.decoder.total_in();
+            let given = self.decoder.total_out();
             let status = self.decoder.decompress(input, out, FlushDecompress::None);
             let status = status.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+
             // Both counts are bounded by the lengths of `input` and `out`, so they fit in a `usize`.
             self.compressed.consume((self.decoder.total_in() - taken) as usize);
             self.ended = status == Status::StreamEnd;
@@ -165,7 +167,8 @@ impl<'s> Bzip2<'s> {
     /// Makes one call to the decoder. Returns the number of compressed bytes read, the number of bytes written, and the
     /// status.
     fn step(decoder: &mut bzip2::Decompress, input: &[u8], out: &mut [u8]) -> io::Result<(u64, u64, bzip2::Status)> {
-        let (taken, given) = (decoder.total_in(), decoder.total_out());
+        let taken = decoder.total_in();
+        let given = decoder.total_out();
         let status =
             decoder.decompress(input, out).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         Ok((decoder.total_in() - taken, decoder.total_out() - given, status))
@@ -188,6 +191,7 @@ impl<'s> Codec<'s> for Bzip2<'s> {
             let input = self.compressed.fill_buf()?;
             let at_end = input.is_empty();
             let (taken, given, status) = Self::step(&mut self.decoder, input, out)?;
+
             // Both counts are bounded by the lengths of `input` and `out`, so they fit in a `usize`.
             self.compressed.consume(taken as usize);
             self.ended = status == bzip2::Status::StreamEnd;

@@ -139,31 +139,41 @@ impl<const SIZE: usize> Table<SIZE> {
     /// longer than one bit.
     pub(super) fn fill(&mut self, lengths: &[u8], entry: impl Fn(usize) -> Entry) -> bool {
         let mut counts = [0usize; LONGEST + 1];
-        lengths.iter().for_each(|len| counts[usize::from(*len)] += 1);
+        for len in lengths.iter() {
+            counts[usize::from(*len)] += 1;
+        }
+
         // For each length: its first code, and the next index for its symbols in `ordered`.
-        let (mut codes, mut places) = ([0; LONGEST + 2], [0; LONGEST + 2]);
+        let mut codes = [0; LONGEST + 2];
+        let mut places = [0; LONGEST + 2];
         for len in 1..=LONGEST {
             codes[len + 1] = (codes[len] + counts[len]) << 1;
             places[len + 1] = places[len] + counts[len];
         }
-        let (patterns, used) = (codes[LONGEST + 1] / 2, places[LONGEST + 1]);
+
+        let patterns = codes[LONGEST + 1] / 2;
+        let used = places[LONGEST + 1];
         if patterns > 1 << LONGEST || (patterns < 1 << LONGEST && used > counts[1]) {
             return false;
         }
+
         let mut ordered = [0u16; 288];
         for (symbol, len) in lengths.iter().enumerate().filter(|(_, len)| **len > 0) {
             ordered[places[usize::from(*len)]] = symbol as u16;
             places[usize::from(*len)] += 1;
         }
+
         self.first[0] = Entry::INVALID;
         self.second.clear();
         self.code.0.iter_mut().flatten().for_each(Vec::clear);
         let mut symbols = ordered.into_iter().map(usize::from);
+
         for len in 1..=LONGEST {
             if len <= Self::BITS {
                 // Double the table, so that shorter codes match for both values of the next bit.
                 self.first.copy_within(..1 << (len - 1), 1 << (len - 1));
             }
+
             for (code, symbol) in (codes[len]..codes[len] + counts[len]).zip(&mut symbols) {
                 // Reverse the code: deflate stores it highest bit first, but input is read lowest bit first.
                 let bits = usize::from((code as u16).reverse_bits() >> (16 - len));
@@ -183,12 +193,16 @@ impl<const SIZE: usize> Table<SIZE> {
             *first = entry;
             return;
         }
+
         let width = 1 << (LONGEST - Self::BITS);
         if *first == Entry::INVALID {
             *first = Entry::new(Entry::LINK, self.second.len(), 0);
             self.second.resize(self.second.len() + width, Entry::INVALID);
         }
+
         let places = self.second[first.base()..][..width].iter_mut();
-        places.skip(bits >> Self::BITS).step_by(1 << (len - Self::BITS)).for_each(|place| *place = entry);
+        for place in places.skip(bits >> Self::BITS).step_by(1 << (len - Self::BITS)) {
+            *place = entry;
+        }
     }
 }

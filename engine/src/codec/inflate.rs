@@ -79,7 +79,9 @@ impl Inflater {
 
     /// Prepares for a stream that begins at the next byte.
     pub(super) fn reset(&mut self) {
-        (self.len, self.next, self.used_bits) = (0, Next::Header, 0);
+        self.len = 0;
+        self.next = Next::Header;
+        self.used_bits = 0;
     }
 
     /// Decodes more of the stream, and returns the number of bytes produced. Returns 0 only at the end of the stream.
@@ -89,11 +91,13 @@ impl Inflater {
             self.buffer.copy_within(self.len - WINDOW..self.len, 0);
             self.len = WINDOW;
         }
+
         let start = self.len;
         while self.len == start && self.next != Next::End {
             let input = compressed.at_least(LOOKAHEAD)?;
             // Pad the end of the file with zeros, so that its last codes are decoded like all others.
-            let (len, last_bytes) = (input.len(), (input.len() < LOOKAHEAD).then(|| [input, &[0; 16]].concat()));
+            let len = input.len();
+            let last_bytes = (input.len() < LOOKAHEAD).then(|| [input, &[0; 16]].concat());
             let mut bits = Bits::at(last_bytes.as_deref().unwrap_or(input), self.used_bits);
             let step = match self.next {
                 Next::Stored(left) => self.stored(&mut bits, left),
@@ -103,16 +107,19 @@ impl Inflater {
                 Next::Codes => self.codes(&mut bits, low_bits),
                 Next::Header | Next::End => self.header(&mut bits),
             };
+
             // If the step consumed padding, the file is truncated, whatever the zeros decoded to.
             let used = bits.position();
             if used > 8 * len {
                 compressed.consume(len);
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
+
             compressed.consume(if step == Ok(Next::End) { used.div_ceil(8) } else { used / 8 });
             self.next = step.map_err(|cause| io::Error::new(io::ErrorKind::InvalidData, cause))?;
             self.used_bits = used % 8;
         }
+
         self.coded = self.coded.saturating_add(self.len - start);
         Ok(self.len - start)
     }
@@ -133,7 +140,8 @@ impl Inflater {
         let (literals, distances) = match kind {
             0 => {
                 bits.take(bits.count % 8);
-                let (len, complement) = (bits.take(16), bits.take(16));
+                let len = bits.take(16);
+                let complement = bits.take(16);
                 return if len ^ complement == 0xffff {
                     Ok(Next::Stored(len))
                 } else {
@@ -152,6 +160,7 @@ impl Inflater {
             2 => code_lengths(bits, &mut self.lengths, &mut lengths).ok_or(INVALID_LENGTHS)?,
             _ => return Err("invalid type of a block"),
         };
+
         self.has_fixed_codes = kind == 1;
         let is_valid = literals[256] > 0
             && self.literals.fill(literals, Entry::literal_or_length)
@@ -159,6 +168,7 @@ impl Inflater {
         if !is_valid {
             return Err(INVALID_LENGTHS);
         }
+
         // Estimate the block's decoded size from the previous block. Estimate it from all buffered input instead for
         // the first block, and for fixed codes, whose tables may be reused by many blocks.
         let bytes = match std::mem::take(&mut self.coded) {
@@ -189,7 +199,9 @@ impl Inflater {
     #[inline(always)]
     fn codes(&mut self, input: &mut Bits<'_>, low_bits: impl Fn(u64, u32) -> u64 + Copy) -> Step {
         let Self { literals, distances, phrases, buffer, .. } = self;
-        let (mut bits, mut len, buffer) = (*input, self.len, &mut **buffer);
+        let mut bits = *input;
+        let mut len = self.len;
+        let buffer = &mut **buffer;
         let Some(end) = bits.input.len().checked_sub(8) else { return Ok(Next::Codes) };
         bits.refill();
         let mut phrase = phrases.get(bits.word);
@@ -197,9 +209,11 @@ impl Inflater {
             if len >= FULL || bits.loaded > end {
                 break Ok(Some(Next::Codes));
             }
+
             // After a refill, `count` is at least 56, and a length and a distance consume at most 48 bits. A refill
             // loads all 64 bits of `word`, so at least 16 valid bits remain for the next table index.
             bits.refill_from(bits.input[bits.loaded..].first_chunk().copied().unwrap_or_default());
+
             // Whether a phrase is literals or a match is unpredictable, so avoid a branch: always write the literals
             // and then do a copy. For a match, the copy overwrites the literals. For literals, the copy puts garbage
             // after them, which later output overwrites.
@@ -210,9 +224,11 @@ impl Inflater {
                 bits.skip(phrase.bits());
                 buffer[len..][..2].copy_from_slice(&phrase.literals());
                 buffer.copy_within(len - distance..len - distance + WORD, to);
-                (len, phrase) = (len + phrase.length(), next);
+                len = len + phrase.length();
+                phrase = next;
                 continue;
             }
+
             // Slow path: the phrase table cannot decode the input, or the match overlaps its source or begins before
             // the start of the data.
             cold_path();
@@ -220,6 +236,7 @@ impl Inflater {
             if entry.is_rare() {
                 break if entry.ends_block() { Ok(None) } else { Err("invalid code of a literal or length") };
             }
+
             if entry.is_literal() {
                 buffer[len] = length as u8;
                 len += 1;
@@ -234,7 +251,9 @@ impl Inflater {
             }
             phrase = phrases.get(bits.word);
         };
-        (*input, self.len) = (bits, len);
+
+        *input = bits;
+        self.len = len;
         Ok(step?.unwrap_or(self.after_block()))
     }
 }
@@ -253,6 +272,7 @@ fn repeat(buffer: &mut [u8; BUFFER], from: usize, mut to: usize, length: usize) 
         buffer.copy_within(from..from + WORD, to);
         to += to - from;
     }
+
     let distance = to - from;
     while to < end {
         buffer.copy_within(to - distance..to - distance + WORD, to);
@@ -268,13 +288,20 @@ fn code_lengths<'l>(
     lengths: &'l mut [u8],
 ) -> Option<(&'l [u8], &'l [u8])> {
     const ORDER: [usize; 19] = [16, 17, 18, 0, 8, 7, 9, 6, 10, 5, 11, 4, 12, 3, 13, 2, 14, 1, 15];
-    let (literals, distances, given) = (257 + bits.take(5), 1 + bits.take(5), 4 + bits.take(4));
+    let literals = 257 + bits.take(5);
+    let distances = 1 + bits.take(5);
+    let given = 4 + bits.take(4);
     let mut own_lengths = [0; ORDER.len()];
-    ORDER[..given].iter().for_each(|symbol| own_lengths[*symbol] = bits.take(3) as u8);
+    for symbol in ORDER[..given].iter() {
+        own_lengths[*symbol] = bits.take(3) as u8;
+    }
+
     if literals > 286 || distances > 30 || !table.fill(&own_lengths, Entry::plain) {
         return None;
     }
-    let (lengths, mut at) = (&mut lengths[..literals + distances], 0usize);
+
+    let lengths = &mut lengths[..literals + distances];
+    let mut at = 0usize;
     while at < lengths.len() {
         bits.refill();
         let (_, symbol) = Some(bits.symbol(table, low_bits)).filter(|(entry, _)| !entry.is_rare())?;
@@ -284,6 +311,7 @@ fn code_lengths<'l>(
             18 => (11 + bits.take(7), 0),
             len => (1, len as u8),
         };
+
         lengths.get_mut(at..at + times)?.fill(len);
         at += times;
     }

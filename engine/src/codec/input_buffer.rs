@@ -70,6 +70,7 @@ impl<'s> Compressed<'s> {
         if let Some(failure) = &self.failure {
             return Err(stand_in(failure));
         }
+
         self.buffer.copy_within(self.start..self.end, 0);
         self.end -= self.start;
         self.start = 0;

@@ -36,7 +36,8 @@ pub(super) struct Lzw<'s> {
 
 impl<'s> Lzw<'s> {
     pub(super) fn new(compressed: Compressed<'s>) -> Self {
-        let (most, bits) = (BITS_MAX, BITS_MIN);
+        let most = BITS_MAX;
+        let bits = BITS_MIN;
         let (prefixes, last_bytes, group, content) = Default::default();
         Self {
             compressed,
@@ -81,6 +82,7 @@ impl<'s> Lzw<'s> {
                 return Ok(None);
             }
         }
+
         let at = self.taken * bits;
         self.taken += 1;
         let bytes = self.group[at / 8..].iter().take(3).rev().fold(0u32, |sum, byte| sum << 8 | u32::from(*byte));
@@ -104,10 +106,12 @@ impl<'s> Lzw<'s> {
             }
             _ => {}
         }
+
         while at >= CLEAR {
             self.content.push(self.last_bytes[usize::from(at)]);
             at = self.prefixes[usize::from(at)];
         }
+
         let first = at as u8;
         self.content.push(first);
         self.content[from..].reverse();
@@ -117,6 +121,7 @@ impl<'s> Lzw<'s> {
             self.prefixes.push(before);
             self.last_bytes.push(first);
         }
+
         self.before = Some((code, first));
         Ok(())
     }
@@ -136,6 +141,7 @@ impl<'s> Codec<'s> for Lzw<'s> {
         if !header.starts_with(LZW_MAGIC) || !(BITS_MIN..=BITS_MAX).contains(&self.most) || flags & 0x60 != 0 {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "invalid header"));
         }
+
         self.prefixes.clear();
         self.empty_table();
         Ok(())
@@ -156,6 +162,7 @@ impl<'s> Codec<'s> for Lzw<'s> {
                 }
             }
         }
+
         let ready = &self.content[self.given..];
         let len = ready.len().min(out.len());
         out[..len].copy_from_slice(&ready[..len]);

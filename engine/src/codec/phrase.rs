@@ -27,7 +27,8 @@ impl Phrase {
 
     /// `before` is the number of bits that encode the match's length.
     fn of_match(before: usize, length: usize, distance: Entry) -> Self {
-        let (bits, codes) = (before + usize::from(distance.bits()), before + distance.code_bits());
+        let bits = before + usize::from(distance.bits());
+        let codes = before + distance.code_bits();
         Self((distance.base() << 16 | length << 10 | codes << 6 | bits) as u32)
     }
 
@@ -96,12 +97,14 @@ impl Phrases {
         for (bits, entry) in first.literals(len) {
             self.0[*bits] = Phrase::of_literals(len, 1, entry.base());
         }
+
         for code_bits in 1..len {
             for (next, second) in first.literals(len - code_bits) {
                 for (bits, entry) in first.literals(code_bits) {
                     self.0[bits | next << code_bits] = Phrase::of_literals(len, 2, entry.base() | second.base() << 8);
                 }
             }
+
             for (bits, entry) in first.numbers(code_bits) {
                 let before = usize::from(entry.bits());
                 for (next, distance) in distances.numbers(len.saturating_sub(before)) {

@@ -37,11 +37,13 @@ impl<R: Read> Read for Decoder<R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         let invalid = |what: String| io::Error::new(io::ErrorKind::InvalidData, what + "; check the file with 'xz -t'");
         while !self.has_ended && !out.is_empty() {
-            let (input, before) = (self.packed.fill_buf()?, (self.stream.total_in(), self.stream.total_out()));
+            let input = self.packed.fill_buf()?;
+            let before = (self.stream.total_in(), self.stream.total_out());
             let is_last = input.is_empty();
             let status = self.stream.process(input, out, if is_last { Action::Finish } else { Action::Run });
             self.packed.consume((self.stream.total_in() - before.0) as usize);
-            let (offset, len) = (self.stream.total_in(), (self.stream.total_out() - before.1) as usize);
+            let offset = self.stream.total_in();
+            let len = (self.stream.total_out() - before.1) as usize;
             match status {
                 Ok(Status::StreamEnd) => self.has_ended = true,
                 Ok(_) if is_last && len == 0 => {
@@ -53,6 +55,7 @@ impl<R: Read> Read for Decoder<R> {
                     return Err(invalid(format!("corrupt xz data near byte {offset} of the compressed file: {e}")));
                 }
             }
+
             if len > 0 {
                 return Ok(len);
             }

@@ -124,6 +124,7 @@ impl<A: App> Gather<A> for Group<'_, A> {
         let Some((first, others)) = items.split_first() else { return };
         let mut others = others.iter().map(|i| tables[i.kept.table as usize].values(&i.kept.list));
         let mut list = tables[first.kept.table as usize].values(&first.kept.list);
+
         // `flat_map` would cost a function call for each value.
         let lists = std::iter::from_fn(
             #[inline(always)]
@@ -177,7 +178,9 @@ impl<S: Copy + Send + Sync, K: Kept<S>> Scan for PartOf<'_, S, K> {
     fn scan(&self, mut visit: impl FnMut(Self::Item)) {
         let (table, drained) = self.keys;
         let mut keep = |item: &Item<S>| visit(item.with(K::keep(&item.kept, self.number)));
-        drained.of_part(self.part).for_each(|items| items.iter().for_each(&mut keep));
+        for items in drained.of_part(self.part) {
+            items.iter().for_each(&mut keep);
+        }
         table.each_in(hash_range(self.part, self.parts), |entry| keep(&Item::of(entry)));
     }
 }
@@ -198,6 +201,7 @@ pub(crate) fn scatter_tables<'t, S: Copy + Send + Sync, K: Kept<S>>(
         let kept = std::marker::PhantomData;
         tables.iter().enumerate().map(move |(number, &keys)| PartOf { keys, number, part, parts, kept })
     };
+
     let buckets = fitted.count();
     let scans = (0..parts).flat_map(of_part).collect();
     Scatter::new(exec, scans, parts, buckets, move |item: &Item<K>| fitted.of(item.first_bytes()))
@@ -211,15 +215,19 @@ pub(crate) fn reduce_group<A: App, M: Gather<A>>(
     slots: &[&M],
     out: &mut Output<'_>,
 ) {
-    let (mut inline, table) = ([0; INLINE], <M::Kept as Kept<M::Slot>>::table);
+    let mut inline = [0; INLINE];
+    let table = <M::Kept as Kept<M::Slot>>::table;
     let mut visit = |window: &[Item<M::Kept>]| {
-        window.iter().for_each(|item| slots[table(&item.kept)].touch(item.kept.slot()));
+        for item in window.iter() {
+            slots[table(&item.kept)].touch(item.kept.slot());
+        }
         // SAFETY: tables are alive with their arenas and input.
         for same in window.chunk_by(|a, b| unsafe { a.same(b) }) {
             // SAFETY: as above.
             M::reduce(app, reduce, unsafe { same[0].bytes(&mut inline) }, same, slots, out);
         }
     };
+
     // SAFETY: as above.
     unsafe { Sort { place: &table, visit: &mut visit }.buckets(group.items, &group.ends) }
 }

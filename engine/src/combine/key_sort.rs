@@ -163,7 +163,9 @@ fn prefetch_keys<K: Copy>(items: &[Item<K>]) {
     for item in items {
         let start = select_unpredictable(item.is_long(), item.pointer().start(), item.words.as_ptr().cast()).addr();
         let last = item.pointer().capped_len().saturating_sub(1);
-        [0, LINE, 2 * LINE].into_iter().for_each(|offset| prefetch(start + last.min(offset)));
+        for offset in [0, LINE, 2 * LINE] {
+            prefetch(start + last.min(offset));
+        }
     }
 }
 
@@ -220,9 +222,12 @@ impl<K: Copy> Sort<'_, K> {
     /// # Safety
     /// As above.
     unsafe fn runs(&mut self, items: &mut [Item<K>], round: usize, mut end_of: impl FnMut(&[Item<K>], usize) -> usize) {
-        let (mut at, mut fetched, mut unsorted) = (0, 0, Vec::with_capacity(WINDOW));
+        let mut at = 0;
+        let mut fetched = 0;
+        let mut unsorted = Vec::with_capacity(WINDOW);
         while at < items.len() {
-            let (start, mut large) = (at, None);
+            let start = at;
+            let mut large = None;
             while at < items.len().min(start + WINDOW) && large.is_none() {
                 match end_of(items, at) {
                     end if end - at > CACHED => large = Some(end),
@@ -230,15 +235,23 @@ impl<K: Copy> Sort<'_, K> {
                     end => at = end,
                 }
             }
+
             let ahead = if large.is_some() { at } else { items.len().min(at + WINDOW) };
             prefetch_keys(items.get(start.max(std::mem::replace(&mut fetched, ahead))..ahead).unwrap_or_default());
+
             // SAFETY: guaranteed by the caller.
             unsafe {
                 if round == 0 {
                     take_words(&mut items[start..at], 0);
-                    unsorted.drain(..).for_each(|run| self.by_words(&mut items[run], 0));
+                    for run in unsorted.drain(..) {
+                        self.by_words(&mut items[run], 0);
+                    }
                 }
-                unsorted.drain(..).for_each(|run| self.ties(&mut items[run], round));
+
+                for run in unsorted.drain(..) {
+                    self.ties(&mut items[run], round);
+                }
+
                 (self.visit)(&items[start..at]);
                 if let Some(end) = large {
                     self.large(&mut items[std::mem::replace(&mut at, end)..end], round);
@@ -254,16 +267,19 @@ impl<K: Copy> Sort<'_, K> {
     unsafe fn large(&mut self, run: &mut [Item<K>], round: usize) {
         let (ended, longer) = self.split_ended(run, round);
         (self.visit)(ended);
+
         // SAFETY: guaranteed by the caller.
         unsafe {
             if round > ROUNDS {
                 self.ties(longer, round);
                 return (self.visit)(longer);
             }
+
             for some in longer.chunks_mut(TOUCHED) {
                 touch_keys(some, round * INLINE..(round + 1) * INLINE);
                 take_words(some, round * INLINE);
             }
+
             longer.sort_unstable_by_key(Item::number);
             self.runs(longer, round + 1, |items, at| at + tied(&items[at..]));
         }
@@ -281,6 +297,7 @@ impl<K: Copy> Sort<'_, K> {
         } else {
             items.sort_unstable_by_key(Item::number);
         }
+
         let mut rest = items;
         while !rest.is_empty() {
             let (ties, others) = rest.split_at_mut(tied(rest));
@@ -297,10 +314,12 @@ impl<K: Copy> Sort<'_, K> {
     /// # Safety
     /// As above.
     unsafe fn ties(&self, ties: &mut [Item<K>], round: usize) {
-        let (done, (_, longer)) = (round * INLINE, self.split_ended(ties, round));
+        let done = round * INLINE;
+        let (_, longer) = self.split_ended(ties, round);
         if longer.len() < 2 {
             return;
         }
+
         // SAFETY: guaranteed by the caller; an inline key has no more than `INLINE` bytes, so these are long.
         unsafe {
             if round > ROUNDS {
@@ -325,6 +344,7 @@ impl<K: Copy> Sort<'_, K> {
                 ended += 1;
             }
         }
+
         let order = |item: &Item<K>| (item.len(), (self.place)(&item.kept));
         if ended <= FEW {
             insert(&mut ties[..ended], order);

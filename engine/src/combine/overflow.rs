@@ -63,7 +63,10 @@ impl<S: Copy> Drained<S> {
     /// Drains all keys from `table`, which must use the stable seed.
     pub(crate) fn take(&mut self, table: &mut Table<S>, parts: usize) {
         table.each_in((0, SAMPLED), |entry| self.repeats += usize::from(!self.sample.insert(entry.key.hash())));
-        let (mut items, mut starts, mut len) = (Pages::zeroed(table.homes() / 2), vec![0], 0);
+        let mut items = Pages::zeroed(table.homes() / 2);
+        let mut starts = vec![0];
+        let mut len = 0;
+
         for part in 0..parts {
             table.each_in(hash_range(part, parts), |entry| {
                 items[len].write(Item::of(entry));
@@ -71,9 +74,11 @@ impl<S: Copy> Drained<S> {
             });
             starts.push(len as u32);
         }
+
         table.empty(DRAINED_HOMES);
         self.bytes += 2 * items.bytes() + size_of_val(&starts[..]);
-        (self.len, self.pairs) = (self.len + len, 0);
+        self.len = self.len + len;
+        self.pairs = 0;
         self.drains.push((items, starts));
     }
 

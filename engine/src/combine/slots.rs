@@ -118,6 +118,7 @@ impl<A: App> Slots for Group<'_, A> {
         if self.app.combine(&mut list.last, value) {
             return;
         }
+
         if let Some(size) = next_node(list.count) {
             let node = self.node(size);
             if list.count == 0 {
@@ -127,6 +128,7 @@ impl<A: App> Slots for Group<'_, A> {
             }
             list.tail = node;
         }
+
         self.nodes[list.tail as usize].write(Unit { value: MaybeUninit::new(list.last) });
         list.tail += 1;
         list.count += 1;
@@ -143,7 +145,8 @@ impl<A: App> Slots for Group<'_, A> {
     }
 
     fn values<'s>(&'s self, list: &'s List<Stored<A>>) -> impl Iterator<Item = Stored<A>> + 's {
-        let (left, at) = (list.count, list.head);
+        let left = list.count;
+        let at = list.head;
         ListValues::<A::Value> {
             nodes: &self.nodes,
             left,
@@ -191,25 +194,30 @@ impl<V: Value> Iterator for ListValues<'_, V> {
         if self.left == 0 {
             return self.last.take();
         }
+
         if self.room == 0 {
             // SAFETY: the node is full and more values follow, so its last unit holds the index of the next node.
             self.at = unsafe { self.nodes[self.at as usize].assume_init_ref().next };
             self.size = (self.size * 2).min(LARGEST_NODE);
             self.room = self.size;
         }
+
         if self.room == self.size && self.left > self.room {
             // SAFETY: as above.
             let next = unsafe { self.nodes[(self.at + self.size) as usize].assume_init_ref().next };
             prefetch(self.nodes.as_ptr().wrapping_add(next as usize).addr());
         }
+
         if V::REFERS && self.room == self.size {
             for unit in &self.nodes[self.at as usize..][..self.left.min(self.room) as usize] {
                 // SAFETY: this unit is within both `left` and `room`, so it holds a value.
                 V::prefetch(unsafe { unit.assume_init_ref().value.assume_init_ref() });
             }
         }
+
         self.left -= 1;
         self.room -= 1;
+
         // SAFETY: `left` was not zero, so this unit holds a value.
         let value = unsafe { self.nodes[self.at as usize].assume_init_ref().value.assume_init() };
         self.at += 1;

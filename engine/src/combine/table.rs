@@ -262,6 +262,7 @@ impl<S: Copy> Table<S> {
                 let key = if seed == self.seed { entry.key } else { rehashed(&entry.key, seed) };
                 let mut at = to.home(key.tag);
                 let end = to.last();
+
                 // SAFETY: `at` never passes `last`, which is within the new table.
                 unsafe {
                     while !(*at).is_empty() && at < end {
@@ -277,9 +278,11 @@ impl<S: Copy> Table<S> {
             // The keys cluster at the end of the table and overflow the slack, so retry with a larger slack.
             return self.rebuild(homes, slack * 4, seed);
         }
+
         to.used = self.used;
         to.keys = std::mem::take(&mut self.keys);
         let old = std::mem::replace(self, to).entries;
+
         // If long keys use much memory, their arena will soon have to grow too. Give it the old table's memory.
         if self.keys.bytes() > old.bytes() / 2 {
             self.keys.take_over(old.into_bytes());
@@ -320,6 +323,7 @@ impl<S: Copy> Table<S> {
         let mut at = self.home(key.tag);
         let end = self.last();
         let mut steps = 0;
+
         loop {
             // SAFETY: `at` is at most `last`.
             let entry = unsafe { &mut *at };
@@ -329,6 +333,7 @@ impl<S: Copy> Table<S> {
                     let in_input = KeyPtr::in_place(long).filter(|_| stable.holds(long));
                     entry.key.words[0] = in_input.unwrap_or_else(|| self.keys.put_key(long)).0;
                 }
+
                 entry.slot.write(slots.first(value));
                 self.used += 1;
                 if steps > HOSTILE && !self.is_reseeded() {
@@ -336,16 +341,19 @@ impl<S: Copy> Table<S> {
                 }
                 return;
             }
+
             // SAFETY: long keys of the table are in its own arena, or in input that outlives it.
             if entry.key.tag == key.tag && unsafe { same(entry, &key, long) } {
                 // SAFETY: an entry in use has a slot.
                 slots.add(unsafe { entry.slot.assume_init_mut() }, value);
                 return;
             }
+
             if at == end {
                 self.rebuild(self.homes, self.slack * 4, self.seed);
                 return self.add(key, self.seed, (long, stable), value, slots);
             }
+
             // SAFETY: `at` is below `last`, so the next entry exists.
             at = unsafe { at.add(1) };
             steps += 1;

@@ -19,7 +19,10 @@ impl App for FindColumns {
     const SHUFFLE: Shuffle = Shuffle::Group;
 
     fn map<E: Emit<Bytes>>(&self, chunk: &Chunk<'_>, out: &mut E) {
-        let (mut columns, mut of_rows, mut example) = (Columns::default(), Fields::default(), Vec::new());
+        let mut columns = Columns::default();
+        let mut of_rows = Fields::default();
+        let mut example = Vec::new();
+
         // Ignore damaged records here. The pass that writes the rows reports them.
         let _ = records::read(after_file(chunk.bytes()), |record| {
             let later = match Record::of(record)? {
@@ -31,10 +34,12 @@ impl App for FindColumns {
                 Record::Batch(batch) => batch.columns(),
                 Record::Ending(ending) => ending.columns,
             };
+
             columns.merge(&Columns::of_rows(std::mem::take(&mut of_rows)));
             columns.merge(&later);
             Some(())
         });
+
         columns.merge(&Columns::of_rows(of_rows));
         columns.to_value().encode(&mut example);
         out.emit(b"", &example);
@@ -43,7 +48,9 @@ impl App for FindColumns {
     fn reduce<V: Values<Bytes>>(&self, _: &[u8], examples: &mut V, out: &mut Output<'_>) {
         let mut columns = Columns::default();
         while let Some(example) = examples.next() {
-            Value::decode(example).as_ref().and_then(Columns::of_value).iter().for_each(|later| columns.merge(later));
+            for later in Value::decode(example).as_ref().and_then(Columns::of_value).iter() {
+                columns.merge(later);
+            }
         }
         columns.to_value().store(&mut Vec::new(), &mut out.buf);
         out.end();

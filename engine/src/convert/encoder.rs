@@ -61,11 +61,14 @@ impl Encoder {
         if rows.is_empty() {
             return Ok(());
         }
+
         self.has_rows = true;
         let batch = (self.files_left > 0 || self.file.is_some()).then(|| Batch::of_rows(rows)).flatten();
         if !batch.map_or(Ok(false), |batch| self.encode(&batch, out))? {
             self.give_up(out)?;
-            rows.iter().for_each(|row| row.store(&mut self.buffer, out));
+            for row in rows.iter() {
+                row.store(&mut self.buffer, out);
+            }
         }
         Ok(())
     }
@@ -76,14 +79,17 @@ impl Encoder {
             self.metadata.extend((self.format == OutputFormat::Parquet).then(|| batch.clone()));
             return Ok(());
         }
+
         if batch.is_empty() {
             self.empty.get_or_insert_with(|| batch.clone());
             return Ok(());
         }
+
         self.has_rows = true;
         if self.encode(batch, out)? {
             return Ok(());
         }
+
         self.give_up(out)?;
         match (self.format == OutputFormat::Parquet).then(|| folders::divide(batch, &self.partition_by)).flatten() {
             Some(batches) => batches.iter().try_for_each(|batch| batch.store(&mut self.buffer, out)),
@@ -103,6 +109,7 @@ impl Encoder {
         if self.files_left == 0 && self.file.is_none() {
             return Ok(false);
         }
+
         let mut columns = self.columns.clone();
         columns.merge(&batch.columns());
         let is_same = columns == self.columns;
@@ -111,6 +118,7 @@ impl Encoder {
             None if columns.are_read_back() && !columns.fields.all.is_empty() => Layout::of(&columns)?,
             None => return Ok(false),
         };
+
         let Ok(fitted) = layout.fit(batch) else { return Ok(false) };
         if self.file.as_ref().is_none_or(|(file, _)| *file.layout() != layout) {
             self.close(out)?;
@@ -118,6 +126,7 @@ impl Encoder {
             self.files_left = left;
             self.file = Some((Writer::new(layout, self.compress, Vec::new()).map_err(|e| e.to_string())?, 0));
         }
+
         self.columns = columns;
         for (file, rows) in self.file.iter_mut() {
             file.write(&fitted).map_err(|e| e.to_string())?;

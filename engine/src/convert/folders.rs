@@ -21,9 +21,13 @@ pub(super) type Folders = BTreeMap<String, Vec<Range<usize>>>;
 /// Groups the records of a part by partition folder. Each batch must have been split by [`divide`] already. A damaged
 /// record is assigned to the folder "", so that the writer reports it later.
 pub(super) fn of_part(part: &[u8], columns: &[String], format: OutputFormat) -> Result<Folders, Error> {
-    let (mut folders, mut path, mut start) = (Folders::new(), String::new(), 0);
+    let mut folders = Folders::new();
+    let mut path = String::new();
+    let mut start = 0;
     while start < part.len() {
-        let (record, mut done, mut is_empty) = (records::first(&part[start..]), Ok(()), false);
+        let record = records::first(&part[start..]);
+        let mut done = Ok(());
+        let mut is_empty = false;
         path.clear();
         let _ = records::read(record, |stored| {
             let record = Record::of(stored)?;
@@ -36,10 +40,12 @@ pub(super) fn of_part(part: &[u8], columns: &[String], format: OutputFormat) -> 
                 Record::Batch(batch) => &batch.row(0).ok()?,
                 _ => return None,
             };
+
             let unfit = |why| Error::Unfit { format: format.name(), row: row.excerpt(), why };
             done = add_path(row, columns, &mut path).map_err(unfit);
             Some(())
         });
+
         done?;
         let end = start + record.len();
         match folders.get_mut(&path) {
@@ -81,7 +87,8 @@ fn add_folder(row: &Value<'_>, column: &str, path: &mut String) -> Result<(), St
     let value = row
         .field(column)
         .ok_or_else(|| format!("it lacks the column {column:?}, by which the output is partitioned"))?;
-    let (start, mut text) = (path.len(), Vec::new());
+    let start = path.len();
+    let mut text = Vec::new();
     escape(column, path);
     path.push('=');
     match value {
@@ -96,9 +103,11 @@ fn add_folder(row: &Value<'_>, column: &str, path: &mut String) -> Result<(), St
             escape(str::from_utf8(&text).map_err(|_| format!("{column} is not UTF-8, so it names no folder"))?, path);
         }
     }
+
     if path.len() - start > MAX_NAME {
         return Err(format!("the folder of {column} would have a name of more than {MAX_NAME} bytes"));
     }
+
     path.push('/');
     Ok(())
 }

@@ -119,14 +119,17 @@ impl RowFlags {
         if let Some(name) = rows.columns.iter().enumerate().find(|(n, name)| rows.columns[..*n].contains(name)) {
             return Err(format!("--columns names {} twice", name.1));
         }
+
         let by = &self.table.partition_by;
         if by.iter().enumerate().any(|(n, name)| name.is_empty() || by[..n].contains(name)) {
             return Err("--partition-by needs names that are neither empty nor repeated".into());
         }
+
         let Some(format) = self.table.format else { return Ok(build(rows, pass)?.0) };
         if self.table.escape_formulas && format != OutputFormat::Csv {
             return Err("--escape-formulas needs --output-format csv".into());
         }
+
         match pass {
             Some(pass) if pass.converts() && pass.writes == Writes::Dataset => {
                 Ok(Box::new(AppJob(columns::FindColumns { has_types: format == OutputFormat::Parquet })))
@@ -146,6 +149,7 @@ impl RowFlags {
                         "with these flags the app writes further files, which --output-format cannot hold".into()
                     );
                 }
+
                 if format == OutputFormat::Parquet {
                     parquet::check_feature()?;
                 }
@@ -181,7 +185,8 @@ impl Converted {
         check_codec(self.format, options.compress)?;
         let own = self.inner.steps(options, context)?;
         let (graph, own_flags) = own.map_or_else(|| (Graph::of_whole_job(), Vec::new()), |own| (own.graph, own.flags));
-        let (flags, build) = (self.flags.clone(), self.build.clone());
+        let flags = self.flags.clone();
+        let build = self.build.clone();
         let job = Box::new(move |pass: &Pass| flags.job(Some(pass.clone()), &build));
         Ok(Steps { graph: graph.with_conversion(self.format), job, flags: own_flags })
     }

@@ -63,6 +63,7 @@ impl Parts {
             let columns = if let Record::Row(value) = record { Columns::of_value(&value) } else { None };
             columns.map(|columns| all.merge(&columns)).ok_or_else(|| io::Error::other(DAMAGED))
         });
+
         read.map_err(|e| e.downcast().unwrap_or_else(|source| Error::Open { name: COLUMNS.into(), source }))?;
         let [of_folders, mut columns] = all.split(if all.are_of_empty_batch() { &[] } else { left_out });
         let of_folders = (!of_folders.fields.all.is_empty()).then(|| Layout::of(&of_folders).ok()).flatten();
@@ -75,7 +76,9 @@ impl Parts {
             let names = self.names.iter().map(String::as_str).chain(only);
             columns.fields.add(&Value::Struct(names.map(|name| (name.as_bytes().into(), Value::Null)).collect()), true);
         }
-        let (compress, escapes_formulas) = (options.compress, self.flags.escape_formulas);
+
+        let compress = options.compress;
+        let escapes_formulas = self.flags.escape_formulas;
         let is_empty = all.are_of_empty_batch();
         Ok(Table {
             format: self.format,
@@ -107,23 +110,28 @@ impl Parts {
         if !is_partitioned && !table.bounds.are_set() {
             return self.add_file(("", &format!("{number:05}")), table, (Rows::Parts(rows), 0), files).map(drop);
         }
+
         for stored @ (name, _) in rows {
             let part = open(stored)?;
             let folders = match is_partitioned {
                 true => folders::of_part(part.bytes(), &self.flags.partition_by, self.format)?,
                 false => [(String::new(), Vec::from_iter(std::iter::once(0..part.bytes().len())))].into(),
             };
+
             for (folder, mut ranges) in folders {
                 if is_partitioned && !(folder.ends_with('/') || table.left_out.is_empty()) {
                     table.has_told.call_once(|| table.context.observer.note(EMPTY_TEXT));
                 }
-                let (mut ranges, mut skipped) = (&mut ranges[..], 0);
+
+                let mut ranges = &mut ranges[..];
+                let mut skipped = 0;
                 for n in 0.. {
                     let stem =
                         if table.bounds.are_set() { format!("{number:05}-{n:05}") } else { format!("{number:05}") };
                     let rows = (Rows::Ranges(name, &*part, ranges), skipped);
                     let Some(rest) = self.add_file((&folder, &stem), table, rows, files)? else { break };
-                    (ranges, skipped) = (rest.advance(part.bytes(), ranges), rest.row);
+                    ranges = rest.advance(part.bytes(), ranges);
+                    skipped = rest.row;
                 }
             }
         }
@@ -140,7 +148,8 @@ impl Parts {
     ) -> Result<Option<Rest>, Error> {
         let codec = table.compress.filter(|_| self.format != OutputFormat::Parquet);
         let ending = codec.map(|codec| format!(".{}", codec.extension())).unwrap_or_default();
-        let (mut failed, mut rest) = (None, None);
+        let mut failed = None;
+        let mut rest = None;
         let (folder, mark) = folder.split_at(folder.rfind('/').map_or(0, |slash| slash + 1));
         let added = files.add(&format!("{folder}part-{stem}{mark}.{}{ending}", self.format.name()), &mut |file| {
             let written = match codec {
@@ -191,6 +200,7 @@ impl Job for Parts {
             if table.bounds.are_set() {
                 return Err(Error::Usage("a bound for files needs an output folder; add -o DIR".into()));
             }
+
             let (part, _) = table
                 .write((Rows::Parts(&rows), 0), &mut to)
                 .map_err(|e| e.downcast().unwrap_or_else(Error::Stdout))?;
@@ -201,12 +211,15 @@ impl Job for Parts {
                 ..Report::default()
             });
         }
+
         let output = Output::begin(target, options, &scratch, 0)?;
         let has_rows = inputs.iter().any(|input| input.len > 0 && self.has_rows(&input.name()));
         let writers = (options.memory / WRITER_BYTES).clamp(1, context.exec.threads() as u64) as usize;
+
         // If several parts fail, report the error of the lowest-numbered part, even if another failed earlier. Parts
         // start in order, so the reported error does not depend on timing.
-        let (next, failed) = (Mutex::new(0..rows.len()), Mutex::new(None::<(usize, Error)>));
+        let next = Mutex::new(0..rows.len());
+        let failed = Mutex::new(None::<(usize, Error)>);
         let take = || lock(&next).next();
         in_order(context.exec, writers, &|_| {
             while let Some(n) = take() {
@@ -217,6 +230,7 @@ impl Job for Parts {
                 }
             }
         });
+
         lock(&failed).take().map_or(Ok(()), |(_, e)| Err(e))?;
         context.observer.phase(Phase::Commit, 1);
         output.publish(app, Vec::new(), Finished { report: Report::default(), bad: Vec::new() }, context)

@@ -44,6 +44,7 @@ impl<W: Write> Printer<W> {
         if self.format == Some(OutputFormat::Parquet) {
             return self.keep(bytes).map_err(Error::write("keep a part in", std::env::temp_dir()));
         }
+
         while let Some((header, is_quoted)) = &mut self.header
             && let Some(byte) = bytes.split_off_first()
         {
@@ -74,9 +75,8 @@ impl<W: Write> Printer<W> {
     pub fn end_part(&mut self, name: &str) -> Result<(), Error> {
         self.header = header_of(self.format);
         if let Some((file, len)) = self.parquet.take() {
-            let (reading, read) = (ReadOptions::new(Format::Json, &Options::default()), move |out: &mut [u8], at| {
-                file.read_exact_at(out, at)
-            });
+            let reading = ReadOptions::new(Format::Json, &Options::default());
+            let read = move |out: &mut [u8], at| file.read_exact_at(out, at);
             // Pass only the file name, because folder names such as `year=2026` would add partition columns.
             let file =
                 reading.open_parquet(0, &[name.rsplit('/').next().unwrap_or(name).into()], Arc::new(read), len)?;

@@ -47,7 +47,9 @@ pub(super) fn after_file(mut bytes: &[u8]) -> &[u8] {
 
 /// Appends the next bytes of a Parquet file to `out`, as one or more records.
 pub(super) fn write_file(bytes: &[u8], out: &mut Vec<u8>) {
-    bytes.chunks(PIECE).for_each(|piece| records::write_fields([&[FILE], piece, &[], &[]], out));
+    for piece in bytes.chunks(PIECE) {
+        records::write_fields([&[FILE], piece, &[], &[]], out);
+    }
 }
 
 impl Ending {
@@ -68,7 +70,8 @@ impl Ending {
 
     /// If the part consists of exactly one Parquet file, returns that file's ending.
     pub(super) fn of_only_file(part: &[u8]) -> Option<Self> {
-        let (rest, mut found) = (after_file(part), None);
+        let rest = after_file(part);
+        let mut found = None;
         (rest.len() < part.len() && records::first(rest).len() == rest.len()).then_some(())?;
         records::read(rest, |record| {
             found = Self::of(record.strip_prefix(&[ENDING])?);

@@ -53,8 +53,10 @@ pub(super) fn each_record(rows: Rows<'_>, context: &Context<'_>, f: &mut Take<'_
             });
         }
     };
+
     let damaged = || io::Error::other(Error::Open { name: name.into(), source: io::Error::other(DAMAGED) });
-    let (mut reader, mut done) = (records::Reader::default(), Ok(()));
+    let mut reader = records::Reader::default();
+    let mut done = Ok(());
     for block in ranges.iter().flat_map(|range| range.clone().step_by(BLOCK).map(|at| at..range.end.min(at + BLOCK))) {
         let read = reader.push(&part.bytes()[block.clone()], |stored| {
             done = f(Record::of(stored)?, stored);
@@ -63,6 +65,7 @@ pub(super) fn each_record(rows: Rows<'_>, context: &Context<'_>, f: &mut Take<'_
         std::mem::replace(&mut done, Ok(()))?;
         read.ok_or_else(damaged)?;
         context.observer.advance(block.len() as u64);
+
         // Release the pages of full blocks only. A short block shares its pages with rows that go to other files.
         if block.len() == BLOCK {
             part.release(block);
@@ -114,6 +117,7 @@ impl Table<'_> {
             }
             _ => self.write_text(rows, &mut file),
         }?;
+
         file.flush()?;
         Ok((PartSummary { records, ..file.get_ref().summary }, rest))
     }
@@ -125,7 +129,8 @@ impl Table<'_> {
         rows: Rows<'_>,
         mut f: impl FnMut(Record<'_>, &[u8]) -> io::Result<Option<usize>>,
     ) -> io::Result<Option<Rest>> {
-        let (mut records, mut rest) = (0, None);
+        let mut records = 0;
+        let mut rest = None;
         let read = each_record(rows, self.context, &mut |record, stored| {
             rest = f(record, stored)?.map(|row| Rest { records, row });
             records += 1;
@@ -176,7 +181,9 @@ impl Table<'_> {
         (rows, mut skipped): (Rows<'_>, usize),
         mut writer: Writer<impl Write + Send>,
     ) -> io::Result<(u64, Option<Rest>)> {
-        let (mut records, mut encoded, mut earlier) = (0, Vec::new(), None::<(Box<dyn Temporary>, u64)>);
+        let mut records = 0;
+        let mut encoded = Vec::new();
+        let mut earlier = None::<(Box<dyn Temporary>, u64)>;
         let add = |batch: Batch, writer: &mut Writer<_>| {
             let names =
                 Vec::from_iter(batch.names().into_iter().filter(|name| !self.left_out.iter().any(|out| out == name)));
@@ -187,6 +194,7 @@ impl Table<'_> {
             }
             Ok::<_, io::Error>(batch.len() as u64)
         };
+
         let mut of_folders = self.of_folders.as_ref();
         let rest = self.fill(rows, |record, stored| {
             if let Some(layout) = of_folders.take()
@@ -194,6 +202,7 @@ impl Table<'_> {
             {
                 writer.set_partition(&row)?;
             }
+
             match record {
                 Record::Row(mut row) => {
                     let is_full = |writer: &Writer<_>| self.bounds.room(records, || writer.size(), stored.len()) == 0;
@@ -201,6 +210,7 @@ impl Table<'_> {
                     if is_full(&writer) && writer.write_rows().map(|()| is_full(&writer))? {
                         return Ok(Some(0));
                     }
+
                     if let Value::Struct(fields) = &mut row
                         && !self.left_out.is_empty()
                     {
@@ -208,13 +218,15 @@ impl Table<'_> {
                         encoded.clear();
                         row.encode(&mut encoded);
                     }
+
                     writer.layout().check(&row).map_err(|why| self.unfit(&row, why))?;
                     writer.push(if self.left_out.is_empty() { stored } else { &encoded })?;
                     records += 1;
                 }
                 Record::Batch(batch) if !self.bounds.are_set() => records += add(batch, &mut writer)?,
                 Record::Batch(batch) => {
-                    let (mut row, row_bytes) = (std::mem::take(&mut skipped), batch.size() / batch.len().max(1));
+                    let mut row = std::mem::take(&mut skipped);
+                    let row_bytes = batch.size() / batch.len().max(1);
                     while row < batch.len() {
                         let taken = batch.slice(row, self.bounds.room(records, || writer.size(), row_bytes));
                         if taken.is_empty() {
@@ -245,18 +257,22 @@ impl Table<'_> {
             }
             Ok(None)
         })?;
+
         earlier.map_or(Ok(()), |_| Err(io::Error::other(DAMAGED)))?;
         writer.finish().map(|_| (records, rest))
     }
 
     fn write_text(&self, rows: Rows<'_>, file: &mut dyn Write) -> io::Result<(u64, Option<Rest>)> {
-        let (mut line, mut records, fields) = (Vec::new(), 0, &self.columns.fields);
+        let mut line = Vec::new();
+        let mut records = 0;
+        let fields = &self.columns.fields;
         if self.format == OutputFormat::Csv {
             let names = Vec::from_iter(fields.all.iter().map(|(name, _)| Value::text(name)));
             let unfit = |why| io::Error::other(Error::Unfit { format: "csv", row: "of names".into(), why });
             text::csv_row(&Vec::from_iter(&names), self.escapes_formulas, &mut line).map_err(unfit)?;
             file.write_all(&line)?;
         }
+
         let mut bytes = line.len() as u64;
         let rest = self.fill(rows, |record, _| {
             let row = match record {
@@ -271,11 +287,14 @@ impl Table<'_> {
                 }
                 _ => row.json(&mut line).map(|()| line.push(b'\n')),
             };
+
             written.map_err(|why| self.unfit(&row, why))?;
             if self.bounds.room(records, || bytes, line.len()) == 0 {
                 return Ok(Some(0));
             }
-            (records, bytes) = (records + 1, bytes + line.len() as u64);
+
+            records = records + 1;
+            bytes = bytes + line.len() as u64;
             file.write_all(&line).map(|()| None)
         })?;
         Ok((records, rest))

@@ -144,7 +144,9 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
         other: &Dataset<(K, W)>,
         add: impl Fn(&mut Chain, &str, [Step; 2], Next<U>) -> Step + Send + Sync + 'static,
     ) -> Dataset<U> {
-        let (left, right, order) = (self.clone(), other.clone(), Order::by_ord::<K>());
+        let left = self.clone();
+        let right = other.clone();
+        let order = Order::by_ord::<K>();
         self.then(operation, Some(&other.node), move |planner, next| {
             let sides = [planner.keyed(&left), planner.keyed(&right)];
             let sides = order.map_or(sides, |order| planner.with_one_encoding((operation, order), sides));
@@ -160,14 +162,19 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
         commutes: bool,
         reduce: impl Fn(Group<'_, Bytes>) -> Result<Option<U>, binary::Error> + Send + Sync + 'static,
     ) -> Dataset<(K, U)> {
-        let (pairs, reduce) = (self.clone(), Arc::new(reduce));
+        let pairs = self.clone();
+        let reduce = Arc::new(reduce);
         self.then(operation, None, move |planner, next: Next<(K, U)>| {
-            let (source, reduce) = (planner.feed(&pairs, as_pairs()), reduce.clone());
+            let source = planner.feed(&pairs, as_pairs());
+            let reduce = reduce.clone();
             let step = planner.add(operation, |chain, name| {
                 chain.reduce::<Bytes, _>(name, source, move |key, values, pairs| {
-                    reduce(values).transpose().into_iter().for_each(|value| emit::<K, U>(key, || value, pairs, &next));
+                    for value in reduce(values).transpose() {
+                        emit::<K, U>(key, || value, pairs, &next);
+                    }
                 })
             });
+
             if commutes {
                 planner.chain.must_commute(step);
             }
@@ -176,7 +183,8 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
     }
 
     fn reduced(&self, operation: Operation, f: impl Fn(V, V) -> V + Send + Sync + 'static) -> Self {
-        let (f, order) = (Arc::new(f), Order::by_ord::<K>());
+        let f = Arc::new(f);
+        let order = Order::by_ord::<K>();
         let own = f.clone();
         self.reduced_by_encoding(operation, move |a, b| own(a, b)).reduced_again(operation, order, move |a, b| f(a, b))
     }
@@ -193,6 +201,7 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
             let combined = values.and_then(|(a, b)| binary::encode(&f(a, b), &mut total[..size]));
             combined.unwrap_or_else(|e| refuse::<V>(&e));
         });
+
         let pairs = self.clone();
         self.then(operation, None, move |planner, after: Next<(K, V)>| {
             let padded = next::<(K, V)>(move |(key, value), out| {
@@ -232,9 +241,11 @@ impl<K: Record, V: Record> Dataset<(K, V)> {
         keeps_order: bool,
         f: impl Fn(Vec<V>) -> U + Send + Sync + 'static,
     ) -> Dataset<(K, U)> {
-        let (pairs, f) = (self.clone(), Arc::new(f));
+        let pairs = self.clone();
+        let f = Arc::new(f);
         self.then(by.0, None, move |planner, next: Next<(K, U)>| {
-            let (step, f) = (planner.keyed(&pairs), f.clone());
+            let step = planner.keyed(&pairs);
+            let f = f.clone();
             Stage::Step(planner.merged(by, step, move |sorted, pairs| {
                 each_group(sorted, &mut |key, group| {
                     if !keeps_order {
@@ -284,7 +295,8 @@ impl<T: Item + ?Sized> Dataset<T> {
     /// keeps the records in their original order.
     #[track_caller]
     pub fn union(&self, other: &Self) -> Self {
-        let (operation, sides) = (Operation::here("union"), [self.clone(), other.clone()]);
+        let operation = Operation::here("union");
+        let sides = [self.clone(), other.clone()];
         self.then(operation, Some(&other.node), move |planner, after: Next<T>| {
             let [left, right] = sides.each_ref().map(|side| planner.emitted(side, as_keys(&[])));
             Stage::Step(planner.add(operation, |chain, name| {
@@ -307,16 +319,20 @@ impl<T: Item + ?Sized> Dataset<T> {
         if let Some(order) = Order::by_partial_ord::<K>() {
             return self.merged((operation, order), key, flip != 0);
         }
+
         let records = self.clone();
         let keyed = next::<T>(move |record, out| {
             out.write::<T>(|buffer| {
                 // Wrap the key in a tuple, so that a string key gets a terminator. Without it, "a" would still sort
                 // before "ab" after the bytes are flipped.
                 let len = binary::encode(&(key(record.borrow()),), &mut *buffer).map(|()| buffer.len())?;
-                buffer.iter_mut().for_each(|byte| *byte ^= flip);
+                for byte in buffer.iter_mut() {
+                    *byte ^= flip;
+                }
                 binary::encode::<T>(record.borrow(), buffer).map(|()| len)
             });
         });
+
         self.then(operation, None, move |planner, after: Next<T>| {
             // Store the keyed records in a step of their own first. A step's output is sorted across all parts only if
             // the step reduces a stored result directly, without a map function.
@@ -325,7 +341,9 @@ impl<T: Item + ?Sized> Dataset<T> {
             Stage::Step(planner.add(operation, |chain, name| {
                 chain.reduce::<Bytes, _>(name, step, move |key, values, pairs| {
                     let mut out = Out::new(pairs, key);
-                    values.iter().for_each(|value| out.decoded(T::decode(value), |record, out| after(record, out)));
+                    for value in values.iter() {
+                        out.decoded(T::decode(value), |record, out| after(record, out));
+                    }
                 })
             }))
         })
@@ -338,7 +356,8 @@ impl<T: Item + ?Sized> Dataset<T> {
         key: impl Fn(&T) -> K + Send + Sync + 'static,
         descends: bool,
     ) -> Self {
-        let (records, is_sound) = (self.clone(), round_trips::<K>());
+        let records = self.clone();
+        let is_sound = round_trips::<K>();
         let keyed = next::<T>(move |record, out| {
             let key = key(record.borrow());
             if !is_sound {
@@ -346,6 +365,7 @@ impl<T: Item + ?Sized> Dataset<T> {
             }
             out.pair::<T>(&key, record.borrow());
         });
+
         self.then(operation, None, move |planner, after: Next<T>| {
             let step = planner.emitted(&records, keyed.clone().checked());
             Stage::Step(planner.merged((operation, Order { descends, ..order }), step, move |sorted, pairs| {

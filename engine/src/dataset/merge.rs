@@ -53,10 +53,13 @@ impl Planner {
                 each_group(&mut merge(&mut lefts.iter().chain(rights.iter()), order), &mut |key, group| {
                     group.sort_unstable();
                     group.dedup();
-                    group.iter().filter(|(other, _)| *other != key).for_each(|(other, _)| out.emit(other, key));
+                    for (other, _) in group.iter().filter(|(other, _)| *other != key) {
+                        out.emit(other, key);
+                    }
                 });
             })
         });
+
         sides.map(|side| {
             let source = side.map_with(table, |key, value, table, out: &mut Pairs<'_, Bytes>| {
                 out.emit(table.get(key).unwrap_or(key), value);
@@ -68,7 +71,9 @@ impl Planner {
 
 /// Finds the first value of `key` by binary search, in a table that [`Planner::ranked`] built.
 pub(super) fn search<'t>(table: &Lookup<'t, Bytes>, order: Order, key: &[u8]) -> Option<&'t [u8]> {
-    let (key, mut ranks, mut found) = ((order.decode)(key), 0..table.len() as u64, None);
+    let key = (order.decode)(key);
+    let mut ranks = 0..table.len() as u64;
+    let mut found = None;
     while !ranks.is_empty() {
         let middle = ranks.start.midpoint(ranks.end);
         let (other, value) = prefixed::split(table.get(&middle.to_be_bytes())?)?;
@@ -102,7 +107,8 @@ pub(super) fn each_group<'p>(
 fn runs(step: Step, order: Order, keeps_values: bool) -> Source<Bytes> {
     step.map_chunks(move |pairs, out| {
         let keys = Vec::from_iter(pairs.iter().map(|(key, _)| (order.decode)(key)));
-        let (mut sorted, mut run) = (Vec::from_iter(0..pairs.len()), Vec::new());
+        let mut sorted = Vec::from_iter(0..pairs.len());
+        let mut run = Vec::new();
         sorted.sort_by(|a, b| order.compare(&keys[*a], &keys[*b]));
         sorted.dedup_by(|a, b| !keeps_values && pairs[*a].0 == pairs[*b].0);
         for (key, value) in sorted.into_iter().map(|n| pairs[n]) {

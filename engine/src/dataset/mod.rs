@@ -177,7 +177,9 @@ impl<T: Item + ?Sized> Dataset<T> {
         f: impl Fn(T::Arg<'_>) -> I + Send + Sync + 'static,
     ) -> Dataset<I::Item> {
         self.fused::<I::Item>(Operation::here("flat_map"), move |record, out, next| {
-            f(record).into_iter().for_each(|item| next(item, out));
+            for item in f(record) {
+                next(item, out);
+            }
         })
     }
 
@@ -191,16 +193,26 @@ impl<T: Item + ?Sized> Dataset<T> {
         table: &Dataset<(K, V)>,
         f: impl Fn(T::Arg<'_>, &Table<'_, K, V>) -> U + Send + Sync + 'static,
     ) -> Dataset<U> {
-        let (records, pairs, f) = (self.clone(), table.clone(), Arc::new(f));
-        let (operation, order) = (Operation::here("map_with"), Order::by_ord::<K>());
+        let records = self.clone();
+        let pairs = table.clone();
+        let f = Arc::new(f);
+        let operation = Operation::here("map_with");
+        let order = Order::by_ord::<K>();
         self.then(operation, Some(&table.node), move |planner, next: plan::Next<U>| {
-            let (records, pairs, f) = (planner.stored(&records), planner.keyed(&pairs), f.clone());
+            let records = planner.stored(&records);
+            let pairs = planner.keyed(&pairs);
+            let f = f.clone();
             let pairs = order.map_or(pairs, |order| planner.ranked((operation, order), pairs));
             Stage::Source(records.map_batches_with(pairs, move |values, lookup, pairs| {
-                let (table, mut out) = (Table { lookup, order, types: PhantomData }, Out::new(pairs, &[]));
+                let table = Table { lookup, order, types: PhantomData };
+                let mut out = Out::new(pairs, &[]);
+
                 // Call `f` for the whole batch in a tight loop, so that the cache misses of its table lookups overlap.
                 let mut records = Vec::with_capacity(values.len());
-                values.iter().for_each(|value| out.decoded(T::decode(value), |record, _| records.push(record)));
+                for value in values.iter() {
+                    out.decoded(T::decode(value), |record, _| records.push(record));
+                }
+
                 for (result, value) in
                     Vec::from_iter(records.into_iter().map(|record| f(record, &table))).into_iter().zip(values)
                 {
@@ -218,7 +230,8 @@ impl<T: Item + ?Sized> Dataset<T> {
         operation: Operation,
         f: impl Fn(T::Arg<'_>, &mut Out<'_, '_>, &plan::Next<U>) + Send + Sync + 'static,
     ) -> Dataset<U> {
-        let (records, f) = (self.clone(), Arc::new(f));
+        let records = self.clone();
+        let f = Arc::new(f);
         self.then(operation, None, move |planner, after| {
             let f = f.clone();
             planner.feed(&records, next::<T>(move |record, out| f(record, out, &after)))

@@ -222,6 +222,7 @@ impl Planner {
                 unseen.extend(&node.sources);
             }
         }
+
         let mut planner = Self { chain, mode, inputs, failed, folders: Vec::new(), readers, stored, steps };
         let stage = (result.lower)(&mut planner, last);
         let step = planner.step(result.node.operation, stage);
@@ -284,6 +285,7 @@ impl Planner {
         if let Some((.., input)) = self.inputs.iter().find(|known| known.0 == path && known.1 == format) {
             return *input;
         }
+
         let name = match self.mode {
             Mode::Local => format!("input-{}", self.inputs.len() + 1),
             Mode::App | Mode::Unfused => input_name(path),

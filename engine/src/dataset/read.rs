@@ -85,12 +85,15 @@ pub(super) fn input<T: Item + ?Sized>(
     format: Format,
     parse: impl for<'c> Fn(&Chunk<'c>, &mut Out<'c, '_>, &Next<T>) + Send + Sync + 'static,
 ) -> Dataset<T> {
-    let (path, parse) = (path.to_owned(), Arc::new(parse));
+    let path = path.to_owned();
+    let parse = Arc::new(parse);
     let lower = move |planner: &mut Planner, next: Next<T>| {
-        let (input, parse) = (planner.input(&path, format), parse.clone());
+        let input = planner.input(&path, format);
+        let parse = parse.clone();
         let source = input.map(move |chunk, pairs| parse(chunk, &mut Out::new(pairs, chunk.bytes()), &next));
         Stage::Source(source.taking_batches(format == Format::Json))
     };
+
     let node = Arc::new(Node { operation, sources: Vec::new() });
     Dataset { node, lower: Arc::new(lower), settings: None, lines_of: None }
 }
@@ -108,10 +111,12 @@ pub(super) fn stored<T: Item + ?Sized>(operation: Operation, path: &Path) -> Dat
 
 fn csv_rows<'c, T: Record>(csv: Csv, chunk: &Chunk<'c>, out: &mut Out<'c, '_>, next: &Next<T>) {
     chunk.check_header(csv);
-    let (names, mut cells) = (csv.names(chunk.header()).map(csv::ByteRecord::from), csv::ByteRecord::new());
+    let names = csv.names(chunk.header()).map(csv::ByteRecord::from);
+    let mut cells = csv::ByteRecord::new();
     if let Some(names) = names.as_ref().filter(|_| chunk.begins_input()) {
         check_columns::<T>(names, chunk);
     }
+
     for row in chunk.records().filter(|row| chunk.follows_header(row) && !csv.is_blank(row)) {
         out.record = row;
         cells.clear();
@@ -128,7 +133,9 @@ fn check_columns<T: Record>(names: &csv::ByteRecord, chunk: &Chunk<'_>) {
     let is_unused = |name: &&[u8]| !fields.iter().any(|field| field.as_bytes() == *name);
     for field in fields.iter().filter(|field| !names.is_empty() && !names.iter().any(|name| name == field.as_bytes())) {
         if let Some(name) = names.iter().filter(is_unused).find(|name| letters(name) == letters(field.as_bytes())) {
-            let (input, name, type_) = (chunk.input_name(), String::from_utf8_lossy(name), std::any::type_name::<T>());
+            let input = chunk.input_name();
+            let name = String::from_utf8_lossy(name);
+            let type_ = std::any::type_name::<T>();
             fail(format!(
                 "{input} has the column {name}, but {type_} has the field {field}; add #[serde(alias = {name:?})]"
             ));
@@ -142,6 +149,7 @@ fn csv_row<T: Record>(cells: &csv::ByteRecord, names: Option<&csv::ByteRecord>) 
     if let Some(names) = names.filter(|names| cells.iter().skip(names.len()).any(|cell| !cell.is_empty())) {
         return Err(format!("it has {} cells, but the header has {}", cells.len(), names.len()));
     }
+
     cells.deserialize(names).map_err(|e| {
         let csv::ErrorKind::Deserialize { err, .. } = e.kind() else { return e.to_string() };
         match err.field().zip(names).and_then(|(field, names)| names.get(field as usize)) {
@@ -173,7 +181,9 @@ impl Dataset<str> {
         let operation = Operation::here("split");
         let set = ByteSet::new(|byte| byte.is_ascii() && !is_separator(byte.into()));
         let split = move |text: &str, out: &mut Out<'_, '_>, next: &Next<str>| {
-            text.split(&is_separator).filter(|piece| !piece.is_empty()).for_each(|piece| next(piece, out));
+            for piece in text.split(&is_separator).filter(|piece| !piece.is_empty()) {
+                next(piece, out);
+            }
         };
         let Some(path) = &self.lines_of else { return self.fused::<str>(operation, split) };
         let pieces = input::<str>(operation, path, Format::Lines, move |chunk, out, next| {
@@ -181,6 +191,7 @@ impl Dataset<str> {
             while !rest.is_empty() {
                 let (ascii, line);
                 (ascii, line, rest) = ascii_lines(rest);
+
                 // Fast path: split many ASCII lines at once with SIMD instructions.
                 match next.under_keys {
                     Some(value) => out.pairs.emit_under_tokens(&chunk.part(ascii), &set, value),

@@ -96,7 +96,9 @@ impl<T: Item + ?Sized> Dataset<T> {
     /// actions read them from there. The folder is removed when the last dataset that uses it is dropped.
     #[track_caller]
     pub fn cache(&self) -> Self {
-        let (operation, records, kept) = (Operation::here("cache"), self.clone(), Mutex::new(None));
+        let operation = Operation::here("cache");
+        let records = self.clone();
+        let kept = Mutex::new(None);
         self.then(operation, None, move |planner, next| {
             let mut kept = lock(&kept);
             if kept.is_none() && planner.mode == Mode::Local && planner.failed.is_none() {
@@ -105,6 +107,7 @@ impl<T: Item + ?Sized> Dataset<T> {
                     Err(e) => planner.failed = Some(e),
                 }
             }
+
             match kept.as_ref().filter(|_| planner.mode == Mode::Local) {
                 Some((_, stored)) => (stored.lower)(planner, next),
                 None => planner.feed(&records, next),
@@ -115,7 +118,8 @@ impl<T: Item + ?Sized> Dataset<T> {
     /// Writes the records to a temporary folder. Returns the folder, and a dataset that reads it.
     fn store(&self, operation: Operation) -> Result<(TempFolder, Self), Error> {
         let mut settings = self.settings();
-        (settings.options.compress, settings.options.sync) = (None, false);
+        settings.options.compress = None;
+        settings.options.sync = false;
         let scratch = &settings.options.scratch;
         let folder = TempFolder::new(scratch, "cache").map_err(Error::write("create a folder in", scratch))?;
         let path = folder.path().join(CACHE);
@@ -133,15 +137,19 @@ impl<T: Item + ?Sized> Dataset<T> {
 
     /// The first `n` records of [`Dataset::collect`].
     pub fn take(&self, n: usize) -> Result<Vec<T::Owned>, Error> {
-        let (mut settings, bytes) = (self.settings(), Arc::<Mutex<Vec<u8>>>::default());
+        let mut settings = self.settings();
+        let bytes = Arc::<Mutex<Vec<u8>>>::default();
+
         // Use one part: with several, keys would be ordered only within each part.
-        (settings.options.reducers, settings.options.compress) = (Some(1), None);
+        settings.options.reducers = Some(1);
+        settings.options.compress = None;
         let writer = Taken { bytes: bytes.clone(), missing: n as u64 };
         if let Err(e) = self.run(Output::Encoded, &settings, Target::Writer(Box::new(writer)))
             && !e.is_closed_pipe()
         {
             return Err(e);
         }
+
         let mut all = Vec::new();
         records::read(&lock(&bytes), |record| (all.len() < n).then(|| all.push(binary::decode(record))));
         all.into_iter().collect::<Result<_, _>>().map_err(|e| Error::Usage(e.to_string()))

@@ -42,9 +42,13 @@ fn store<R: Record, T: Item + ?Sized>(
 ) -> Result<(TempFolder, Dataset<T>), Error> {
     let scratch = Options::default().scratch;
     let folder = TempFolder::new(&scratch, "list").map_err(Error::write("create a folder in", &scratch))?;
-    let (files, path) = (Folder::new(folder.path()), folder.path().to_owned());
-    let (mut file, mut encoded, mut record) = (BufWriter::new(files.create("records")?), Vec::new(), Vec::new());
+    let files = Folder::new(folder.path());
+    let path = folder.path().to_owned();
+    let mut file = BufWriter::new(files.create("records")?);
+    let mut encoded = Vec::new();
+    let mut record = Vec::new();
     let is_sound = round_trips::<R>();
+
     for one in all {
         if !is_sound {
             check(&one);
@@ -54,6 +58,7 @@ fn store<R: Record, T: Item + ?Sized>(
         records::write(&encoded, &mut record);
         file.write_all(&record).map_err(Error::write("write to", &path))?;
     }
+
     file.flush().map_err(Error::write("write to", &path))?;
     Ok((folder, read::stored(operation, &files.place("records"))))
 }
@@ -121,7 +126,8 @@ impl<T: Item + ?Sized> Dataset<T> {
     /// it runs the remaining operations. An app cannot use this operation.
     #[track_caller]
     pub fn limit(&self, n: usize) -> Self {
-        let (operation, records) = (Operation::here("limit"), self.clone());
+        let operation = Operation::here("limit");
+        let records = self.clone();
         let lower = move |planner: &mut Planner, next| {
             let taken = if planner.mode == Mode::Local { records.take(n) } else { Ok(Vec::new()) };
             let stored = match taken.and_then(|taken| store::<T::Owned, T>(operation, taken)) {
@@ -132,6 +138,7 @@ impl<T: Item + ?Sized> Dataset<T> {
             planner.folders.extend(stored.map(|(folder, _)| folder));
             stage
         };
+
         let node = Arc::new(Node { operation, sources: Vec::new() });
         Self { node, lower: Arc::new(lower), settings: self.settings.clone(), lines_of: None }
     }

@@ -45,7 +45,8 @@ pub(super) fn check<T: Item + ?Sized>(record: &T) {
 }
 
 fn round_trip<T: Item + ?Sized>(record: &T) -> Result<(), binary::Error> {
-    let (mut first, mut second) = (Vec::new(), Vec::new());
+    let mut first = Vec::new();
+    let mut second = Vec::new();
     binary::encode(record, &mut first)?;
     binary::encode::<T>(T::decode(&first)?.borrow(), &mut second)?;
     if first != second {

@@ -172,6 +172,7 @@ impl Error {
             Self::NotAnOutput(_) => ("`overwrite`", "--overwrite"),
             _ => return self.to_string(),
         };
+
         let text = self.to_string();
         text.rsplit_once(setting).map_or_else(|| text.clone(), |(before, after)| format!("{before}{flag}{after}"))
     }

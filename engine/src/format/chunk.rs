@@ -109,6 +109,7 @@ impl<'c> Chunk<'c> {
         for warning in titles.into_iter().chain(csv.warning(self.header, row)) {
             warnings.raise_at(warning, self.input, self.header);
         }
+
         if csv.has_names() && !self.header.is_empty() {
             warnings.add_header(self.input, csv.filled(self.header).join(&b','));
         }
@@ -133,12 +134,16 @@ impl<'c> Chunk<'c> {
 
     /// Records a warning about the input, for a note at the job's end.
     pub(crate) fn raise(&self, warning: InputWarning) {
-        self.warnings.into_iter().for_each(|warnings| warnings.raise(warning, self.input));
+        for warnings in self.warnings {
+            warnings.raise(warning, self.input);
+        }
     }
 
     /// Like [`Chunk::raise`] for a warning with a detail.
     pub(crate) fn raise_at(&self, warning: InputWarning, detail: &[u8]) {
-        self.warnings.into_iter().for_each(|warnings| warnings.raise_at(warning, self.input, detail));
+        for warnings in self.warnings {
+            warnings.raise_at(warning, self.input, detail);
+        }
     }
 
     /// Offset of the first byte in the (decompressed) input.
@@ -223,7 +228,9 @@ impl<'c> Chunk<'c> {
     #[cold]
     #[inline(never)]
     pub(crate) fn runs_of_each_record(&self, left: &'c [u8], class: Class<'_>, f: &mut dyn FnMut(&'c [u8])) {
-        self.part(left).records().for_each(|record| words::runs_bytewise(class, record, f));
+        for record in self.part(left).records() {
+            words::runs_bytewise(class, record, f);
+        }
     }
 
     /// The records, without their separators.
@@ -259,6 +266,7 @@ impl<'c> Iterator for Records<'c> {
         if self.rest.is_empty() {
             return None;
         }
+
         if self.size > 0 {
             if self.size == usize::MAX {
                 let (record, rest) = self.format.split(self.rest)?;
@@ -270,6 +278,7 @@ impl<'c> Iterator for Records<'c> {
             self.rest = rest;
             return Some(record);
         }
+
         // The last line may lack its line feed. In that case, a trailing carriage return is kept.
         let Some(end) = self.separators.next() else { return Some(std::mem::take(&mut self.rest)) };
         let at = end - (self.separators.bytes.len() - self.rest.len());

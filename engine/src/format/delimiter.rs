@@ -127,9 +127,11 @@ impl FromStr for Delimiter {
                     ));
                 }
             };
+
             bytes.push(byte);
             rest = &escape[len..];
         }
+
         bytes.extend(rest.bytes());
         Self::new(&bytes)
     }

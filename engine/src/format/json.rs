@@ -14,6 +14,7 @@ const FIRST_LINE: u64 = 16 << 20;
 pub(crate) fn needs_lines(name: &str, head: &[u8]) -> bool {
     let text = head.strip_prefix(super::MARK).unwrap_or(head).trim_ascii_start();
     let line = text.split(|byte| *byte == b'\n').next().unwrap_or_default();
+
     // `head` may end in the middle of a number. If it ends after a sign, a point or an `e`, serde_json reports invalid
     // instead of incomplete input, so trim these characters.
     let whole = text.len() - text.iter().rev().take_while(|byte| b"+-.eE".contains(byte)).count();
@@ -70,6 +71,7 @@ impl<R: Read> Relined<R> {
     pub(crate) fn new(name: &str, mut text: R) -> io::Result<Self> {
         let mut start = Vec::new();
         let mut read = |start: &mut Vec<u8>| text.by_ref().take(start.len().max(4096) as u64).read_to_end(start);
+
         // Read past the first line, to tell a file that is one array from JSON Lines whose records are arrays.
         while read(&mut start)? > 0 && !start.trim_ascii().contains(&b'\n') && (start.len() as u64) < FIRST_LINE {}
         let first = start.strip_prefix(super::MARK).unwrap_or(&start).trim_ascii();
@@ -79,6 +81,7 @@ impl<R: Read> Relined<R> {
             true => first.starts_with(b"[") && !is_table(name, first),
             false => serde_json::from_slice::<IgnoredAny>(line).is_ok(),
         };
+
         let is_array = !is_lines && first.starts_with(b"[");
         let text = BufReader::with_capacity(64 << 10, io::Cursor::new(start).chain(text));
         Ok(Self { text, is_array, is_lines, depth: 0, state: State::Outside })
@@ -86,7 +89,8 @@ impl<R: Read> Relined<R> {
 
     /// Advances the state by one input byte, and returns the byte to output for it.
     fn convert(&mut self, byte: u8) -> io::Result<u8> {
-        let (is_end, outer) = (matches!(byte, b'\n' | b'\r'), u64::from(self.is_array));
+        let is_end = matches!(byte, b'\n' | b'\r');
+        let outer = u64::from(self.is_array);
         match (self.state, byte) {
             (State::InString | State::AfterBackslash, _) if is_end => return Err(invalid("a JSON string has no end")),
             (State::InString, b'"') => self.state = State::Outside,
@@ -100,7 +104,8 @@ impl<R: Read> Relined<R> {
                 return Ok(if self.depth == outer { b' ' } else { byte });
             }
             (_, b']') if self.is_array && self.depth == 1 => {
-                (self.depth, self.state) = (0, State::AfterArray);
+                self.depth = 0;
+                self.state = State::AfterArray;
                 return Ok(b'\n');
             }
             (_, b']' | b'}') => {
@@ -123,7 +128,9 @@ impl<R: Read> Read for Relined<R> {
         if self.text.fill_buf()?.is_empty() {
             return if self.depth == 0 { Ok(0) } else { Err(invalid("the file ends within a JSON value")) };
         }
-        let (mut taken, mut len) = (0, 0);
+
+        let mut taken = 0;
+        let mut len = 0;
         while let Some(byte) = self.text.buffer().get(taken).copied().filter(|_| len < out.len()) {
             if self.state == State::AfterValue {
                 (out[len], self.state) = (b'\n', State::Outside);
@@ -134,6 +141,7 @@ impl<R: Read> Read for Relined<R> {
             }
             len += 1;
         }
+
         self.text.consume(taken);
         Ok(len)
     }

@@ -64,6 +64,7 @@ impl FromStr for Format {
             "json" | "jsonl" | "parquet" => return Ok(Self::Json),
             _ => {}
         }
+
         if let Some(text) = s.strip_prefix("delimiter:") {
             return text.parse().map(Self::Delimited);
         }
@@ -73,6 +74,7 @@ impl FromStr for Format {
         if let Some(separator) = s.strip_prefix("csv") {
             return separator.parse().map(Self::Csv);
         }
+
         let size = s.strip_prefix("fixed:").and_then(|n| n.parse().ok()).filter(|n| (1..=1 << 30).contains(n));
         size.map(Self::Fixed).ok_or_else(|| {
             format!(
@@ -174,7 +176,8 @@ impl Format {
                 }
             }
             Self::Fixed(n) => {
-                let (from, to) = (start.div_ceil(n) * n, end.div_ceil(n) * n);
+                let from = start.div_ceil(n) * n;
+                let to = end.div_ceil(n) * n;
                 if from < to { from..to.min(input.len()) } else { 0..0 }
             }
             Self::Lines | Self::Json => cut_at(b'\n', input, start, end),
@@ -245,6 +248,7 @@ fn cut_at(separator: u8, input: &[u8], start: usize, end: usize) -> Range<usize>
     if from >= end {
         return 0..0;
     }
+
     let to = memchr::memchr(separator, &input[end - 1..]).map_or(input.len(), |n| end + n);
     from..to
 }

@@ -43,7 +43,8 @@ pub fn write(record: &[u8], out: &mut Vec<u8>) {
 /// Appends a record that consists of these fields.
 #[inline(always)]
 pub(crate) fn write_fields([a, b, c, d]: [&[u8]; 4], out: &mut Vec<u8>) {
-    let (start, len) = (out.len(), a.len() + b.len() + c.len() + d.len());
+    let start = out.len();
+    let len = a.len() + b.len() + c.len() + d.len();
     out.reserve(len + BLOCK + 1);
     let room = out.spare_capacity_mut();
     let has_special = copy(a, room)
@@ -51,6 +52,7 @@ pub(crate) fn write_fields([a, b, c, d]: [&[u8]; 4], out: &mut Vec<u8>) {
         | copy(c, &mut room[a.len() + b.len()..])
         | copy(d, &mut room[len - d.len()..]);
     room[len].write(END);
+
     // SAFETY: the fields and the terminator were written contiguously, so all of these bytes are initialised.
     unsafe { out.set_len(start + len + 1) };
     if has_special {
@@ -72,6 +74,7 @@ fn copy(bytes: &[u8], room: &mut [MaybeUninit<u8>]) -> bool {
         room[at..][..BLOCK].write_copy_of_slice(block);
         block.iter().fold(false, |any, byte| any | matches!(*byte, END | ESCAPE))
     };
+
     let whole = bytes.as_chunks().0.iter().enumerate().fold(false, |any, (n, block)| any | copy_at(n * BLOCK, block));
     whole | copy_at(bytes.len() - BLOCK, last)
 }
@@ -81,6 +84,7 @@ fn copy(bytes: &[u8], room: &mut [MaybeUninit<u8>]) -> bool {
 fn escape(out: &mut Vec<u8>, Range { start, end }: Range<usize>) {
     let mut extra = out[start..end].iter().filter(|byte| matches!(**byte, END | ESCAPE)).count();
     out.resize(end + 1 + extra, END);
+
     // Work backwards, so that each byte moves only once.
     let mut end = end;
     while extra > 0
@@ -89,7 +93,8 @@ fn escape(out: &mut Vec<u8>, Range { start, end }: Range<usize>) {
         let code = out[at] - END;
         out.copy_within(at + 1..end, at + 1 + extra);
         out[at + extra - 1..][..2].copy_from_slice(&[ESCAPE, code]);
-        (end, extra) = (at, extra - 1);
+        end = at;
+        extra = extra - 1;
     }
 }
 
@@ -107,7 +112,9 @@ pub fn first(bytes: &[u8]) -> &[u8] {
 /// `None`.
 #[inline(always)]
 pub(crate) fn read(bytes: &[u8], mut f: impl FnMut(&[u8]) -> Option<()>) -> Option<()> {
-    let (mut specials, mut start, mut unescaped) = (Separators::of([END, ESCAPE], bytes), 0, Vec::new());
+    let mut specials = Separators::of([END, ESCAPE], bytes);
+    let mut start = 0;
+    let mut unescaped = Vec::new();
     while let Some(at) = specials.next() {
         let mut record = bytes.get(std::mem::replace(&mut start, at + 1)..at)?;
         if bytes[at] == ESCAPE {
@@ -116,10 +123,12 @@ pub(crate) fn read(bytes: &[u8], mut f: impl FnMut(&[u8]) -> Option<()>) -> Opti
             start += 1;
             continue;
         }
+
         if !unescaped.is_empty() {
             unescaped.extend_from_slice(record);
             record = &unescaped;
         }
+
         f(record)?;
         unescaped.clear();
     }

@@ -30,6 +30,7 @@ impl<'c, const N: usize> Separators<'c, N> {
             if self.next >= self.bytes.len() {
                 return None;
             }
+
             let block = &self.bytes[self.next..];
             prefetch(block.as_ptr().addr() + AHEAD);
             self.mask = match block.first_chunk() {
@@ -42,6 +43,7 @@ impl<'c, const N: usize> Separators<'c, N> {
             };
             self.next += 64;
         }
+
         let at = self.next - 64 + self.mask.trailing_zeros() as usize;
         self.mask &= self.mask - 1;
         Some(at)
@@ -65,6 +67,7 @@ fn mask_of(byte: u8, block: &[u8; 64]) -> u64 {
         }
         mask
     }
+
     #[cfg(not(target_arch = "x86_64"))]
     {
         block.iter().enumerate().fold(0, |mask, (i, b)| mask | u64::from(*b == byte) << i)

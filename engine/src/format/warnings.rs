@@ -142,8 +142,11 @@ impl InputWarnings {
         for (warning, all) in
             [(InputWarning::OtherHeader, &self.headers), (InputWarning::OtherSeparator, &self.separators)]
         {
-            all.second().into_iter().for_each(|(variant, input)| self.raise_at(warning, input, &variant));
+            for (variant, input) in all.second() {
+                self.raise_at(warning, input, &variant);
+            }
         }
+
         let details = lock(&self.details);
         let note = |(warning, text): (usize, &str)| {
             let input = self.first[warning].load(Ordering::Relaxed);

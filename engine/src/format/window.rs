@@ -21,16 +21,20 @@ impl Window<'_> {
         if let Format::Fixed(size) = format {
             return self.cut_fixed(size as u64, range);
         }
-        let (start, end) = ((range.start - self.from) as usize, (range.end.min(self.len) - self.from) as usize);
+
+        let start = (range.start - self.from) as usize;
+        let end = (range.end.min(self.len) - self.from) as usize;
         let begins = match format {
             // The whole input is one record, which belongs to the range that starts at 0.
             Format::Whole if range.start > 0 => return Some(0..0),
             Format::Delimited(delimiter) => delimiter.is_clear(self.bytes, start),
             _ => start > 0,
         };
+
         if !begins && self.from > 0 {
             return None;
         }
+
         let records = format.cut(self.bytes, start, end);
         let is_whole = records.end < self.bytes.len() || self.from + self.bytes.len() as u64 == self.len;
         is_whole.then_some(records)
@@ -40,7 +44,8 @@ impl Window<'_> {
     /// the window is too small to find it. `format` must be the [detected](Format::of) format of the input, and not
     /// `Format::Fixed`.
     pub(crate) fn record_from(&self, format: Format, at: u64) -> Option<u64> {
-        let (bytes, start) = (self.bytes, (at - self.from) as usize);
+        let bytes = self.bytes;
+        let start = (at - self.from) as usize;
         let is_clear = self.from == 0
             || match format {
                 Format::Delimited(delimiter) => delimiter.is_clear(bytes, start),
@@ -48,6 +53,7 @@ impl Window<'_> {
                 Format::Marked(marks) => marks.is_clear(bytes, start),
                 _ => start > 0,
             };
+
         let records = is_clear.then(|| format.cut_known(None, bytes, start, bytes.len()))?;
         match records.is_empty() {
             true => (self.from + bytes.len() as u64 == self.len).then_some(self.len),
@@ -57,7 +63,8 @@ impl Window<'_> {
 
     fn cut_fixed(&self, size: u64, range: Range<u64>) -> Option<Range<usize>> {
         let border = |at: u64| (at.div_ceil(size) * size).min(self.len);
-        let (start, end) = (border(range.start), border(range.end));
+        let start = border(range.start);
+        let end = border(range.end);
         if start == end {
             return Some(0..0);
         }

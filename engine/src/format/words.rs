@@ -157,12 +157,15 @@ impl Edges {
             self.base += self.valid()[self.n - 1] as usize;
             (self.found[0], self.n) = (MaybeUninit::new(0), 1);
         } else {
-            (self.base, self.n) = (self.done, 0);
+            self.base = self.done;
+            self.n = 0;
         }
+
         let end = (self.done + GATHER).min(bytes.len());
         if self.done >= end || end - self.base > LONGEST {
             return false;
         }
+
         match (isa, class) {
             #[cfg(target_arch = "x86_64")]
             // SAFETY: an `Isa` beyond the baseline is only created on machines that support it; `end` is within the
@@ -183,6 +186,7 @@ impl Edges {
             (_, Class::Words) => self.find_bytewise(&bytes[..end], |b| b.is_ascii_alphanumeric()),
             (_, Class::Set(set)) => self.find_bytewise(&bytes[..end], |b| set.contains(b)),
         }
+
         if self.done >= bytes.len() && self.n % 2 == 1 {
             self.found[self.n].write((bytes.len() - self.base) as u32);
             self.n += 1;
@@ -196,7 +200,8 @@ impl Edges {
             // Always write the position, but keep it only at an edge: this is faster than an unpredictable branch.
             self.found[self.n].write((self.done - self.base) as u32);
             self.n += (now ^ self.inside) as usize;
-            (self.inside, self.done) = (now, self.done + 1);
+            self.inside = now;
+            self.done = self.done + 1;
         }
     }
 
@@ -283,8 +288,10 @@ mod x86 {
                 _mm256_broadcastsi128_si256(_mm_loadu_si128(BIT.as_ptr().cast())),
             )
         };
+
         let nibble = _mm256_set1_epi8(15);
         let column = _mm256_and_si256(v, nibble);
+
         // The top bit of each byte selects the table: `low` for 0 to 127, `high` for 128 to 255.
         let row = _mm256_blendv_epi8(_mm256_shuffle_epi8(low, column), _mm256_shuffle_epi8(high, column), v);
         let bit = _mm256_shuffle_epi8(bit, _mm256_and_si256(_mm256_srli_epi16(v, 4), nibble));
@@ -315,6 +322,7 @@ mod x86 {
                 _mm512_loadu_si512(t.add(192).cast()),
             )
         };
+
         let upper = _mm512_movepi8_mask(v);
         let in_lower = _mm512_movepi8_mask(_mm512_permutex2var_epi8(t0, v, t1));
         let in_upper = _mm512_movepi8_mask(_mm512_permutex2var_epi8(t2, v, t3));
@@ -346,7 +354,8 @@ mod x86 {
             let mut all = [[0; 8]; 256];
             let mut i = 0;
             while i < 256 * 8 {
-                let (byte, bit) = (i / 8, i % 8);
+                let byte = i / 8;
+                let bit = i % 8;
                 if byte >> bit & 1 == 1 {
                     all[byte][(byte & ((1 << bit) - 1)).count_ones() as usize] = bit as u8;
                 }
@@ -354,7 +363,9 @@ mod x86 {
             }
             all
         };
-        let (mut base, mut n) = (_mm256_set1_epi32(base as i32), 0);
+
+        let mut base = _mm256_set1_epi32(base as i32);
+        let mut n = 0;
         for byte in bits.to_le_bytes() {
             // SAFETY: a row has eight bytes, and the caller guarantees room for one position per set bit, plus eight.
             unsafe {
@@ -381,6 +392,7 @@ mod x86 {
             }
             n
         };
+
         let n = bits.count_ones() as usize;
         // SAFETY: 64 bytes are read, and the caller has room for 64 positions.
         unsafe {

@@ -91,15 +91,18 @@ impl Marks {
         if mark.ends {
             return Some(mark.after);
         }
+
         let end = self.end.as_bytes();
         let end = memmem::find(text.get(mark.after..)?, end).map(|n| mark.after + n + end.len());
         if !self.tags {
             return end;
         }
+
         // A nested self-closing tag such as `<p/>` also ends the record. A chunk that starts after such a tag sees only
         // that tag, and must be able to conclude that it is outside a record.
         let within = &text[..end.unwrap_or(text.len())];
         let mut at = mark.after;
+
         while let Some(inner) = self.begin_from(within, at) {
             if inner.ends {
                 return Some(inner.after);
@@ -125,6 +128,7 @@ impl Marks {
                 to.end = found + begin.len() - 1;
                 Some(found)
             });
+
             let mut begin = begin.take_while(|at| end.as_ref().is_none_or(|end| end.at < *at));
             let begin = begin.find_map(|at| self.begin_at(text, at));
             if begin.is_some() || end.is_some() || from == 0 || size > LONGEST {

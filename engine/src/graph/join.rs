@@ -50,7 +50,8 @@ impl Join {
             Self::Left => "left",
             Self::Right => "right",
         };
-        let (small, most) = (self.only_broadcast().map_or("the smaller", |side| names[side]), Size(MAX_BROADCAST));
+        let small = self.only_broadcast().map_or("the smaller", |side| names[side]);
+        let most = Size(MAX_BROADCAST);
         format!("{kind} join of {}: {small} in memory if it takes at most {most}, else both sorted", names.join(", "))
     }
 }

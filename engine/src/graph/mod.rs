@@ -109,18 +109,22 @@ impl Graph {
             let is_usual = *self == self.with_conversion(format) && self.own().conversion().is_none();
             return if is_usual { self.own().check() } else { Err("a step cannot have a space in its name".into()) };
         }
+
         if self.inputs.is_empty() || !(1..=MAX_STEPS).contains(&self.steps.len()) {
             return Err(format!("a job needs an input, and 1 to {MAX_STEPS} steps"));
         }
+
         let mut known = BTreeSet::new();
         for input in &self.inputs {
             add_name(&mut known, &input.name)?;
             input.format().map_err(|e| format!("the format of input {}: {e}", input.name))?;
         }
+
         for step in &self.steps {
             self.check_step(step, &known).map_err(|e| format!("step {} {e}", step.name.escape_debug()))?;
             add_name(&mut known, &step.name)?;
         }
+
         let last = self.steps.last().map(|step| step.name.as_str());
         match known.iter().find(|name| Some(**name) != last && self.readers(name).next().is_none()) {
             Some(name) => Err(format!("no step reads {name}; remove it, or name it among the inputs of a step")),
@@ -137,6 +141,7 @@ impl Graph {
                 let known = Vec::from_iter(known.iter().copied()).join(", ");
                 return Err(format!("reads {name:?}, which is neither an input nor an earlier step: {known}"));
             }
+
             if step.sources[..n].iter().any(|earlier| earlier.name == *name) {
                 return Err(format!("reads {name} twice; to join it with itself, copy it in a step of its own"));
             }
@@ -144,6 +149,7 @@ impl Graph {
                 return Err(format!("needs a map function for {name}, which turns its records into pairs"));
             }
         }
+
         let is_plain = step.only_mapped().is_some();
         let reads_input = step.sources.iter().any(|source| self.input(&source.name).is_some());
         match &step.repeat {
@@ -204,11 +210,13 @@ impl Graph {
         if named.is_empty() && self.inputs.len() == 1 {
             return Ok(vec![unnamed]);
         }
+
         let flags: Vec<String> = self.inputs.iter().map(|input| format!("--input {}=INPUT", input.name)).collect();
         let wrong = |what: String| format!("{what}; the job takes {}", flags.join(" "));
         if let Some(name) = named.keys().find(|name| self.input(name).is_none()) {
             return Err(wrong(format!("there is no input {name}")));
         }
+
         let files = |NamedInput { name, .. }: &NamedInput| {
             named.remove(name).ok_or_else(|| wrong(format!("input {name} is missing")))
         };
@@ -293,12 +301,15 @@ impl std::fmt::Display for Step {
         if conversion_of(&self.name).is_some() {
             return f.write_str("convert each part");
         }
+
         let names = |all: &mut dyn Iterator<Item = &Source>| Vec::from_iter(all.map(|one| &*one.name)).join(", ");
-        let (all, mapped) = (names(&mut self.sources.iter()), names(&mut self.sources.iter().filter(|one| one.maps)));
+        let all = names(&mut self.sources.iter());
+        let mapped = names(&mut self.sources.iter().filter(|one| one.maps));
         if !mapped.is_empty() {
             let with = self.lookup().map(|source| format!(", with {} in memory", source.name)).unwrap_or_default();
             write!(f, "map {mapped}{with}{}", if self.reduces || self.concatenates() { "; " } else { "" })?;
         }
+
         match (&self.sources[..], self.join) {
             ([left, right], Some(join)) => f.write_str(&join.describe([&left.name, &right.name]))?,
             _ if self.concatenates() => write!(f, "concatenate {all} into even parts")?,
@@ -307,6 +318,7 @@ impl std::fmt::Display for Step {
             _ if mapped.is_empty() => write!(f, "sort {all} by key; reduce")?,
             _ => write!(f, "sort by key; reduce")?,
         }
+
         let (Some(Repeat { most, until }), Some(last)) = (&self.repeat, self.sources.last()) else { return Ok(()) };
         write!(f, "; repeat with the result in place of {}", last.name)?;
         match until {

@@ -163,6 +163,7 @@ impl ReadOptions {
         if self.is_raw || (self.binary && !Self::is_packed_by_name(name)) {
             return Ok(None);
         }
+
         match detect(Path::new(name), head) {
             Ok(kind) => Ok(kind.map(Packing::Codec)),
             // Stay compatible with earlier releases, which passed such files to user code as raw bytes.
@@ -190,7 +191,8 @@ impl ReadOptions {
         let mut head = first_bytes(&mut raw).map_err(failed)?;
         let whole = |head, rest| Box::new(io::Cursor::new(head).chain(Patient(rest)));
         if let Some(packing) = self.codec(name, &head)? {
-            let (packed, windows) = (whole(head, raw), self.windows.clone());
+            let packed = whole(head, raw);
+            let windows = self.windows.clone();
             raw = match packing {
                 Packing::Xz => Box::new(xz::Decoder::new(packed, windows).map_err(failed)?),
                 Packing::Codec(kind) => {
@@ -199,16 +201,20 @@ impl ReadOptions {
                     Box::new(Decoder::within(kind, packed, name.into(), windows, unmarked_end).map_err(failed)?)
                 }
             };
+
             head = first_bytes(&mut raw).map_err(failed)?;
             self.check_unpacked(packing, name, &head)?;
         }
+
         if let Some(encoding) = self.encoding(&head) {
             raw = Box::new(Recoded::new(encoding, whole(head, raw), (input, self.malformed.clone())));
             head = if self.format == Format::Json { first_bytes(&mut raw).map_err(failed)? } else { Vec::new() };
         }
+
         if !self.needs_lines(name, &head) {
             return Ok(Box::new(io::Cursor::new(head).chain(raw)));
         }
+
         let lines = Relined::new(name, whole(head, raw)).map_err(failed)?;
         if lines.is_array {
             self.warnings.raise(InputWarning::JsonArray, input);
@@ -265,8 +271,11 @@ impl ReadOptions {
         if self.skip_damaged(named, || self.open(named, Box::new(raw)), visit)? {
             return Ok(0);
         }
+
         let mut stream = self.open(named, Box::new(raw))?;
-        let (mut cutter, mut chunks, mut buffer) = (Cutter::new(self), Chunks::new(self), Vec::new());
+        let mut cutter = Cutter::new(self);
+        let mut chunks = Chunks::new(self);
+        let mut buffer = Vec::new();
         while let len @ 1.. = cutter.next(&mut stream, &mut buffer, named.1)? {
             chunks.give(self, named, &buffer[..len], visit)?;
         }
@@ -336,16 +345,19 @@ impl ReadOptions {
         if self.binary || !chunk.may_raise(InputWarning::NotUtf8) {
             return;
         }
+
         let bytes = chunk.bytes();
         // The load and the store are separate steps, but a race only makes threads check a few more bytes.
         let more = self.unchecked.load(Ordering::Relaxed);
         if more > 0 {
             self.unchecked.store(more.saturating_sub(bytes.len()), Ordering::Relaxed);
         }
+
         let start = &bytes[..bytes.len().min(CHECKED + more)];
         if start.is_ascii() {
             return;
         }
+
         let error = std::str::from_utf8(start).err();
         // An incomplete last character is fine if the check stopped in the middle of the chunk, but is invalid at the
         // end of the chunk.
@@ -360,11 +372,13 @@ impl ReadOptions {
         if !is_text || !chunk.begins_input() {
             return;
         }
+
         let start = &chunk.bytes()[..chunk.bytes().len().min(CHECKED)];
         let end = memchr::memchr(b'\n', start);
         if end.is_some_and(|end| start[..end].ends_with(b"\0") || start.get(end + 1) == Some(&0)) {
             return chunk.raise(InputWarning::UnmarkedUtf16);
         }
+
         let is_one_line = end.is_none_or(|end| end + 1 == chunk.bytes().len());
         if is_one_line && self.format.is_lines() && !self.is_for_code && start.trim_ascii_end().contains(&b'\r') {
             chunk.raise(InputWarning::LoneCr);
@@ -441,7 +455,8 @@ fn check_quotes(chunk: &Chunk<'_>) -> Result<(), Error> {
         "the cell that begins there with a quote {fault}; correct it, or use --input-format csv,quote=none if quotes are \
          ordinary characters, or csv,escape=backslash if a backslash escapes them"
     );
-    let (name, offset) = (chunk.input_name().into(), chunk.offset() + at as u64);
+    let name = chunk.input_name().into();
+    let offset = chunk.offset() + at as u64;
     Err(Error::Read { name, offset, source: io::Error::new(io::ErrorKind::InvalidData, what) })
 }
 

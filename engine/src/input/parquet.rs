@@ -88,7 +88,8 @@ impl ReadOptions {
 
     /// Reads the footer of input number `input`, and selects its columns. `names` are the names of all inputs.
     pub(crate) fn open_parquet(&self, input: u32, names: &[String], read: ReadAt, len: u64) -> Result<Opened, Error> {
-        let (name, folders) = (&names[input as usize], self.folders(input, names));
+        let name = &names[input as usize];
+        let folders = self.folders(input, names);
         let is_outside = self.excludes_folders(input, names);
         match Reader::open(read, len) {
             Ok(file) if is_outside && self.scan.excludes(&file.unstored(folders.clone())) => Ok(Opened::Excluded),
@@ -100,13 +101,17 @@ impl ReadOptions {
                 if let Some(scratch) = &self.scratch {
                     file.limit((self.memory / PAGES_SHARE).min(MAX_PAGES), scratch.clone());
                 }
+
                 let selected = file.select((&self.rows.columns, &self.scan), folders);
                 selected.map_err(|e| Error::Usage(format!("{name} {e}")))?;
+
                 // A job that skips bad records must skip a whole row group if any of its columns is damaged. Such a job
                 // therefore reads row groups whole, and decodes all columns.
                 if self.takes_batches && !self.skips {
                     file.slice(names.len());
-                    self.decoded.iter().for_each(|names| file.decode_only(names));
+                    for names in self.decoded.iter() {
+                        file.decode_only(names);
+                    }
                 }
                 Ok(Opened::File(file.into()))
             }
@@ -133,11 +138,13 @@ impl ReadOptions {
         if let Some(batch) = (self.scan.keeps_empty && range.start == 0).then(|| file.only_columns()).flatten() {
             visit(&Loaded { chunk: self.chunk(named, &[]), stable: Stable::NONE, content: Content::Batch(&batch) })?;
         }
+
         // Rejoin adjacent slices of a row group, because each slice would decompress the pages at its start again, and
         // DuckDB writes a group's whole column as a single page. This is done only for user code, where a range is a
         // whole task, so that the batches are the same wherever the job runs.
         let mut groups = file.groups(range.clone());
         groups.dedup_by(|next, last| self.is_for_code && last.absorb(next));
+
         for group in groups {
             // A row group is skipped whole or not at all.
             match self.skips.then(|| file.batches(&group).find_map(Result::err)).flatten().filter(is_damage) {
@@ -152,17 +159,20 @@ impl ReadOptions {
     }
 
     fn load_group(&self, named: Named<'_>, file: &Reader, group: &Group, visit: &mut Visit<'_>) -> Result<(), Error> {
-        let (mut row, mut lines) = (group.first_row, Vec::new());
+        let mut row = group.first_row;
+        let mut lines = Vec::new();
         for batch in file.batches(group) {
             let batch = batch.map_err(|e| unreadable(named.1, group, e))?;
             if batch.is_empty() && !self.scan.keeps_empty {
                 continue;
             }
+
             lines.clear();
             match self.takes_batches {
                 true => lines.resize(batch.len(), b'\n'),
                 false => self.write_lines(&batch, &mut lines).map_err(|e| unreadable(named.1, group, e))?,
             }
+
             // The chunk's offset is the number of its first row. Lines never get offset 0, because an app might then
             // treat the first line as a header.
             let mut chunk = self.chunk(named, &lines).at(row.max(u64::from(!self.takes_batches)));
@@ -170,6 +180,7 @@ impl ReadOptions {
             if !self.is_for_code && self.format == Format::Lines && self.rows.columns.is_empty() {
                 chunk.raise(InputWarning::ParquetAsJson);
             }
+
             let content = if self.takes_batches { Content::Batch(&batch) } else { Content::Records };
             visit(&Loaded { chunk, stable: Stable::NONE, content })?;
             row += batch.len() as u64;
@@ -198,6 +209,7 @@ impl ReadOptions {
         let groups = file.groups(range);
         let groups = groups.iter().step_by(groups.len().div_ceil(SAMPLED_GROUPS.min(of.places)).max(1));
         let share = of.bytes.saturating_mul(of.places) / groups.len().max(1);
+
         // Skip row groups that cannot be read: the map phase reports them.
         let first_rows = |group: &Group| {
             let mut bytes = Vec::new();

@@ -31,6 +31,7 @@ pub(super) fn columns(name: &str, texts: &BTreeSet<String>, named: &[String]) ->
         };
         (unescaped(column), value, is_number)
     };
+
     let below = if folders(name).next().is_some() { below_table(name, named) } else { "" };
     let mut columns = Vec::from_iter(folders(below).map(column));
     columns.reverse();

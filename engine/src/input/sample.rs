@@ -104,9 +104,12 @@ pub(crate) fn sample(
 ) -> Result<Vec<Records>, Error> {
     let total = stretches.iter().map(|s| s.end - s.start).sum::<u64>();
     let places = total.min(extent.places as u64);
+
     // Computed in 128 bits, since the product may overflow 64.
     let mut offsets = (0..places).map(|k| (u128::from(k) * u128::from(total) / u128::from(places)) as u64).peekable();
-    let (mut before, mut sampled) = (0, Vec::new());
+    let mut before = 0;
+    let mut sampled = Vec::new();
+
     for stretch in stretches {
         let after = before + (stretch.end - stretch.start);
         let own = std::iter::from_fn(|| offsets.next_if(|at| *at < after)).map(|at| stretch.start + (at - before));
@@ -114,6 +117,7 @@ pub(crate) fn sample(
         sampled.extend((!own.is_empty()).then_some((*stretch, own)));
         before = after;
     }
+
     let access = each(sampled.len(), inputs.abreast(), &|i| access(sampled[i].0, reading, inputs))?;
     let mut rows = Vec::new();
     for ((stretch, places), access) in sampled.iter().zip(access) {
@@ -124,6 +128,7 @@ pub(crate) fn sample(
         };
         rows.extend(places.chunks(most).map(|places| Row { stretch: *stretch, access, places }));
     }
+
     let gap = total / places.max(1);
     let found = each(rows.len(), inputs.abreast(), &|i| rows[i].take(reading, extent, gap, inputs))?;
     Ok(found.into_iter().flatten().collect())
@@ -163,7 +168,8 @@ impl Row<'_> {
                 Ok(reading.sample_parquet(input, &inputs.parquet(input)?, start..end, extent))
             }
             Access::Ranges => {
-                let (read, mut all) = (inputs.open(input)?, Vec::new());
+                let read = inputs.open(input)?;
+                let mut all = Vec::new();
                 for at in self.places.iter().copied() {
                     let found = sample_at(reading.format, &read, at..at + gap, of);
                     let found = found.map_err(|e| inputs.read_error(input, at, e))?;
@@ -179,13 +185,15 @@ impl Row<'_> {
 /// It makes all calls even after an error, because on a worker a read fails if its bytes have not been fetched yet, and
 /// the worker should learn of all missing ranges in one round.
 fn each<T: Send>(n: usize, threads: usize, take: &(dyn Fn(usize) -> Result<T, Error> + Sync)) -> Result<Vec<T>, Error> {
-    let (next, taken) = (AtomicUsize::new(0), Mutex::new(BTreeMap::new()));
+    let next = AtomicUsize::new(0);
+    let taken = Mutex::new(BTreeMap::new());
     let work = || {
         for i in std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed)).take_while(|i| *i < n) {
             let found = take(i);
             lock(&taken).insert(i, found);
         }
     };
+
     std::thread::scope(|scope| {
         for _ in 1..threads.min(n) {
             // If a thread cannot be started, the others do its share.
@@ -219,7 +227,9 @@ fn sample_at(format: Format, read: &ReadSome<'_>, place: Range<u64>, of: Extent)
         _ if at == 0 => format.unmarked(&bytes),
         _ => &bytes[format.cut(&bytes, 1, bytes.len()).start..],
     };
-    let (offset, mut len) = (at + (bytes.len() - first.len()) as u64, 0);
+
+    let offset = at + (bytes.len() - first.len()) as u64;
+    let mut len = 0;
     for _ in 0..of.records {
         let record = format.first(&first[len..]);
         len += record;
@@ -242,6 +252,7 @@ pub(crate) fn read_at(read: &ReadSome<'_>, at: u64, size: usize) -> io::Result<V
             Err(e) => return Err(e),
         }
     }
+
     bytes.truncate(n);
     Ok(bytes)
 }

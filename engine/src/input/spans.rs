@@ -49,6 +49,7 @@ impl Spans {
             left[thread] = (middle, end);
             fresh = true;
         }
+
         let unit = left[thread].0;
         left[thread].0 += 1;
         self.claimed.fetch_add(1, Ordering::Relaxed);

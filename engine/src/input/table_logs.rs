@@ -48,7 +48,8 @@ pub fn table_refusal(folder: &str, format: &str) -> String {
 /// [`Error::Usage`] names the first table.
 pub fn refuse_tables(specs: &[impl AsRef<OsStr>], inputs: &[Input]) -> Result<(), Error> {
     let is_data = |input: &&Input| input.source == Source::File && input.path.extension() == Some("parquet".as_ref());
-    let (named, mut seen) = (BTreeSet::from_iter(specs.iter().map(AsRef::as_ref)), BTreeSet::new());
+    let named = BTreeSet::from_iter(specs.iter().map(AsRef::as_ref));
+    let mut seen = BTreeSet::new();
     for input in inputs.iter().filter(is_data).filter(|input| !named.contains(input.path.as_os_str())) {
         for folder in input.path.ancestors().skip(1).take_while(|folder| seen.insert(*folder)) {
             if let Some(format) = format_of(folder) {

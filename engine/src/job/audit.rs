@@ -93,9 +93,12 @@ impl Sample<'_> {
         let reduce = |groups: &Groups| {
             let scratch = Memory::default();
             let mut out = Output::new(&names, self.format.separator(), None, &scratch);
-            groups.iter().for_each(|(key, values)| app.reduce(key, values, &mut out));
+            for (key, values) in groups.iter() {
+                app.reduce(key, values, &mut out);
+            }
             out.buf
         };
+
         let combine = |groups: &Groups, order| each_key(groups, &|values| app.combined(values, order));
         let once = combine(&groups, Order::Forwards);
         let usual = reduce(&once);
@@ -111,6 +114,7 @@ impl Sample<'_> {
             let groups = each_key(&once, &|values| values.iter().rev().cloned().collect());
             varied("reduce", SEES_ORDER, &groups).map(|found| Mistake { is_certain: false, ..found })
         };
+
         match found {
             None => {
                 Ok(of_map(&usual, &|chunk| Ok(reduce(&combine(&mapped(chunk)?.0, Order::Forwards))))?.or_else(reversed))
@@ -147,7 +151,9 @@ type Encoded = Vec<Vec<u8>>;
 /// A copy of `groups` with `change` applied to the values of each key.
 fn each_key(groups: &Groups, change: &dyn Fn(&Encoded) -> Encoded) -> Groups {
     let mut changed = groups.clone();
-    changed.values_mut().for_each(|values| *values = change(values));
+    for values in changed.values_mut() {
+        *values = change(values);
+    }
     changed
 }
 
@@ -219,13 +225,16 @@ fn combined<A: App>(app: &A, values: &[Vec<u8>], order: Order) -> Encoded {
     if order != Order::Forwards {
         stored.reverse();
     }
+
     stored.dedup_by(|next, total| {
         let (mut merged, other) = if order == Order::LaterFirst { (*next, *total) } else { (*total, *next) };
         app.combine(&mut merged, other).then(|| *total = merged).is_some()
     });
+
     if order != Order::Forwards {
         stored.reverse();
     }
+
     let encode = |stored| {
         let mut bytes = Vec::new();
         // SAFETY: values of this type refer to no other memory.

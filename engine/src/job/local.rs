@@ -85,15 +85,18 @@ pub(crate) fn run(
     let mut sources =
         Sources::new(inputs, ReadOptions::new(format, options).with_rows(rows).taking_batches(app.takes_batches()))?;
     let held = MappingPolicy::new(app, sources.mapped_bytes(), options);
-    (sources.release, sources.pin) = (held.release, held.pin);
+    sources.release = held.release;
+    sources.pin = held.pin;
     if app.shuffle() == Shuffle::Fold && context.exec.threads() > 1 {
         sources.share_streams();
     }
+
     let parts = parts(app, options, sources.known_bytes());
     match target {
         Target::Writer(_) | Target::Memory(_) => refuse_extra_files(app, &sources.names)?,
         Target::Folder { .. } => check_limit(parts)?,
     }
+
     let scratch: Arc<dyn Scratch> = Arc::new(Folder::new(&options.scratch));
     // Buffered parts need no memory limit: parts finish out of order only if all data fits in memory.
     let output = Output::begin(target, options, &scratch, usize::MAX)?;
@@ -161,12 +164,15 @@ impl<'o> Output<'o> {
                 return Ok(report);
             }
         };
+
         if !bad.is_empty() {
             files.push((BAD_RECORDS.into(), bad));
         }
+
         for (name, bytes) in files {
             pending.write(&name, |file| file.write_all(&bytes), self.options.sync)?;
         }
+
         let name = |n| part_name(n, self.options.compress);
         let entries = report.parts.iter().enumerate().map(|(n, part)| PartEntry { name: name(n), summary: *part });
         let keyed = std::mem::take(&mut *lock(&self.keyed));
@@ -180,6 +186,7 @@ impl<'o> Output<'o> {
             report.output_records = report.parts.iter().map(|part| part.records).sum();
             report.output_bytes = report.parts.iter().map(|part| part.bytes).sum();
         }
+
         let manifest = Manifest::new(app, parts, report.counters.clone(), report.bad_records);
         pending.publish(&manifest, self.options.sync)?;
         if let Some(old) = self.replaced.and_then(|path| leftover(&path)) {
@@ -201,6 +208,7 @@ impl SideFiles for Output<'_> {
         if self.side_files.fetch_add(1, Ordering::Relaxed) >= MAX_FILES {
             return Err(side_files::too_many());
         }
+
         let part = pending.write(name, |file| content(file), self.options.sync).map_err(|e| match e {
             Error::Write { source, .. } if source.kind() == io::ErrorKind::AlreadyExists => {
                 side_files::left_twice(name)

@@ -126,7 +126,8 @@ impl Tasks for MapJob {
         options: &Options,
         context: &Context<'_>,
     ) -> Result<PartOutput, Error> {
-        let (reading, held) = (self.reading(options), MappingPolicy { release: true, pin: false });
+        let reading = self.reading(options);
+        let held = MappingPolicy { release: true, pin: false };
         let mut input = TaskInput::new((objects, task.inputs), task.ranges, reading, held)?;
         input.find_excerpts()?;
         let (made, side_files) = OnScratch::during(scratch, task.file, |files| {

@@ -57,6 +57,7 @@ impl Write for MemoryPart<'_> {
         if let Some(file) = &mut self.file {
             return file.write(bytes);
         }
+
         if self.of.room.fetch_update(Relaxed, Relaxed, |room| room.checked_sub(bytes.len() as u64)).is_ok() {
             if self.bytes.spare_capacity_mut().len() < bytes.len() {
                 self.bytes.reserve(bytes.len().max(self.of.expected));
@@ -64,8 +65,10 @@ impl Write for MemoryPart<'_> {
             }
             return self.bytes.write(bytes);
         }
+
         fs::create_dir_all(&self.of.folder)?;
-        let (file, held) = (self.file.insert(File::create_new(&self.path)?), std::mem::take(&mut self.bytes));
+        let file = self.file.insert(File::create_new(&self.path)?);
+        let held = std::mem::take(&mut self.bytes);
         file.write_all(&held)?;
         self.of.room.fetch_add(held.len() as u64, Relaxed);
         file.write(bytes)

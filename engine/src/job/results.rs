@@ -18,9 +18,13 @@ pub fn are_same(first: &str, second: &str) -> bool {
 /// The lines of `own` that have no counterpart in `other`.
 pub fn only_in<'o>(own: &'o str, other: &str) -> impl Iterator<Item = &'o str> + use<'o> {
     let mut counts = BTreeMap::<&str, usize>::new();
-    other.lines().for_each(|line| *counts.entry(line).or_default() += 1);
+    for line in other.lines() {
+        *counts.entry(line).or_default() += 1;
+    }
+
     let mut is_matched = |line: &str| counts.get_mut(line).filter(|n| **n > 0).map(|n| *n -= 1).is_some();
     let mut left: Vec<&str> = own.lines().filter(|line| !is_matched(line)).collect();
+
     // Sort these lines like the candidates, so that the matching candidate is usually the first one tried.
     left.sort_unstable();
     let mut candidates = BTreeMap::<Vec<String>, VecDeque<Vec<Number>>>::new();
@@ -28,6 +32,7 @@ pub fn only_in<'o>(own: &'o str, other: &str) -> impl Iterator<Item = &'o str> +
         let (texts, numbers) = parsed(line);
         candidates.entry(texts).or_default().push_back(numbers);
     }
+
     left.into_iter().filter(move |line| {
         let (texts, numbers) = parsed(line);
         let Some(candidates) = candidates.get_mut(&texts) else { return true };
@@ -39,7 +44,10 @@ pub fn only_in<'o>(own: &'o str, other: &str) -> impl Iterator<Item = &'o str> +
 /// The numbers of a line, and the texts around them.
 fn parsed(line: &str) -> (Vec<String>, Vec<Number>) {
     let line = line.split('\t').map(with_sorted_fields).collect::<Vec<_>>().join("\t");
-    let (mut texts, mut numbers, mut rest) = (Vec::new(), Vec::new(), &*line);
+    let mut texts = Vec::new();
+    let mut numbers = Vec::new();
+    let mut rest = &*line;
+
     while let Some(digit) = rest.find(|c: char| c.is_ascii_digit()) {
         let start = digit - usize::from(rest[..digit].ends_with('-'));
         let run = |from: usize| rest.len() - rest[from..].trim_start_matches(|c| matches!(c, '0'..='9' | '.')).len();
@@ -51,6 +59,7 @@ fn parsed(line: &str) -> (Vec<String>, Vec<Number>) {
         numbers.push(Number::new(&rest[start..end]));
         rest = &rest[end..];
     }
+
     texts.push(rest.into());
     (texts, numbers)
 }

@@ -82,11 +82,13 @@ impl Offers {
             };
             state = self.changed.wait_timeout_while(state, LOOK, are_taken).unwrap_or_else(PoisonError::into_inner).0;
         }
+
         let waiting = tickets.iter().filter(|ticket| state.waiting.contains_key(ticket)).count();
         if let Some(result) = tickets.front().and_then(|oldest| state.done.remove(oldest)) {
             tickets.pop_front();
             return (Next::Result(result), state.helpers, waiting);
         }
+
         match tickets.iter().position(|ticket| waiting >= least && state.waiting.remove(ticket).is_some()) {
             Some(position) => {
                 tickets.remove(position);
@@ -167,7 +169,9 @@ pub(crate) fn with_helpers<T>(code: &dyn Sharing, folder: &Path, context: &Conte
             self.0.changed.notify_all();
         }
     }
-    let (offers, is_over) = (code.offers(), &AtomicBool::new(false));
+
+    let offers = code.offers();
+    let is_over = &AtomicBool::new(false);
     let context = &Context { stop: is_over, ..*context };
     let help = move |helper| {
         while offers.wait_for_piece(helper, is_over) && code.prepare_helper(folder, context) {
@@ -176,6 +180,7 @@ pub(crate) fn with_helpers<T>(code: &dyn Sharing, folder: &Path, context: &Conte
             }
         }
     };
+
     std::thread::scope(|scope| {
         let _end = End(offers, is_over);
         for helper in 0..context.exec.threads().saturating_sub(1) {

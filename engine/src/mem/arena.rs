@@ -162,6 +162,7 @@ impl Arena {
             self.add_block(len);
             at = 0;
         }
+
         self.next = at + len;
         match self.blocks.last() {
             // SAFETY: `at + len` is within the block, by the test above.

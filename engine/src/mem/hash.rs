@@ -47,6 +47,7 @@ pub(crate) fn hash_long(key: &[u8], seed: Seed) -> u64 {
         let [a, b] = words(block);
         state = fold(a ^ state, b ^ seed.1);
     }
+
     // Hash the last 16 bytes, which may overlap the last block: cheaper than padding the rest.
     if !rest.is_empty()
         && let Some(last) = key.last_chunk::<16>()
@@ -75,10 +76,13 @@ pub(crate) fn pack(key: &[u8]) -> [u64; 2] {
         let high = u64::from_le_bytes(*last).checked_shr(8 * (16 - n as u32)).unwrap_or(0);
         return [u64::from_le_bytes(*first), high];
     }
+
     if let (Some(first), Some(last)) = (key.first_chunk::<4>(), key.last_chunk::<4>()) {
-        let (first, last) = (u64::from(u32::from_le_bytes(*first)), u64::from(u32::from_le_bytes(*last)));
+        let first = u64::from(u32::from_le_bytes(*first));
+        let last = u64::from(u32::from_le_bytes(*last));
         return [first | last << (8 * (n - 4)), 0];
     }
+
     match *key {
         [] => [0, 0],
         [a] => [u64::from(a), 0],
@@ -134,7 +138,8 @@ impl Placing {
     #[inline(always)]
     pub(crate) fn within(&self, part: u32, hash: u64) -> u64 {
         let part = (part as usize).min(self.starts.len() - 2);
-        let (start, end) = (self.starts[part], self.starts[part + 1]);
+        let start = self.starts[part];
+        let end = self.starts[part + 1];
         let at = (u128::from(hash) * u128::from(end - start)) >> u64::BITS;
         (start + at as u64) << (u64::BITS - HASH_BITS)
     }

@@ -18,6 +18,7 @@ pub(crate) fn prefer_huge_pages(bytes: &mut Vec<u8>) {
     if cfg!(miri) || bytes.capacity() < 4 * HUGE {
         return;
     }
+
     // Round the start down to a page boundary. If `madvise` covered only part of the allocator's mapping, the kernel
     // would split the mapping, and `mremap` could then not grow it.
     let before = bytes.as_ptr().addr() % super::pages::size();
@@ -56,14 +57,17 @@ impl<T> Pages<T> {
         if layout.size() < HUGE + LINE || cfg!(miri) {
             return Self::from_heap(len, alloc_zeroed);
         }
+
         // Map one extra huge page, so that the start can be rounded up to a huge page boundary.
         let Ok(mut map) = memmap2::MmapOptions::new().len(layout.size() - LINE + HUGE).map_anon() else {
             handle_alloc_error(layout)
         };
+
         // If the kernel ignores the advice, only speed suffers.
         #[cfg(target_os = "linux")]
         let _ = map.advise(memmap2::Advice::HugePage);
         let skip = map.as_ptr().align_offset(HUGE);
+
         // SAFETY: the mapping is longer than `skip`, which is less than one huge page.
         let start = unsafe { map.as_mut_ptr().add(skip) };
         Self { start: start.cast(), len, ground: Ground::Mapped(map), owns: PhantomData }

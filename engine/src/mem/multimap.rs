@@ -32,7 +32,8 @@ pub struct Builder(Multimap);
 impl Builder {
     /// Creates a builder with capacity for `pairs` pairs that have `bytes` bytes in total.
     pub fn with_capacity(pairs: usize, bytes: usize) -> Self {
-        let (bytes, entries) = (Vec::with_capacity(bytes), Vec::with_capacity(pairs));
+        let bytes = Vec::with_capacity(bytes);
+        let entries = Vec::with_capacity(pairs);
         Self(Multimap { bytes, entries, buckets: Vec::new(), seed: Seed::random() })
     }
 
@@ -40,7 +41,8 @@ impl Builder {
     #[inline]
     pub fn push(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
         let Multimap { bytes, entries, seed, .. } = &mut self.0;
-        let (start, hash) = (u32::try_from(bytes.len()).ok()?, seeded_hash(key, *seed) as u32);
+        let start = u32::try_from(bytes.len()).ok()?;
+        let hash = seeded_hash(key, *seed) as u32;
         entries.push(Entry { start, hash, next: NONE });
         prefixed::put(key, bytes);
         bytes.extend_from_slice(value);
@@ -94,13 +96,22 @@ impl Multimap {
     /// Loads the entries of the first 128 keys into the cache. This is faster than letting each lookup miss the cache,
     /// because the misses of this batch overlap.
     pub fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
-        let (mut numbers, mask) = ([NONE; TOUCHED], self.buckets.len().wrapping_sub(1));
-        numbers.iter_mut().zip(keys).for_each(|(n, key)| *n = (seeded_hash(key, self.seed) as usize & mask) as u32);
-        numbers.iter_mut().for_each(|n| *n = self.buckets.get(*n as usize).copied().unwrap_or(NONE));
+        let mut numbers = [NONE; TOUCHED];
+        let mask = self.buckets.len().wrapping_sub(1);
+        for (n, key) in numbers.iter_mut().zip(keys) {
+            *n = (seeded_hash(key, self.seed) as usize & mask) as u32;
+        }
+
+        for n in numbers.iter_mut() {
+            *n = self.buckets.get(*n as usize).copied().unwrap_or(NONE);
+        }
+
         let entries = numbers.map(|n| self.entries.get(n as usize).map(|entry| (entry.start, entry.next)));
         for (start, next) in entries.into_iter().flatten() {
             self.bytes.get(start as usize).into_iter().for_each(touch);
-            self.entries.get(next as usize).into_iter().for_each(|entry| touch(&entry.hash));
+            for entry in self.entries.get(next as usize) {
+                touch(&entry.hash);
+            }
         }
     }
 

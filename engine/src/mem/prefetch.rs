@@ -48,16 +48,20 @@ pub(crate) fn touch_starts<'r>(records: impl Iterator<Item = &'r [u8]>) {
 pub(crate) fn touch_bytes<'b, const N: usize>(items: impl Iterator<Item = [&'b u8; N]>) {
     // Compute all addresses first: each extra instruction in the loop that loads the bytes reduces the number of cache
     // misses that overlap.
-    let (mut bytes, mut n) = ([[&0; N]; TOUCHED], 0);
+    let mut bytes = [[&0; N]; TOUCHED];
+    let mut n = 0;
     for (bytes, item) in bytes.iter_mut().zip(items) {
-        (*bytes, n) = (item, n + 1);
+        *bytes = item;
+        n = n + 1;
     }
     touch_all(&bytes[..n]);
 }
 
 #[inline(never)]
 fn touch_all<const N: usize>(bytes: &[[&u8; N]]) {
-    bytes.iter().for_each(|some| some.iter().copied().for_each(touch));
+    for some in bytes.iter() {
+        some.iter().copied().for_each(touch);
+    }
 }
 
 /// Tracks which items a loop over a slice must touch next.

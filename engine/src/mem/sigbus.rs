@@ -63,6 +63,7 @@ impl Guard {
                 None => block = block.next.get_or_init(|| Box::new(Block::new())),
             }
         };
+
         slot.hit.store(false, SeqCst);
         slot.len.store(len, SeqCst);
         slot.start.store(start as usize, SeqCst);
@@ -102,7 +103,8 @@ extern "C" fn on_bus(_: libc::c_int, info: *mut libc::siginfo_t, _: *mut libc::c
     unsafe {
         let address = (*info).si_addr() as usize;
         for slot in blocks().flat_map(|block| &block.slots) {
-            let (start, len) = (slot.start.load(SeqCst), slot.len.load(SeqCst));
+            let start = slot.start.load(SeqCst);
+            let len = slot.len.load(SeqCst);
             if address.wrapping_sub(start) < len {
                 let size = libc::sysconf(libc::_SC_PAGESIZE) as usize;
                 let page = std::ptr::with_exposed_provenance_mut(address & !(size - 1));
@@ -114,6 +116,7 @@ extern "C" fn on_bus(_: libc::c_int, info: *mut libc::siginfo_t, _: *mut libc::c
                 }
             }
         }
+
         // Not a registered mapping: restore the previous handler, which gets the signal when the access faults again.
         let previous = PREVIOUS.load(SeqCst);
         if !previous.is_null() {

@@ -117,6 +117,7 @@ impl<'o> Output<'o> {
         if n >= 100_000_000 {
             return self.long_number(n);
         }
+
         // Compute all eight digits at once, with the first in the low byte: split the number into two groups of four
         // digits, then four groups of two, then single digits.
         let fours = (n / 10_000) | ((n % 10_000) << 32);
@@ -215,7 +216,9 @@ impl<'o> Output<'o> {
     /// Passes `buf` to the flush callback. `buf` is a buffer that was taken out of this output, and holds only whole
     /// records.
     pub(crate) fn flush(&mut self, buf: &mut Vec<u8>) {
-        self.flush.iter_mut().for_each(|flush| flush(buf));
+        for flush in self.flush.iter_mut() {
+            flush(buf);
+        }
     }
 
     /// Adds to a counter of the job, as [`Emit::count`](crate::app::Emit::count) does in a map.
@@ -324,6 +327,7 @@ impl Top {
         if self.best.len() <= self.most {
             return;
         }
+
         let mut scores: Vec<u64> = self.best.iter().map(|r| r.score).collect();
         let (better, bar, _) = scores.select_nth_unstable_by(self.most - 1, |a, b| b.cmp(a));
         let bar = *bar;

@@ -106,7 +106,9 @@ struct Piece {
 impl<'p> Part<'p> {
     pub(crate) fn in_file(file: File, behind: Option<&'p WriteBehind>) -> Self {
         let file = Arc::new(file);
-        behind.into_iter().for_each(|behind| behind.add(file.clone()));
+        for behind in behind {
+            behind.add(file.clone());
+        }
         Self { behind, ..Self::new(Some(file), None) }
     }
 
@@ -127,8 +129,10 @@ impl<'p> Part<'p> {
         let piece = state.early.entry(number).or_default();
         piece.bytes.push_back(bytes);
         if let Some(records) = records {
-            (piece.records, piece.whole) = (records, true);
+            piece.records = records;
+            piece.whole = true;
         }
+
         loop {
             let next = state.next;
             let Some(piece) = state.early.get_mut(&next) else { return Ok(()) };
@@ -170,6 +174,7 @@ impl<'p> Part<'p> {
         if state.sink.as_ref().is_none_or(|sink| sink.needs_checksum()) {
             state.written.crc32c = crc32c::crc32c_append(state.written.crc32c, bytes);
         }
+
         let Some(file) = &self.file else {
             state.sink.as_mut().map_or(Ok(()), |sink| sink.write_all(bytes))?;
             return Ok(state);
@@ -177,7 +182,9 @@ impl<'p> Part<'p> {
         state.make_room(file);
         drop(state);
         file.write_all_at(bytes, at)?;
-        self.behind.into_iter().for_each(|behind| behind.wrote(bytes.len() as u64));
+        for behind in self.behind {
+            behind.wrote(bytes.len() as u64);
+        }
         Ok(lock(&self.state))
     }
 

@@ -38,8 +38,10 @@ impl Pieces {
                 if let Some(part) = own {
                     parts[part].threads -= 1;
                 }
+
                 let open = (*first..parts.len()).filter(|p| parts[*p].next < parts[*p].end);
                 *first = open.clone().next()?;
+
                 // Look for an idle part first, so that a job with thousands of parts need not scan all of them.
                 let idle = open.clone().find(|p| parts[*p].threads == 0);
                 let part = idle.or_else(|| open.min_by_key(|p| (parts[*p].threads, *p)))?;
@@ -47,6 +49,7 @@ impl Pieces {
                 part
             }
         };
+
         let group = parts[part].next;
         parts[part].next += 1;
         Some((part, group))

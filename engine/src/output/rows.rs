@@ -47,6 +47,7 @@ impl Output<'_> {
             Some(Format::Fixed(_)) => return self.row([Value::Bytes(record.into())]),
             _ => return self.row([Value::text(record)]),
         };
+
         match row {
             Ok(row) => self.store(&row),
             Err(e) => _ = self.failed.get_or_insert(Error::Usage(e)),

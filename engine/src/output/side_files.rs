@@ -71,7 +71,9 @@ impl<'s> OnScratch<'s> {
         let written = std::mem::take(&mut *lock(&files.written));
         if done.is_err() {
             // Files that cannot be removed here are removed with the job.
-            written.iter().for_each(|side| drop(scratch.remove(&side.file)));
+            for side in written.iter() {
+                drop(scratch.remove(&side.file));
+            }
         }
         Ok((done?, written))
     }
@@ -85,7 +87,8 @@ impl SideFiles for OnScratch<'_> {
         let part = content(&mut writer).and_then(|part| writer.flush().map(|()| part));
         let part = part.map_err(scratch::Error::at("write", self.scratch.place(&file)));
         let part = part.inspect_err(|_| drop(self.scratch.remove(&file)))?;
-        let (bytes, digest) = (writer.digester.bytes(), writer.digester.finish());
+        let bytes = writer.digester.bytes();
+        let digest = writer.digester.finish();
         written.push(SideFile { name: name.into(), file, bytes, digest, part });
         Ok(())
     }

@@ -30,7 +30,8 @@ pub(crate) struct WriteBehind {
 impl WriteBehind {
     /// Starts the thread; `None` if it cannot be started.
     pub(crate) fn start() -> Option<Self> {
-        let (files, (wake, rounds)) = (Arc::<Mutex<Vec<Arc<File>>>>::default(), sync_channel(1));
+        let files = Arc::<Mutex<Vec<Arc<File>>>>::default();
+        let (wake, rounds) = sync_channel(1);
         let all = files.clone();
         let advise = move || {
             for () in rounds {
@@ -39,6 +40,7 @@ impl WriteBehind {
                 files.iter().for_each(|file| _ = fadvise(file, 0, None, Advice::DontNeed));
             }
         };
+
         std::thread::Builder::new().name("write-behind".into()).spawn(advise).ok()?;
         Some(Self { files, written: AtomicU64::new(0), wake })
     }

@@ -69,6 +69,7 @@ impl BadRecords {
                 first.pop_last();
             }
         }
+
         if let Some(fatal) = self.fatal(&first) {
             self.last_unit.store(fatal.place.0, Ordering::Relaxed);
         }
@@ -96,7 +97,9 @@ impl BadRecords {
         let first = lock(&self.first);
         let fatal = self.fatal(&first).filter(|_| self.fails);
         let Some(BadRecord { input, offset, reason, record, .. }) = fatal else { return Ok(()) };
-        let (name, reason, excerpt) = (input.clone(), reason.clone(), excerpt(record));
+        let name = input.clone();
+        let reason = reason.clone();
+        let excerpt = excerpt(record);
         Err(Error::BadRecord { name, offset: *offset, reason, excerpt })
     }
 
@@ -153,6 +156,7 @@ fn unescaped(text: &str) -> Vec<u8> {
             ),
             (byte, _) => (*byte, 1),
         };
+
         bytes.push(byte);
         rest = &rest[taken..];
     }

@@ -33,18 +33,22 @@ impl Shared<'_> {
         self.context.observer.phase(Phase::Map, self.source.known_bytes());
         let first_unit = |part: usize| self.source.units() * part as u64 / u64::from(self.parts);
         let mut pieces: Vec<((usize, usize), Range<u64>)> = Vec::new();
+
         for part in 0..self.parts as usize {
             let units = first_unit(part)..first_unit(part + 1);
             let own = if shares_parts { Vec::from_iter(units.map(|unit| unit..unit + 1)) } else { vec![units] };
             outputs.expect(part, own.len())?;
             pieces.extend(own.into_iter().enumerate().map(|(piece, units)| ((part, piece), units)));
         }
+
         let share = self.options.memory as usize / 4 / pieces.len().max(1);
-        let (overflows, spilled) = (Mutex::new(BTreeMap::new()), Arc::<AtomicU64>::default());
+        let overflows = Mutex::new(BTreeMap::new());
+        let spilled = Arc::<AtomicU64>::default();
         self.each((self.context.exec, pieces.len()), "map", &|i| part_name(pieces[i].0.0, None), &|i| {
             let (at @ (_, piece), units) = pieces[i].clone();
             let mut room = if piece == 0 { usize::MAX } else { share };
-            let (mut overflow, mut unwritten) = (Spool::new(self.runs.scratch.clone(), 0, spilled.clone()), None);
+            let mut overflow = Spool::new(self.runs.scratch.clone(), 0, spilled.clone());
+            let mut unwritten = None;
             self.map_piece(units, map, &mut |bytes, records| {
                 if overflow.len() == 0 && bytes.len() <= room {
                     room -= bytes.len();
@@ -55,13 +59,16 @@ impl Shared<'_> {
                 self.spare.put(bytes);
                 Ok(())
             })?;
+
             lock(&overflows).extend(unwritten.map(|records| (at, (overflow, records))));
             Ok(())
         })?;
+
         for (at, (overflow, records)) in std::mem::take(&mut *lock(&overflows)) {
             overflow.blocks(|block| outputs.submit(at, block.to_vec(), None, &self.spare))?;
             outputs.submit(at, Vec::new(), Some(records), &self.spare)?;
         }
+
         self.context.observer.phase(Phase::Commit, 1);
         let parts = (0..self.parts as usize).map(|part| outputs.finish(part));
         let mut done = self.finished(parts.collect::<Result<_, _>>()?)?;
@@ -77,7 +84,9 @@ impl Shared<'_> {
             }
             *buf = self.spare.get();
         };
-        let (mut out, mut loader) = (self.output().flushing(&mut flush), Loader::default());
+        let mut out = self.output().flushing(&mut flush);
+        let mut loader = Loader::default();
+
         for unit in units {
             self.map_unit(unit, &mut loader, &mut |loaded| {
                 let before = out.records;
@@ -86,7 +95,9 @@ impl Shared<'_> {
                 failed.take().map_or(Ok(std::mem::take(&mut out.tally)), Err)
             })?;
         }
-        let (rest, records) = (std::mem::take(&mut out.buf), out.records);
+
+        let rest = std::mem::take(&mut out.buf);
+        let records = out.records;
         drop(out);
         write(rest, Some(records))
     }

@@ -69,7 +69,8 @@ impl Shared<'_> {
         let pieces = if outputs.store.in_order() { Pieces::new(&[tasks]) } else { Pieces::new(counts) };
         let exec = self.context.exec;
         exec.run(exec.threads().min(tasks), &|_| {
-            let (mut own, mut local) = (None, L::default());
+            let mut own = None;
+            let mut local = L::default();
             while !self.stopped()
                 && let Some((part, i)) = pieces.claim(own)
             {
@@ -107,7 +108,9 @@ impl Shared<'_> {
             lock(best).insert(at, out.into_ranked());
             return Ok(());
         }
-        let (bytes, records) = (std::mem::take(&mut out.buf), out.records);
+
+        let bytes = std::mem::take(&mut out.buf);
+        let records = out.records;
         drop(out);
         failed.map_or(Ok(()), Err)?;
         outputs.submit(at, bytes, Some(records), &self.spare)
@@ -123,7 +126,9 @@ impl Shared<'_> {
     fn write_top(&self, ranked: Vec<Ranked>, outputs: &Outputs<'_>) -> Result<(), Error> {
         let Some(most) = self.top else { return Ok(()) };
         let mut top = Top::new(most);
-        ranked.into_iter().for_each(|r| top.add(r));
+        for r in ranked {
+            top.add(r);
+        }
         let best = top.into_best();
         outputs.expect(0, 1)?;
         let bytes = best.iter().flat_map(|r| r.record.iter().copied()).collect();
@@ -159,21 +164,26 @@ impl Shared<'_> {
             }
             buf.clear();
         };
+
         let mut out = self.output().flushing(&mut flush);
         reduce(merged, &mut out, &mut || match failed.borrow_mut().take() {
             Some(e) => Err(e),
             None if self.stopped() => Err(Error::Interrupted),
             None => Ok(()),
         })?;
+
         self.collect(part, &mut out)?;
-        let (bytes, records) = (std::mem::take(&mut out.buf), out.records);
+        let bytes = std::mem::take(&mut out.buf);
+        let records = out.records;
         if self.top.is_some() {
             return self.write_top(out.into_ranked(), outputs);
         }
+
         drop(out);
         if let Some(e) = failed.into_inner() {
             return Err(e);
         }
+
         outputs.append(part, &bytes)?;
         outputs.count(part, records)?;
         self.context.observer.advance(1);

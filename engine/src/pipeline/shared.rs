@@ -171,11 +171,13 @@ impl<'r> Shared<'r> {
         if self.bad.are_before(unit) {
             return Ok(());
         }
+
         let loaded = self.source.load(unit, loader, self.context.stop, &mut |loaded| {
             if let Content::Damage(reason) = loaded.content {
                 self.bad.take(unit, &loaded.chunk, vec![Bad { at: 0, reason: reason.into(), record: Vec::new() }]);
                 return Ok(());
             }
+
             let mapped = catch_unwind(AssertUnwindSafe(|| map(loaded)));
             let tally = mapped.unwrap_or_else(|panic| {
                 let place = format!("{} after byte {}", loaded.chunk.input_name(), loaded.chunk.offset());
@@ -188,6 +190,7 @@ impl<'r> Shared<'r> {
             let left_out = self.bad.are_before_end(unit, &loaded.chunk);
             if left_out || self.stopped() { Err(Error::Interrupted) } else { Ok(()) }
         });
+
         self.take_bad_records(unit);
         match loaded {
             // The rest of this unit was skipped, because an earlier bad record fails the job. Do not stop the other
@@ -242,7 +245,10 @@ impl<'r> Shared<'r> {
 
     /// Reports the notes about the inputs, and returns the result. All parts must be complete.
     pub(super) fn finished(&self, parts: Vec<PartSummary>) -> Result<Finished, Error> {
-        self.source.notes().iter().for_each(|note| self.context.observer.note(note));
+        for note in self.source.notes().iter() {
+            self.context.observer.note(note);
+        }
+
         let tally = lock(&self.tally);
         let (spilled_runs, spilled_bytes) = self.runs.spilled();
         let report = Report {
@@ -259,6 +265,7 @@ impl<'r> Shared<'r> {
             heaviest: lock(&self.heaviest).clone(),
             steps: Vec::new(),
         };
+
         let bad = self.bad.lines().map_err(|e| Error::write("list", "the bad records")(e.into()))?;
         Ok(Finished { report, bad })
     }

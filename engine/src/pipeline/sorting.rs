@@ -32,6 +32,7 @@ impl Pipeline<'_> {
                 self.map_logs(app, thread, &shapes, &survey, &done)
             });
         });
+
         self.shared.outcome()?;
         let mut logs = std::mem::take(&mut *lock(&done));
         compact::sort_by(&mut logs, |a, b| a.0.cmp(&b.0));
@@ -44,6 +45,7 @@ impl Pipeline<'_> {
             self.shared.source.release_pinned();
             return self.reduce_runs(outputs);
         }
+
         self.shared.context.observer.phase(Phase::Shuffle, 1);
         let division = Division::new(exec, logs.iter().map(|(_, log)| log));
         self.reduce_tasks(app, division.tasks(&survey.ranges, &survey.splitters), &survey.splitters, &known, outputs)
@@ -58,19 +60,23 @@ impl Pipeline<'_> {
         known: &ShapeTable,
         outputs: &Outputs<'_>,
     ) -> Result<(), Error> {
-        let (mut counts, mut pieces) = (vec![0; self.shared.parts as usize], vec![0; self.shared.parts as usize]);
+        let mut counts = vec![0; self.shared.parts as usize];
+        let mut pieces = vec![0; self.shared.parts as usize];
         let number = |task: Task<'t>| {
             // Schedule a task that spans several parts as the first task of the last of these parts. It then starts
             // early, so the earlier parts do not wait long for their final pieces.
             counts[*task.parts.end()] += 1;
             let first = pieces[*task.parts.start()];
-            task.parts.clone().for_each(|part| pieces[part] += 1);
+            for part in task.parts.clone() {
+                pieces[part] += 1;
+            }
             (first, task)
         };
+
         let tasks: Vec<(usize, Task<'t>)> = tasks.into_iter().map(number).collect();
         self.shared.begin_reduce(outputs, &pieces, tasks.len())?;
-        let (best, is_identity) =
-            (Mutex::default(), app.is_identity() && self.shared.top.is_none() && self.shared.columns.is_none());
+        let best = Mutex::default();
+        let is_identity = app.is_identity() && self.shared.top.is_none() && self.shared.columns.is_none();
         self.shared.each_task(&counts, outputs, &|i, sorter: &mut Sorter<Entry>| {
             let (first, task) = &tasks[i];
             // SAFETY: sort buffers and input are alive.
@@ -80,6 +86,7 @@ impl Pipeline<'_> {
                 let ours = |e: &Entry| splitters.get(part).is_none_or(|s| unsafe { known.key(e) } < s.as_slice());
                 let n = if part == *task.parts.end() { rest.len() } else { near_partition_point(rest, ours) };
                 let (now, later) = rest.split_at(n);
+
                 // In every part but its first, this task writes piece 0, because no earlier task has keys in those
                 // parts.
                 let piece = if part == *task.parts.start() { *first } else { 0 };
@@ -111,10 +118,14 @@ impl Pipeline<'_> {
     ) -> Result<(), Error> {
         let mut loader = Loader::default();
         let mut current: Option<(u64, SortBuffer)> = None;
+
         // `referred`: bytes of input that this thread's sort buffers point into. `held`: bytes charged for its finished
         // buffers. `spills`: how often the current buffer was spilled.
-        let (mut referred, mut held, mut spills) = (0, 0, 0);
+        let mut referred = 0;
+        let mut held = 0;
+        let mut spills = 0;
         let is_cached = self.shared.is_cached();
+
         while !self.shared.stopped()
             && let Some(claim) = self.shared.spans.claim(thread, current.is_none())
         {
@@ -124,6 +135,7 @@ impl Pipeline<'_> {
                 held += 2 * log.bytes();
                 lock(done).push((start, log));
             }
+
             let (start, log) = current.get_or_insert_with(|| {
                 spills = 0;
                 (claim.unit, SortBuffer::new(&survey.ranges))
@@ -133,6 +145,7 @@ impl Pipeline<'_> {
                 app.map_log(log, &mut tally, &survey.ranges, shapes, loaded);
                 referred += if is_cached { 0 } else { loaded.chunk.bytes().len() };
                 let budget = self.shared.share().saturating_sub(held).max(self.shared.share() / 4);
+
                 // The buffer's size is doubled, because sorting a very large range copies its entries.
                 if 2 * log.bytes() + referred > budget {
                     // If a run already exists, every buffer will be spilled after the map phase anyway. So do not spill
@@ -148,6 +161,7 @@ impl Pipeline<'_> {
                 Ok(tally)
             })?;
         }
+
         lock(done).extend(current);
         Ok(())
     }

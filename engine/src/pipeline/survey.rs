@@ -62,7 +62,9 @@ impl Pipeline<'_> {
         // A sort buffer is spilled before it exceeds its share of memory, so the ranges are sized for that share.
         let held = known.min(self.shared.share() as u64);
         let by_bytes = held / knob!(RANGE_BYTES, input / 16);
-        let (source, isa, parts) = (self.shared.source, self.shared.options.isa, self.shared.parts);
+        let source = self.shared.source;
+        let isa = self.shared.options.isa;
+        let parts = self.shared.parts;
         let divides = self.shared.splitters.is_none() && parts > 1;
         let of_parts = (divides || (source.samples_remotely() && by_bytes > 0))
             .then(|| Sample::for_parts(app, source, isa, parts))
@@ -71,6 +73,7 @@ impl Pipeline<'_> {
             Some(given) => given.into(),
             None => of_parts.as_ref().map_or(Vec::new(), |sample| sample.splitters(parts)).into(),
         };
+
         // Single records from many places give better ranges, and are quick to read from a local file.
         let places = SAMPLED_RECORDS.min((by_bytes * RANGE_SAMPLE) as usize);
         let sample = match of_parts.filter(|_| source.samples_remotely() || places <= MIN_PLACES) {
@@ -79,7 +82,8 @@ impl Pipeline<'_> {
         };
         let keys = &sample.keys;
         let entries = |bytes| (keys.len() as u128 * u128::from(bytes) / u128::from(sample.bytes.max(1))) as u64;
-        let (n, most) = (entries(known), by_bytes.max(entries(held) / RANGE_ENTRIES).min(MAX_RANGES));
+        let n = entries(known);
+        let most = by_bytes.max(entries(held) / RANGE_ENTRIES).min(MAX_RANGES);
         let ranges = if most < 2 { Ranges::one() } else { Ranges::fit(keys, n as usize, (n / most) as usize) };
         Ok(Survey { ranges, splitters })
     }
@@ -132,8 +136,11 @@ impl Sample {
     /// Samples the keys of records from all over the input.
     fn of_pieces(app: &dyn SortingApp, feed: &dyn InputSource, isa: Isa, extent: Extent) -> Result<Self, Error> {
         let ranges = Ranges::one();
-        let (mut log, mut tally, shapes) = (SortBuffer::new(&ranges), Tally::default(), Shapes::default());
+        let mut log = SortBuffer::new(&ranges);
+        let mut tally = Tally::default();
+        let shapes = Shapes::default();
         let mut sampled = 0;
+
         for Records { input, offset, bytes } in feed.sample(extent)? {
             let name = &feed.names()[input as usize];
             // Never pass offset 0: apps may treat the first record of an input differently, for example as a header.
@@ -148,6 +155,7 @@ impl Sample {
             })?;
             sampled += bytes.len() as u64;
         }
+
         let known = shapes.known();
         // SAFETY: the samples were mapped with `Stable::NONE`, so the sort buffer holds copies of all keys.
         let mut keys = Vec::from_iter(log.entries().map(|e| unsafe { known.key(e) }.to_vec()));
@@ -156,7 +164,8 @@ impl Sample {
     }
 
     fn splitters(&self, parts: u32) -> Vec<Vec<u8>> {
-        let (keys, parts) = (&self.keys, parts as usize);
+        let keys = &self.keys;
+        let parts = parts as usize;
         let splitter = |i: usize| if keys.is_empty() { Vec::new() } else { keys[keys.len() * i / parts].clone() };
         (1..parts).map(splitter).collect()
     }

@@ -41,6 +41,7 @@ impl Pipeline<'_> {
         exec.run(exec.threads(), &|thread| {
             self.shared.guarded("map", &|| "between chunks".into(), &mut || self.map_tables(app, thread, slots, &done));
         });
+
         self.shared.outcome()?;
         let mut mappers = std::mem::take(&mut *lock(&done));
         compact::sort_by(&mut mappers, |a, b| a.0.cmp(&b.0));
@@ -49,7 +50,8 @@ impl Pipeline<'_> {
             || mappers.iter().any(|(_, m)| m.table.is_reseeded())
             || held as u64 > self.shared.options.memory * 8 / 10;
         if external {
-            let (n, waiting) = (mappers.len(), Mutex::new(mappers.into_iter()));
+            let n = mappers.len();
+            let waiting = Mutex::new(mappers.into_iter());
             self.shared.each((exec, n), "map", &|_| "spilling".into(), &|_| {
                 let Some((_, mut mapper)) = lock(&waiting).next() else { return Ok(()) };
                 mapper.spill();
@@ -57,6 +59,7 @@ impl Pipeline<'_> {
             })?;
             return self.reduce_runs(outputs);
         }
+
         let (tables, slots): (Vec<_>, Vec<&M>) =
             mappers.iter().map(|(_, m)| ((&m.table, &m.drained), &m.slots)).unzip();
         self.reduce_tables(&tables, outputs, &|group, out| match self.combines_only {
@@ -81,8 +84,10 @@ impl Pipeline<'_> {
         if outputs.store.closes_late() {
             pieces.fill(usize::MAX);
         }
+
         self.shared.begin_reduce(outputs, &pieces, total)?;
         let best = Best::default();
+
         // Each batch has at least as many parts as there are threads, so that threads write to different files.
         let batches = scatter.batches(exec.threads(), knob!(BATCH_KEYS, 1, 256));
         let mut room = scatter.room(&batches);
@@ -105,13 +110,16 @@ impl Pipeline<'_> {
     ) -> Result<(), Error> {
         let mut loader = Loader::default();
         let mut current: Option<(u64, Mapper<'j, A, M>)> = None;
-        let (mut held, is_cached) = (0, self.shared.is_cached());
+        let mut held = 0;
+        let is_cached = self.shared.is_cached();
+
         // Once all units are claimed, idle threads help with the units that several threads can load at once
         // (compressed files). Each thread starts with a different one.
         let mut shared = self.shared.source.shared_units();
         let first = shared.len() * thread / self.shared.context.exec.threads();
         shared.rotate_left(first);
         let mut shared = shared.into_iter().map(|unit| Claim { unit, fresh: false });
+
         while !self.shared.stopped()
             && let Some(claim) = self.shared.spans.claim(thread, current.is_none()).or_else(|| shared.next())
         {
@@ -126,6 +134,7 @@ impl Pipeline<'_> {
                 held += mapper.bytes();
                 lock(done).push((start, mapper));
             }
+
             let (_, mapper) = current.get_or_insert_with(|| {
                 let spill =
                     TableSpill::<A> { runs: &self.shared.runs, parts: self.shared.parts, order: (claim.unit, 0), app };
@@ -135,6 +144,7 @@ impl Pipeline<'_> {
                     Mapper::new(app, slots(), (self.shared.options.isa, self.shared.parts), budget, Box::new(spill)),
                 )
             });
+
             mapper.done = self.shared.spans.done();
             // If most keys are distinct, keep the input mapped, so that keys can point into it. Copies of the keys
             // would take nearly as much memory as the input.
@@ -147,6 +157,7 @@ impl Pipeline<'_> {
                 }
             })?;
         }
+
         lock(done).extend(current);
         Ok(())
     }

@@ -35,7 +35,9 @@ impl Columns {
         for (name, example, declared) in all {
             columns.fields.add(&Value::Struct(vec![(name.into(), example)]), true);
             columns.declared.resize(columns.fields.all.len(), None);
-            columns.fields.find(name, 0).into_iter().for_each(|n| columns.declared[n].clone_from(&declared));
+            for n in columns.fields.find(name, 0) {
+                columns.declared[n].clone_from(&declared);
+            }
         }
         columns
     }
@@ -69,18 +71,22 @@ impl Columns {
                 .or_insert_with(|| value.clone())
                 .take_if(|own| Some(&*own) != value.as_ref());
         }
+
         if !self.has_rows && (later.has_rows || self.fields.all.is_empty()) {
             *self = Self { metadata: std::mem::take(&mut self.metadata), ..later.clone() };
             return;
         }
+
         if !later.has_rows {
             return;
         }
+
         let had_values = Vec::from_iter(self.fields.all.iter().map(|(_, of)| *of != Type::Null));
         self.fields.add(&later.fields.example(), true);
         let merged = |(n, (name, _)): (usize, &(Vec<u8>, Type))| {
             let at = later.fields.find(name, n);
-            let (own, other) = (self.declared(n), at.and_then(|at| later.declared(at)));
+            let own = self.declared(n);
+            let other = at.and_then(|at| later.declared(at));
             let has_values =
                 (had_values.get(n) == Some(&true), at.is_some_and(|at| later.fields.all[at].1 != Type::Null));
             own.zip(other).and_then(|(own, other)| own.agreed(other)).or_else(|| match has_values {
@@ -113,6 +119,7 @@ impl Columns {
         if self.declared.iter().all(Option::is_none) && !self.are_of_empty_batch() && self.metadata.is_empty() {
             return self.fields.example();
         }
+
         let declared =
             |one: &Option<Declared>| one.as_ref().map_or(Value::Null, |one| Value::Bytes(one.encode().into()));
         let declared = Value::List(self.declared.iter().map(declared).collect());
@@ -132,6 +139,7 @@ impl Columns {
             fields
         };
         let Value::Tuple(items) = value else { return Some(Self::of_rows(fields(value))) };
+
         // Values stored by earlier releases lack the metadata.
         let [example, Value::List(declared), Value::Bool(has_rows), metadata @ ..] = &items[..] else { return None };
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -141,6 +149,7 @@ impl Columns {
         let decoded = |one: &Value<'_>| {
             if let Value::Bytes(bytes) = one { Declared::decode(bytes).map(Some) } else { Some(None) }
         };
+
         Some(Self {
             fields: fields(example),
             declared: declared.iter().map(decoded).collect::<Option<_>>()?,

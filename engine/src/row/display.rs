@@ -41,7 +41,8 @@ fn columns<'r>(record: &'r Value<'r>) -> Vec<(Vec<u8>, &'r Value<'r>)> {
 
 /// Formats records as a table with a header of column names.
 pub(crate) fn records(records: &[Value<'_>]) -> String {
-    let (mut names, mut rows) = (Vec::<Vec<u8>>::new(), Vec::new());
+    let mut names = Vec::<Vec<u8>>::new();
+    let mut rows = Vec::new();
     for record in records {
         let mut row = Vec::new();
         for (name, value) in columns(record) {
@@ -53,6 +54,7 @@ pub(crate) fn records(records: &[Value<'_>]) -> String {
         }
         rows.push(row);
     }
+
     let header = Vec::from_iter(names.iter().map(|name| cell(name)));
     let widest = |n: usize| rows.iter().chain([&header]).filter_map(|row| row.get(n)).map(|cell| cell.width()).max();
     let rule = (0..header.len()).map(|n| "-".repeat(widest(n).unwrap_or(0))).collect();

@@ -65,12 +65,15 @@ impl Condition {
     /// # Errors
     /// Fails if the values cannot be compared with each other.
     pub fn new(column: String, operator: Operator, mut values: Vec<Value<'static>>) -> Result<Self, String> {
-        let (has_null, has_nan) = (values.contains(&Value::Null), values.iter().any(is_nan));
+        let has_null = values.contains(&Value::Null);
+        let has_nan = values.iter().any(is_nan);
         values.retain(|value| *value != Value::Null && !is_nan(value));
         if let Some(odd) = values.iter().find(|value| !is_alike(value, &values[0]) || compare(value, value).is_none()) {
-            let (one, other) = (Type::of(&values[0]).name(), Type::of(odd).name());
+            let one = Type::of(&values[0]).name();
+            let other = Type::of(odd).name();
             return Err(format!("the filter of column {column} cannot compare {one} with {other}"));
         }
+
         values.sort_by(|a, b| compare(a, b).unwrap_or(Ordering::Equal));
         Ok(Self { column, operator, values, has_null, has_nan })
     }
@@ -90,9 +93,11 @@ impl Condition {
                     );
                 };
                 let order = compare(cell, first).ok_or_else(|| {
-                    let (own, other) = (Type::of(cell).name(), Type::of(first).name());
+                    let own = Type::of(cell).name();
+                    let other = Type::of(first).name();
                     format!("column {} has {own}, but its filter has {other}", self.column)
                 })?;
+
                 match self.operator {
                     Operator::Less => return Ok(order.is_lt()),
                     Operator::AtMost => return Ok(order.is_le()),
@@ -105,6 +110,7 @@ impl Condition {
                 }
             }
         };
+
         Ok(match self.operator {
             Operator::Equal | Operator::In => is_member,
             Operator::NotEqual => !is_member && !self.has_null,
@@ -183,11 +189,14 @@ fn compare_digits(a: &str, b: &str) -> Ordering {
     fn parts(digits: &str) -> (i8, (usize, &str, &str)) {
         let magnitude = digits.trim_start_matches('-');
         let (whole, fraction) = magnitude.split_once('.').unwrap_or((magnitude, ""));
-        let (whole, fraction) = (whole.trim_start_matches('0'), fraction.trim_end_matches('0'));
+        let whole = whole.trim_start_matches('0');
+        let fraction = fraction.trim_end_matches('0');
         let sign = if magnitude.len() < digits.len() { -1 } else { 1 };
         (if whole.is_empty() && fraction.is_empty() { 0 } else { sign }, (whole.len(), whole, fraction))
     }
-    let ((sign, a), (other, b)) = (parts(a), parts(b));
+
+    let (sign, a) = parts(a);
+    let (other, b) = parts(b);
     sign.cmp(&other).then(if sign < 0 { b.cmp(&a) } else { a.cmp(&b) })
 }
 

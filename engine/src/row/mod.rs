@@ -111,7 +111,8 @@ pub fn calendar(nanos: i128) -> Result<[i32; 7], String> {
     let day = i32::try_from(nanos.div_euclid(DAY)).ok().and_then(|days| UnixEpochDay::new(days).ok());
     let date = day.map(UnixEpochDay::to_date).filter(|date| date.year() > 0);
     let date = date.ok_or("a date lies outside of the years 1 to 9999")?;
-    let (second, nano) = ((nanos.rem_euclid(DAY) / SECOND) as i32, nanos.rem_euclid(SECOND) as i32);
+    let second = (nanos.rem_euclid(DAY) / SECOND) as i32;
+    let nano = nanos.rem_euclid(SECOND) as i32;
     Ok([date.year().into(), date.month().into(), date.day().into(), second / 3600, second / 60 % 60, second % 60, nano])
 }
 

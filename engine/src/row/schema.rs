@@ -80,6 +80,7 @@ impl Fields {
                     self.all.len() - 1
                 }
             };
+
             if has_types {
                 self.all[number].1.add(value);
             }
@@ -121,12 +122,15 @@ impl Type {
         if matches!(self, Self::Null) {
             *self = Self::of(value);
         }
+
         match (&mut *self, value) {
             (_, Value::Null) | (Self::Text, _) | (Self::Float, _) => {}
             (Self::Int, Value::Int(n)) if i64::try_from(*n).is_ok() => {}
             (Self::Struct(fields), Value::Struct(_)) => fields.add(value, true),
             (Self::Tuple(types), Value::Tuple(items)) if types.len() == items.len() => {
-                types.iter_mut().zip(items).for_each(|(of, item)| of.add(item));
+                for (of, item) in types.iter_mut().zip(items) {
+                    of.add(item);
+                }
             }
             (Self::Tuple(types), Value::Tuple(_) | Value::List(_)) => {
                 *self = Self::List(Box::new(Self::common(types)));
@@ -196,7 +200,9 @@ impl Type {
     /// The common type of `types`. A type that conflicts with earlier ones is ignored.
     pub(crate) fn common(types: &[Self]) -> Self {
         let mut common = Self::Null;
-        types.iter().for_each(|of| common.add(&of.example()));
+        for of in types.iter() {
+            common.add(&of.example());
+        }
         common
     }
 

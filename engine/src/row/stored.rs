@@ -40,7 +40,9 @@ impl<'v> Value<'v> {
             Self::Duration(nanos) => signed(b'p', *nanos, out),
             Self::List(items) | Self::Tuple(items) => {
                 tagged(if matches!(self, Self::List(_)) { b'[' } else { b'(' }, items.len() as u128, out);
-                items.iter().for_each(|item| item.encode(out));
+                for item in items.iter() {
+                    item.encode(out);
+                }
             }
             Self::Struct(fields) => {
                 tagged(STRUCT, fields.len() as u128, out);

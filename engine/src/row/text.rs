@@ -67,7 +67,8 @@ impl Value<'_> {
                 out.extend_from_slice(if let Self::Instant(_) = self { b"+00:00" } else { b"" });
             }
             Self::Duration(nanos) => {
-                let (sign, whole) = (if *nanos < 0 { "-" } else { "" }, (nanos / SECOND).unsigned_abs());
+                let sign = if *nanos < 0 { "-" } else { "" };
+                let whole = (nanos / SECOND).unsigned_abs();
                 let fraction = format!("{:09}", (nanos % SECOND).unsigned_abs());
                 put!(out, "{sign}{whole}.{:0<1}", fraction.trim_end_matches('0'));
             }
@@ -83,6 +84,7 @@ impl Value<'_> {
         out.extend(is_formula.then_some(b'\''));
         self.plain(out)?;
         let text = str::from_utf8(&out[start..]).map_err(|_| format!("it has {NOT_UTF8}"))?;
+
         // Quote cells that contain any common separator, because some readers guess the separator. Also quote cells
         // that begin with a space or `#`, because some readers trim spaces or skip comment lines.
         let has_marks = text.bytes().any(|byte| matches!(byte, b',' | b';' | b'\t' | b'"' | b'\n' | b'\r'));
@@ -118,10 +120,12 @@ pub(crate) fn csv_row(cells: &[&Value<'_>], escapes_formulas: bool, out: &mut Ve
     if cells.iter().all(|cell| **cell == Value::Null) {
         out.extend_from_slice(b"\"\"");
     }
+
     for (n, cell) in cells.iter().enumerate() {
         out.extend_from_slice(if n > 0 { b"," } else { b"" });
         cell.cell(escapes_formulas, out)?;
     }
+
     out.push(b'\n');
     Ok(())
 }
@@ -163,6 +167,7 @@ fn string(mut text: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
         let valid = text.utf8_chunks().next().map_or("", |chunk| chunk.valid());
         let start = out.len();
         serde_json::to_writer(&mut *out, valid).map_err(|e| e.to_string())?;
+
         // Remove the quotes that `serde_json` added.
         out.remove(start);
         out.pop();
@@ -175,6 +180,7 @@ fn string(mut text: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
             _ => return Err(format!("it has {NOT_UTF8}")),
         }
     }
+
     out.push(b'"');
     Ok(())
 }

@@ -109,10 +109,12 @@ impl<'w> Work<'w> {
                     None => *line + self.out.len(),
                 };
             }
+
             if self.line > Some(LONGEST_LINE) {
                 let what = format!("it wrote a line of more than {} MiB", LONGEST_LINE >> 20);
                 return Err(AttemptError::Code(Failed { what, words: Vec::new() }));
             }
+
             take(&self.out)?;
             self.out.clear();
         }
@@ -150,6 +152,7 @@ impl<'w> Work<'w> {
                 Some(counters) => self.context.observer.so_far(&self.task, counters, None),
                 None => self.tell(),
             }
+
             self.hand_on(if ended.is_some() { 1 } else { BLOCK }, take)?;
             if let Some(counters) = ended {
                 self.session.files(files)?;
@@ -207,13 +210,17 @@ pub(crate) fn until_done<'r, T>(
             attempt.observer.note(&format!("{attempt} repeats its calls {precaution}: {}", failed.what));
             continue;
         }
+
         attempt.number += 1;
         let most = most.unwrap_or(1);
         if attempt.number < most {
-            let (what, words, number) = (&failed.what, last_words(&failed.what, &failed.words), attempt.number);
+            let what = &failed.what;
+            let words = last_words(&failed.what, &failed.words);
+            let number = attempt.number;
             attempt.observer.note(&format!("{attempt}: attempt {number} of {most} failed{place}: {what}{words}"));
             continue;
         }
+
         let again = input.as_mut().and_then(|input| runner.keep(&attempt, input));
         let Failed { what, words } = failed;
         let task = attempt.to_string();

@@ -85,12 +85,14 @@ impl<'k> ByKey<'k> {
             Some(spilled) => spilled,
             none => none.insert((self.scratch.temporary()?, 0)),
         };
+
         for values in self.keys.values_mut().filter(|values| !values.held.is_empty()) {
             let held = std::mem::take(&mut values.held);
             file.write_all(&held).map_err(scratch::Error::at("buffer output in", self.scratch.place("")))?;
             values.spilled.push(*len..*len + held.len() as u64);
             *len += held.len() as u64;
         }
+
         self.held.0 = 0;
         Ok(())
     }
@@ -125,6 +127,7 @@ impl<'k> ByKey<'k> {
                 }
             }
         }
+
         write(&values.held)?;
         Ok(summary)
     }
@@ -148,6 +151,7 @@ fn escaped(name: &[u8]) -> String {
     let is_reserved = name.starts_with(b".") || name.starts_with(b"_") || name.starts_with(b"part-");
     let (first, rest) = name.split_at(usize::from(is_reserved));
     escape(&mut text, first);
+
     for chunk in rest.utf8_chunks() {
         for c in chunk.valid().chars() {
             match c.is_control() || c == '%' || c == '\\' {

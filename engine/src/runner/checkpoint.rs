@@ -89,12 +89,15 @@ impl Checkpoint {
         if std::mem::replace(&mut lock(&self.tally).is_compared, true) {
             return;
         }
+
         let path = self.folder.join(DEPENDENCIES);
         let before = fs::read(&path).ok().and_then(|json| serde_json::from_slice(&json).ok());
+
         // Ignore errors: `open` reports a folder that cannot be written.
         let _ = fs::create_dir_all(&self.folder).and_then(|()| fs::write(&path, serde_json::json!(now).to_string()));
         let Some::<BTreeMap<String, String>>(before) = before else { return };
         let names = before.keys().chain(now.keys()).filter(|name| before.get(*name) != now.get(*name));
+
         // Prefer to name modified dependencies. Added and removed ones are usually a result of those edits.
         let (changed, others): (BTreeSet<_>, _) =
             names.map(String::as_str).partition(|name| before.contains_key(*name) && now.contains_key(*name));
@@ -155,7 +158,8 @@ impl Kept<'_> {
 
     /// Removes the saved tasks that this run did not have. After the job's last pass, reports what was reused.
     pub(super) fn finish(self, observer: &dyn Observer) {
-        let (Checkpoint { folder, is_last, tally, .. }, used) = (self.checkpoint, lock(&self.used));
+        let Checkpoint { folder, is_last, tally, .. } = self.checkpoint;
+        let used = lock(&self.used);
         for path in fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()) {
             if path.to_string_lossy().ends_with(TASK) && !used.contains(&path) {
                 // If this fails, the next run tries again.
@@ -163,15 +167,18 @@ impl Kept<'_> {
                 lock(tally).other_input += 1;
             }
         }
+
         let Tally { all, reused, damaged, other_code, other_input, .. } = *lock(tally);
         if *is_last && damaged > 0 {
             observer.note(&format!("the checkpoint was damaged; {} ran again", counted(damaged, "task")));
         }
+
         if *is_last && other_code + other_input > reused[0] + reused[1] {
             let causes = [(other_code, "code or flags"), (other_input, "input")].into_iter().filter(|(n, _)| *n > 0);
             let causes = Vec::from_iter(causes.map(|(n, what)| format!("the {what} of {}", counted(n, "task"))));
             observer.note(&format!("{} had changed since the checkpoint was written", causes.join(" and ")));
         }
+
         if *is_last && reused != [0; 2] {
             let [maps, reduces] = [counted(all[0], "map task"), counted(all[1], "reduce task")];
             observer
@@ -224,6 +231,7 @@ impl KeptTask<'_> {
                 None
             }
         };
+
         let Some(head) = head else { return Ok(None) };
         let is_fresh = input()? == head.input;
         let mut tally = lock(self.tally);
@@ -233,17 +241,21 @@ impl KeptTask<'_> {
 
     fn read(&self, out: &mut Spool) -> io::Result<Head> {
         let file = File::open(&self.path)?;
-        let (len, mut digest) = (file.metadata()?.len(), Digest([0; 16]));
+        let len = file.metadata()?.len();
+        let mut digest = Digest([0; 16]);
         let mut content = BufReader::with_capacity(BLOCK, file).take(len.saturating_sub(digest.0.len() as u64));
-        let (mut digester, mut head) = (Digester::default(), Vec::new());
+        let mut digester = Digester::default();
+        let mut head = Vec::new();
         content.read_until(b'\n', &mut head)?;
         digester.update(&head);
+
         while let block @ [_, ..] = content.fill_buf()? {
             digester.update(block);
             out.write(block).map_err(io::Error::other)?;
             let n = block.len();
             content.consume(n);
         }
+
         content.into_inner().read_exact(&mut digest.0)?;
         if digest != digester.finish() {
             return Err(io::ErrorKind::InvalidData.into());
@@ -266,7 +278,8 @@ impl KeptTask<'_> {
 
 /// Copies packed records, and repartitions them by the hash of their keys from `before` parts to `after` parts.
 pub(super) fn divide_again(records: &Spool, (before, after): (u32, u32), out: &mut Spool) -> Result<(), Error> {
-    let (mut key, mut made) = (Vec::new(), Vec::new());
+    let mut key = Vec::new();
+    let mut made = Vec::new();
     packed::whole_records(records, |whole| {
         made.clear();
         packed::each(whole, |numbered, value| {

@@ -101,7 +101,9 @@ impl<'c> UserCodeRun<'c> {
     pub(crate) fn run(&self, input: &dyn Splits, parts: u32, store: &dyn Store) -> Result<Finished, Error> {
         let source = Mapped::new(self, input);
         self.count_tasks([input.count().into(), self.which.reduces.into()]);
-        let (app, options, context) = (self.job.pairs(parts), self.job.left(self.options), self.context());
+        let app = self.job.pairs(parts);
+        let options = self.job.left(self.options);
+        let context = self.context();
         let run = Pipeline::new(&app, &options, &context, &source, parts, self.scratch.clone());
         let run = if self.is_task && !self.which.keep { run.of_task() } else { run };
         let mut done = match self.job.reduces {
@@ -119,6 +121,7 @@ impl<'c> UserCodeRun<'c> {
             _ if self.is_task => run.of_map_task(&[]).run(store),
             _ => self.reducing(parts, store, |store| run.run(store)),
         }?;
+
         done.report.input_bytes = self.read.load(Ordering::Relaxed);
         self.add_to(&mut done.report);
         Ok(done)
@@ -126,7 +129,8 @@ impl<'c> UserCodeRun<'c> {
 
     /// Runs a reduce task.
     pub(crate) fn reduce(&self, task: ReduceTask<'_>, store: &dyn Store) -> Result<Report, Error> {
-        let (app, options) = (self.job.pairs(self.which.reduces), self.job.left(self.options));
+        let app = self.job.pairs(self.which.reduces);
+        let options = self.job.left(self.options);
         let merge =
             |store: &dyn Store| task::merge((&app, &NO_ROWS), task, self.scratch, &options, &self.context(), store);
         let mut report = self.reducing(1, store, merge)?;
@@ -146,10 +150,12 @@ impl<'c> UserCodeRun<'c> {
         if !has_reducer && !self.splits_by_key() {
             return run(store);
         }
+
         let reduce = |part: usize, pairs: &Spool| -> Result<PartSummary, Error> {
             if !has_reducer {
                 return self.write(pairs, None, store, part);
             }
+
             let (mut written, counters) = self.reduced(part, pairs)?;
             self.count_tasks([0, -1]);
             self.count(counters)?;
@@ -157,10 +163,12 @@ impl<'c> UserCodeRun<'c> {
                 // As in Hadoop, a reducer without input runs, but its output is dropped.
                 written.clear();
             }
+
             let summary = self.write(&written, Some(Stage::Reduce), store, part)?;
             self.context.observer.advance(1);
             Ok(summary)
         };
+
         // The pairs of all parts are held at once and share an eighth of the memory.
         let most = self.options.memory / 8 / u64::from(parts);
         run(&PerPart { code: self, most, late: true, run: &|part, pairs| self.halting(reduce(part, pairs)) })
@@ -170,14 +178,17 @@ impl<'c> UserCodeRun<'c> {
     fn reduced(&self, part: usize, pairs: &Spool) -> Result<(Spool, Counters), Error> {
         let attempt = self.attempt(Stage::Reduce, part as u32, None);
         let Some(kept) = self.kept_task(&attempt, &part.to_string()) else { return self.through(attempt, pairs) };
-        let (mut written, mut input) = (self.spool(self.share()), Digester::default());
+        let mut written = self.spool(self.share());
+        let mut input = Digester::default();
         pairs.blocks(|block| {
             input.update(block);
             Ok::<_, Error>(())
         })?;
+
         if let Some(outcome) = kept.load(&mut written, || Ok(input.finish()))? {
             return Ok((written, outcome.counters));
         }
+
         let (written, counters) = self.through(attempt, pairs)?;
         kept.save(input.finish(), Outcome { counters: counters.clone(), ..Outcome::default() }, &written)?;
         Ok((written, counters))
@@ -201,7 +212,9 @@ impl<'c> UserCodeRun<'c> {
 
     pub(super) fn attempt<'s>(&'s self, stage: Stage, n: u32, split: Option<SplitOf<'s>>) -> Attempt<'s> {
         let TaskInfo { job, number, maps, reduces, attempt: id, .. } = self.which;
-        let (task, format, observer) = (number + n, self.format(), self.context.observer);
+        let task = number + n;
+        let format = self.format();
+        let observer = self.context.observer;
         let skip_bad_records = self.options.skip_bad_records;
         Attempt { job, stage, task, number: 0, id, split, format, maps, reduces, skip_bad_records, observer }
     }
@@ -228,7 +241,9 @@ impl<'c> UserCodeRun<'c> {
     /// Adds the counters of a successful attempt. Fails as soon as the sums exceed a bound.
     pub(super) fn count(&self, counted: Counters) -> Result<(), Error> {
         let mut all = lock(&self.counters);
-        counted.into_iter().for_each(|(name, n)| counters::add(&mut all, name, n));
+        for (name, n) in counted {
+            counters::add(&mut all, name, n);
+        }
         counters::check(all.keys())
     }
 
@@ -236,7 +251,8 @@ impl<'c> UserCodeRun<'c> {
     pub(super) fn count_tasks(&self, more: [i64; 2]) {
         let Some(sharing) = self.job.runner.sharing().filter(|_| !self.is_task) else { return };
         let [maps, reduces] = &mut *lock(&self.unfinished);
-        (*maps, *reduces) = (*maps + more[0], *reduces + more[1]);
+        *maps = *maps + more[0];
+        *reduces = *reduces + more[1];
         let tasks = if *maps > 0 { *maps } else { *reduces };
         sharing.offers().set_helpers(self.context.exec.threads().saturating_sub(tasks.max(1) as usize));
     }
@@ -277,6 +293,7 @@ impl<'c> UserCodeRun<'c> {
                 let given = work.give(block, &mut |bytes| Ok(written.write(bytes)?));
                 given.map_err(|error| aside(error, &mut failed))
             });
+
             let files = &mut |name: &str, content: &mut dyn Read| self.add_file(attempt, name, content);
             let done = settled(fed, failed).and_then(|()| work.finish(&mut |bytes| Ok(written.write(bytes)?), files));
             if done.is_err() {
@@ -290,6 +307,7 @@ impl<'c> UserCodeRun<'c> {
             }
             done
         };
+
         let again = |to: &mut dyn Write| input.blocks(|block| write_to(to, block));
         let most = Some(self.most(attempt.stage));
         let counters = until_done(&*self.job.runner, (attempt, most), once, self.which.keep.then_some(again))?;
@@ -317,7 +335,8 @@ impl<'c> UserCodeRun<'c> {
 
     /// Maps `splits` splits one after the other, and writes their output as one part.
     fn write_all_mapped(&self, source: &Mapped<'_>, splits: u32, store: &dyn Store) -> Result<PartSummary, Error> {
-        let (out, mut count) = (store.open(0)?, 0);
+        let out = store.open(0)?;
+        let mut count = 0;
         let failed = |e| write_error(store, 0, e);
         for n in 0..splits {
             let written = source.map(n, &mut Loader::default())?;
@@ -333,7 +352,8 @@ impl<'c> UserCodeRun<'c> {
         of: Option<Stage>,
         mut take: impl FnMut(&[u8]) -> Result<(), Error>,
     ) -> Result<u64, Error> {
-        let (mut made, mut count) = (Vec::new(), 0);
+        let mut made = Vec::new();
+        let mut count = 0;
         if self.job.writes_records {
             written.blocks(|block| {
                 count += records::count(block);
@@ -341,6 +361,7 @@ impl<'c> UserCodeRun<'c> {
             })?;
             return Ok(count);
         }
+
         whole_lines(written, |whole| {
             let (Shape::Text(text), Some(stage)) = (&self.job.shape, of) else {
                 count += memchr::memchr_iter(b'\n', whole).count() as u64;
@@ -382,7 +403,8 @@ fn key_before(input: &Spool, text: &Text, offset: u64) -> Result<Option<String>,
         Some(separator) => Fields { separator: separator.clone(), keys: text.mapped.keys },
         None => Fields { keys: 0, ..Fields::default() },
     };
-    let (mut at, mut found) = (0, None);
+    let mut at = 0;
+    let mut found = None;
     whole_lines(input, |block| {
         let end = at + block.len() as u64;
         if found.is_none() && (at + 1..=end).contains(&offset) {

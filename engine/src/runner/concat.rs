@@ -13,7 +13,9 @@ impl RunnerJob {
     /// Creates the job of such a pass. If `parts` is `None`, the number of parts depends on the size of the datasets.
     pub fn concatenating(pass: &Pass, parts: Option<u32>) -> Self {
         let mut job = Self::new(Box::new(Copying), Shape::Packed, Reduces::None, None, false);
-        (job.reads_records, job.writes_records, job.has_even_tasks) = (true, true, true);
+        job.reads_records = true;
+        job.writes_records = true;
+        job.has_even_tasks = true;
         job.layout = Layout::Even(pass.clone(), parts);
         job
     }

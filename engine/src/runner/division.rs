@@ -45,6 +45,7 @@ impl Division {
             None => sources.splits(bytes),
         };
         let mut tasks: Vec<Vec<Split>> = Vec::with_capacity(splits.len());
+
         // Bytes that still fit into the last task.
         let mut room = 0;
         for split in splits {
@@ -98,7 +99,8 @@ impl Layout {
 /// Joins neighbouring files of at most a quarter of `bytes` into tasks of up to `bytes`.
 fn joined(divided: Vec<Vec<Split>>, inputs: &[Listed<'_>], bytes: u64) -> Vec<Vec<Split>> {
     // The bytes that still fit into the last task, if it has small files.
-    let (mut tasks, mut room) = (Vec::<Vec<Split>>::new(), None);
+    let mut tasks = Vec::<Vec<Split>>::new();
+    let mut room = None;
     for split in divided.into_iter().flatten() {
         let len = inputs[split.input as usize].1.filter(|len| *len <= bytes / 4);
         let left = room.zip(len).and_then(|(room, len): (u64, u64)| room.checked_sub(len));
@@ -122,20 +124,26 @@ fn even(inputs: &[(u32, u64)], tasks: Option<u32>, bytes: u64) -> Vec<Vec<Split>
     let all: u64 = inputs.iter().map(|(_, len)| len).sum();
     let count = tasks.map_or(all.div_ceil(bytes), u64::from).max(1);
     let border = |task: u64| (u128::from(all) * u128::from(task) / u128::from(count)) as u64;
+
     // The inputs that are not fully assigned yet, and the total length of the inputs before them.
-    let (mut left, mut before) = (inputs, 0);
+    let mut left = inputs;
+    let mut before = 0;
     let task = |n| {
-        let (mut at, end, mut splits) = (border(n), border(n + 1), Vec::new());
+        let mut at = border(n);
+        let end = border(n + 1);
+        let mut splits = Vec::new();
         while let [(input, len), rest @ ..] = left
             && at < end
         {
             let next = end.min(before + len);
             splits.extend((at < next).then_some(Split { input: *input, start: at - before, end: next - before }));
             if next == before + len {
-                (left, before) = (rest, next);
+                left = rest;
+                before = next;
             }
             at = next;
         }
+
         if splits.is_empty() {
             splits.extend(inputs.first().map(|(input, _)| Split { input: *input, start: 0, end: 0 }));
         }

@@ -165,9 +165,12 @@ impl RunnerJob {
         let rows = Rows { columns: self.columns.clone(), writes: false };
         let options = &Options { encoding: self.encoding.or(options.encoding), ..options.clone() };
         let mut reading = ReadOptions::for_code(self.format(options), options).with_rows(&rows);
-        (reading.takes_batches, reading.scan) = (self.runner.batches().is_some(), self.scan.clone());
-        (reading.is_raw, reading.skips) = (self.reads_raw, reading.skips && self.skips_damage);
+        reading.takes_batches = self.runner.batches().is_some();
+        reading.scan = self.scan.clone();
+        reading.is_raw = self.reads_raw;
+        reading.skips = reading.skips && self.skips_damage;
         reading.decoded = self.decoded.clone();
+
         // Damage in a row group is detected only by decoding it, so a job that skips damage cannot just count rows.
         reading.scan.only_counts &= !reading.skips;
         reading.named.take_if(|_| !self.runner.reads_partitions());
@@ -222,6 +225,7 @@ impl RunnerJob {
         if self.orders_ties(all) {
             return self.division.divide(sources, ties::MAX_BYTES, stop);
         }
+
         let share = match self.reduces {
             // Each task makes a part, and the number of parts must not depend on the machine.
             Reduces::None => crate::task::plan::even_share(all),
@@ -251,15 +255,18 @@ impl RunnerJob {
         let mut input = TaskInput::new((objects, task.inputs), task.ranges, self.reading(options), held)?;
         input.exact = self.division.lines.is_some();
         input.find_excerpts()?;
-        let (mut which, mut splits, mut context) = (task.which, vec![task.ranges], Context { ..*context });
+        let mut which = task.which;
+        let mut splits = vec![task.ranges];
+        let mut context = Context { ..*context };
         if self.shares_tasks(which, task.inputs.len()) {
             // Give the code the task number and the task count that it would see if each file had its own task.
-            (which.number, which.maps) =
-                (task.ranges.first().map_or(0, |first| first.object), task.inputs.len() as u32);
+            which.number = task.ranges.first().map_or(0, |first| first.object);
+            which.maps = task.inputs.len() as u32;
             splits = task.ranges.chunks(1).collect();
             // Map the files one by one: a worker's slot has resources for only one mapper.
             context.exec = &Inline;
         }
+
         OnScratch::during(scratch, task.file, |files| {
             let mut code = UserCodeRun::begin(self, (which, true), (scratch, files), options, &context)?;
             code.orders_ties = self.orders_ties(task.inputs.iter().map(|object| object.len).sum());
@@ -324,6 +331,7 @@ impl Job for RunnerJob {
         if self.splits_by_key && matches!(target, Target::Writer(_)) {
             return Err(Error::Usage("--split-by-key writes a folder for each key; name an output with -o DIR".into()));
         }
+
         let mut sources = Sources::new(inputs, self.reading(options))?;
         sources.release = sources.mapped_bytes() > options.memory / 4;
         let kept = self.checkpoint.as_ref().map(Checkpoint::open).transpose()?;
@@ -332,27 +340,33 @@ impl Job for RunnerJob {
             Reduces::None => plan::check_parts_of_maps(splits.len()).map(|()| splits.len() as u32)?,
             _ => self.parts(options, sources.known_bytes()),
         };
+
         // Check the limit on open files. With a shuffle, all parts are open at once. With a stream as output, each
         // waiting part is buffered in a file.
         if self.reduces != Reduces::None || matches!(target, Target::Writer(_)) {
             check_limit(parts)?;
         }
+
         let scratch: Arc<dyn Scratch> = Arc::new(Folder::new(&options.scratch));
         let reduces = if self.reduces == Reduces::None { 0 } else { parts };
         let which = TaskInfo { maps: splits.len() as u32, reduces, keep: true, ..TaskInfo::default() };
+
         // Disable write-behind for a map-only job: it keeps all parts open, and such a job may have more parts than the
         // limit on open files.
         let options = &Options { write_behind: options.write_behind && reduces > 0, ..options.clone() };
         let mut output = Output::begin(target, options, &scratch, 0)?;
         output.lazy = self.lazy;
         let mut code = UserCodeRun::begin(self, (which, false), (&scratch, &output), options, context)?;
-        (code.orders_ties, code.kept) = (self.orders_ties(sources.known_bytes()), kept.as_ref());
+        code.orders_ties = self.orders_ties(sources.known_bytes());
+        code.kept = kept.as_ref();
         let run = || code.run(&Local(&sources, &splits), parts, &output);
         let done =
             self.runner.sharing().map_or_else(run, |own| sharing::with_helpers(own, &options.scratch, context, run));
         let ended = self.runner.end(context);
         let done = done.and_then(|done| ended.map(|()| done))?;
-        kept.into_iter().for_each(|kept| kept.finish(context.observer));
+        for kept in kept {
+            kept.finish(context.observer);
+        }
         output.publish(app, Vec::new(), done, context)
     }
 
@@ -397,6 +411,7 @@ impl Tasks for RunnerJob {
         let divided = plan.tasks.iter().map(|task| task.iter().map(|range| Split::from(*range)).collect());
         let tasks = self.layout.apply(divided.collect(), &inputs, target.max(all / u64::from(MAX_PARTS / 2)));
         plan.tasks = tasks.into_iter().map(|task| task.into_iter().map(Range::from).collect()).collect();
+
         // In a shared task, each file's mapper gets the number of its file as its task number. That is right only if no
         // file is cut into several tasks.
         Ok(TaskPlan { shareable: self.may_share_tasks() && plan.tasks.len() == objects.len(), ..plan })
@@ -457,6 +472,7 @@ impl Tasks for RunnerJob {
         if self.shares_tasks(which, task.inputs.len()) {
             which.maps = task.inputs.len() as u32;
         }
+
         let (made, side_files) = OnScratch::during(scratch, task.file, |files| {
             let code = UserCodeRun::begin(self, (which, true), (scratch, files), options, context)?;
             task::write_part((task.part, task.file), scratch, options, |store| code.reduce(task, store))

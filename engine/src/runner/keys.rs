@@ -48,6 +48,7 @@ impl KeySpec {
         if start >= key.len() {
             return None;
         }
+
         let end = match self.last_field {
             None => key.len(),
             Some(last) => match (nth(key, separator, last), self.last_byte) {
@@ -66,10 +67,12 @@ impl KeySpec {
 /// several bytes, all fields but the first therefore begin or end too late. This quirk must be kept, because it decides
 /// which part a key goes to.
 fn nth(key: &[u8], separator: &[u8], n: usize) -> Option<(usize, usize)> {
-    let (mut at, mut from) = (0, 0);
+    let mut at = 0;
+    let mut from = 0;
     for _ in 1..n {
         let len = find(&key[from..], separator)?;
-        (at, from) = (at + len + separator.len(), from + len + 1);
+        at = at + len + separator.len();
+        from = from + len + 1;
     }
     Some((at, find(&key[from..], separator).unwrap_or(key.len() - from)))
 }
@@ -151,6 +154,7 @@ impl Comparator {
                     if spec.numeric { number(field, out) } else { text(field, out) }
                 }
             }
+
             if spec.reverse {
                 invert(&mut out[from..]);
             }

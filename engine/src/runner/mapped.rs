@@ -66,9 +66,11 @@ impl<'m> Mapped<'m> {
             let loader = RefCell::new(loader);
             self.attempts(n, self.split_of(n).start, &|bad, take| self.lines(n, &mut loader.borrow_mut(), bad, take))?
         };
+
         if !bad.is_empty() {
             lock(&self.bad).insert(n.into(), bad);
         }
+
         code.read.fetch_add(read, Ordering::Relaxed);
         code.count_tasks([-1, 0]);
         Ok(written)
@@ -82,22 +84,26 @@ impl<'m> Mapped<'m> {
         let mut attempt = code.attempt(Stage::Map, n, Some(of));
         let first = self.input.split(n).input;
         attempt.format = self.format_of(first);
+
         // A dataset's folder changes with each run, so name the task by the part's file name only.
         let name = of.name.rsplit_once('/').filter(|_| code.job.reads_records).map_or(of.name, |(_, part)| part);
         let kept = code.kept_task(&attempt, &format!("{:?} {start}", [name])).filter(|_| self.input.lasts(n));
         if let Some(mapping) = kept.as_ref().map_or(Ok(None), |kept| self.reuse(n, kept, input))? {
             return Ok(mapping);
         }
+
         let mut written = code.spool(code.share());
         // `at` holds the current block's offset from `start`, and the bytes sent before that block. `told` is the
         // progress reported so far.
-        let (at, told) = (Cell::new((0, 0)), Cell::new(0));
+        let at = Cell::new((0, 0));
+        let told = Cell::new(0);
         let progress = |given: u64| {
             let (start, before) = at.get();
             let more = (start + given - before).saturating_sub(told.get());
             told.set(told.get() + more);
             code.context.observer.advance(more);
         };
+
         let loader = RefCell::default();
         let read_wanted = |wanted: Wanted| wanted.read(self.input, n, &mut loader.borrow_mut());
         let once = |attempt: &Attempt<'m>, place: &mut String| {
@@ -106,8 +112,12 @@ impl<'m> Mapped<'m> {
             let to = (code.context, &code.halt, &progress as &dyn Fn(u64));
             let mut work = Work::begin(&*code.job.runner, attempt, to, &code.job.shape)?;
             work.files = code.job.opens_files.then_some(&read_wanted);
-            let (mut failed, mut base, mut made) = (None, ((first, start), 0), Vec::new());
-            let (mut bases, mut bad, mut digester) = (Vec::new(), Vec::new(), (Digester::default(), first));
+            let mut failed = None;
+            let mut base = ((first, start), 0);
+            let mut made = Vec::new();
+            let mut bases = Vec::new();
+            let mut bad = Vec::new();
+            let mut digester = (Digester::default(), first);
             let read = input(&mut bad, &mut |position, block| {
                 if work.has_enough() {
                     return Err(Error::Interrupted);
@@ -115,6 +125,7 @@ impl<'m> Mapped<'m> {
                 if kept.is_some() {
                     self.digest(&mut digester, position, block)?;
                 }
+
                 if let Block::Batch(batch) = block
                     && work
                         .give_batch(batch, &mut |bytes| Ok(written.write(bytes)?))
@@ -122,11 +133,13 @@ impl<'m> Mapped<'m> {
                 {
                     return Ok(());
                 }
+
                 let bytes = self.bytes(position, block, &mut made)?;
                 if position.0 != std::mem::replace(&mut base, (position, work.given())).0.0 {
                     work.next_input(&self.input.names()[position.0 as usize], self.format_of(position.0));
                     return Ok(());
                 }
+
                 // Record the block's position, so that a bad record can be located later. If the job skips no bad
                 // records, only lines and CSV rows can be reported as bad. Lines are sent unchanged, so one position
                 // per file is enough for them.
@@ -134,10 +147,12 @@ impl<'m> Mapped<'m> {
                 if may_be_bad || bases.last().is_none_or(|((input, _), _)| *input != position.0) {
                     bases.push(base);
                 }
+
                 at.set((position.1.saturating_sub(start), work.given()));
                 let given = work.give(bytes, &mut |bytes| Ok(written.write(bytes)?));
                 given.map_err(|error| aside(error, &mut failed))
             });
+
             let read = if work.has_enough() { Ok(work.given()) } else { read };
             let files = &mut |name: &str, content: &mut dyn Read| code.add_file(attempt, name, content);
             let done = settled(read, failed).and_then(|read| {
@@ -162,6 +177,7 @@ impl<'m> Mapped<'m> {
             }
             done
         };
+
         // If the input can be read only once, the task cannot be retried, and its input cannot be saved for debugging.
         let (most, keep) = match self.input.lasts(n) {
             true => (Some(code.most(Stage::Map)), code.which.keep),
@@ -170,6 +186,7 @@ impl<'m> Mapped<'m> {
         let again = keep.then_some(|to: &mut dyn Write| {
             input(&mut Vec::new(), &mut |at, block| write_to(to, self.bytes(at, block, &mut Vec::new())?)).map(drop)
         });
+
         let (read, counters, bad, digest) = until_done(&*code.job.runner, (attempt, most), once, again)?;
         // A checkpoint does not store which input a bad record came from. So save the task only if all its bad records
         // are from its first input.
@@ -177,6 +194,7 @@ impl<'m> Mapped<'m> {
             let bad = bad.iter().map(|(_, bad)| (bad.at, bad.reason.clone(), bad.record.clone())).collect();
             kept.save(digest, Outcome { counters: counters.clone(), bad, parts: attempt.reduces }, &written)?;
         }
+
         code.count(counters)?;
         code.context.observer.advance(read.saturating_sub(told.get()));
         Ok(Mapping { written, bad, read })
@@ -218,6 +236,7 @@ impl<'m> Mapped<'m> {
         if std::mem::replace(last, input) != input {
             digester.update(format!("\0{}\0", self.input.names()[input as usize]).as_bytes());
         }
+
         match block {
             Block::Bytes(bytes) => digester.update(bytes),
             Block::Batch(batch) => {
@@ -233,16 +252,20 @@ impl<'m> Mapped<'m> {
     fn reuse(&self, n: u32, kept: &KeptTask<'_>, input: &Give<'_>) -> Result<Option<Mapping>, Error> {
         let code = self.code;
         let first = self.input.split(n).input;
-        let (mut written, mut digester, mut read) = (code.spool(code.share()), (Digester::default(), first), 0);
+        let mut written = code.spool(code.share());
+        let mut digester = (Digester::default(), first);
+        let mut read = 0;
         let outcome = kept.load(&mut written, || {
             read = input(&mut Vec::new(), &mut |position, block| self.digest(&mut digester, position, block))?;
             Ok(digester.0.finish())
         })?;
+
         let Some(Outcome { counters, bad, parts }) = outcome else { return Ok(None) };
         if parts != code.which.reduces {
             let before = std::mem::replace(&mut written, code.spool(code.share()));
             checkpoint::divide_again(&before, (parts, code.which.reduces), &mut written)?;
         }
+
         code.count(counters)?;
         code.context.observer.advance(read);
         let bad = bad.into_iter().map(|(at, reason, record)| (first, Bad { at, reason, record }));
@@ -279,8 +302,11 @@ impl<'m> Mapped<'m> {
             let record = open_files::reference(self.input, range, self.code.kept.is_some(), loader)?;
             return take((range.input, 0), Block::Bytes(&record)).map(|()| range.end);
         }
+
         let tag: &[u8] = if self.code.job.opens_files { &[open_files::CONTENT] } else { &[] };
-        let (mut made, mut rows, mut is_empty) = (Vec::new(), Rows::default(), true);
+        let mut made = Vec::new();
+        let mut rows = Rows::default();
+        let mut is_empty = true;
         let read = self.input.load(range, loader, self.code.context.stop, &mut |loaded| {
             let chunk = &loaded.chunk;
             let at = |offset| (chunk.input(), offset);
@@ -295,6 +321,7 @@ impl<'m> Mapped<'m> {
                 Content::Batch(batch) => return take(at(chunk.offset()), Block::Batch(batch)),
                 Content::Records => {}
             }
+
             let take = &mut |at, bytes: &[u8]| take(at, Block::Bytes(bytes));
             match (&self.code.job.shape, chunk.format()) {
                 (Shape::Text(text), _) => fed_text(&text.fed, chunk, &mut made, take),
@@ -314,9 +341,11 @@ impl<'m> Mapped<'m> {
                 }),
             }
         })?;
+
         if self.code.job.reads_raw && is_empty {
             take((range.input, 0), Block::Bytes(&[&(tag.len() as u32).to_le_bytes(), tag].concat()))?;
         }
+
         rows.finish(&mut |at, bytes| take(at, Block::Bytes(bytes)))?;
         Ok(read)
     }
@@ -344,10 +373,12 @@ impl<'m> Mapped<'m> {
     /// each pair that the combiner writes stays in the part that its input came from. The combiner runs once for all
     /// parts, unless it changes keys: then it must run once per part.
     fn combined(&self, n: u32, written: &Spool, text: &Arc<Text>) -> Result<Spool, Error> {
-        let (code, parts) = (self.code, self.code.which.reduces);
+        let code = self.code;
+        let parts = self.code.which.reduces;
         let spool = || code.spool(code.share());
         if parts > 1 && !code.by_part.load(Ordering::Relaxed) {
-            let (all, after) = (Mutex::new((spool(), KeySequence::default())), code.job.pairs(parts));
+            let all = Mutex::new((spool(), KeySequence::default()));
+            let after = code.job.pairs(parts);
             self.each_part(written, text, &|part, pairs| {
                 let (all, keys) = &mut *lock(&all);
                 whole_lines(pairs, |lines| {
@@ -356,6 +387,7 @@ impl<'m> Mapped<'m> {
                 })?;
                 Ok(PartSummary::default())
             })?;
+
             let (all, keys) = all.into_inner().unwrap_or_else(PoisonError::into_inner);
             let mut packed = spool();
             let (combined, counters) = self.combine(n, &all, None, &mut packed)?;
@@ -365,6 +397,7 @@ impl<'m> Mapped<'m> {
             }
             code.by_part.store(true, Ordering::Relaxed);
         }
+
         let packed = Mutex::new(spool());
         self.each_part(written, text, &|part, pairs| {
             if pairs.len() > 0 {
@@ -383,9 +416,11 @@ impl<'m> Mapped<'m> {
         part: Option<u32>,
         packed: &mut Spool,
     ) -> Result<(KeySequence, Counters), Error> {
-        let (code, after) = (self.code, self.code.job.pairs(self.code.which.reduces));
+        let code = self.code;
+        let after = self.code.job.pairs(self.code.which.reduces);
         let (written, counters) = code.through(code.attempt(Stage::Combine, n, Some(self.split_of(n))), pairs)?;
-        let (mut made, mut keys) = (Vec::new(), KeySequence::default());
+        let mut made = Vec::new();
+        let mut keys = KeySequence::default();
         whole_lines(&written, |lines| {
             made.clear();
             after.each(lines, part, |key, value| {
@@ -399,13 +434,16 @@ impl<'m> Mapped<'m> {
 
     /// Sorts a mapper's output by part and key, and calls `run` with the lines of one part after the other.
     fn each_part(&self, written: &Spool, text: &Arc<Text>, run: &RunPart<'_>) -> Result<(), Error> {
-        let (code, parts) = (self.code, self.code.which.reduces);
+        let code = self.code;
+        let parts = self.code.which.reduces;
         let source = SingleSplit { written, names: self.input.names() };
         let app = self.mapped_pairs(text);
+
         // Each thread gets at least `MIN_MEMORY`, so with many threads the total may exceed a small `--memory`.
         let options = Options { memory: code.share().max(MIN_MEMORY), ..code.options.clone() };
         let context = Context { exec: &Inline, observer: &(), stop: code.context.stop };
         let pipeline = Pipeline::new(&app, &options, &context, &source, parts, code.scratch.clone());
+
         // One thread writes the parts one after the other, so each part may use the thread's whole share of memory.
         let done = pipeline.run(&PerPart { code, most: code.share(), late: false, run })?;
         code.spilled.fetch_add(done.report.spilled_bytes, Ordering::Relaxed);
@@ -472,9 +510,11 @@ impl InputSource for Mapped<'_> {
     }
 
     fn load(&self, unit: u64, loader: &mut Loader, _: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error> {
-        let (n, runner) = (unit as u32, &self.code.job.runner);
+        let n = unit as u32;
+        let runner = &self.code.job.runner;
         let written = self.code.halting(self.output(n, loader))?;
-        let (input, of) = (self.input.split(n).input, self.split_of(n));
+        let input = self.input.split(n).input;
+        let of = self.split_of(n);
         let visit = |bytes: &[u8]| visit(&chunk_of(bytes, input, of.name));
         match &self.code.job.shape {
             Shape::Text(_) if !runner.has(Stage::Combine) => whole_lines(&written, visit),

@@ -59,6 +59,7 @@ pub fn flags(words: Vec<OsString>) -> Vec<OsString> {
     let names_inputs = words.iter().any(|word| name(word) == Some("input"));
     let mut all = Vec::with_capacity(words.len());
     let mut words = words.into_iter();
+
     // The last flag, if it takes several values, and whether a value has followed it.
     let mut several: Option<(OsString, bool)> = None;
     while let Some(word) = words.next() {
@@ -67,6 +68,7 @@ pub fn flags(words: Vec<OsString>) -> Vec<OsString> {
             all.extend(words);
             break;
         }
+
         if word.len() > 1 && word.as_encoded_bytes().starts_with(b"-") {
             let name = name(&word).map(ToString::to_string);
             let flag = name.as_ref().map_or_else(|| word.clone(), |name| with_two_dashes(&word, name));
@@ -76,6 +78,7 @@ pub fn flags(words: Vec<OsString>) -> Vec<OsString> {
             all.push(flag);
             continue;
         }
+
         if let Some((flag, has_value)) = &mut several
             && std::mem::replace(has_value, true)
         {

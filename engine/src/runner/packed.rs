@@ -90,13 +90,16 @@ impl Records {
                 self.rest.clear();
             }
         }
+
         let mut whole = 0;
         while let Some((.., len)) = first(&block[whole..]) {
             whole += len;
         }
+
         if whole > 0 {
             f(&block[..whole])?;
         }
+
         self.rest.extend_from_slice(&block[whole..]);
         Ok(())
     }

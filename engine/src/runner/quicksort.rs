@@ -31,24 +31,32 @@ fn sort_range<T>(items: &mut [T], levels: u32, compare: &impl Fn(&T, &T) -> Orde
 /// equal items.
 fn divide<T>(items: &mut [T], compare: &impl Fn(&T, &T) -> Ordering) -> (usize, usize) {
     // The pivot is the median of three items. It stays in front until the end.
-    let (middle, last) = (items.len() / 2, items.len() - 1);
+    let middle = items.len() / 2;
+    let last = items.len() - 1;
     for (low, high) in [(middle, 0), (middle, last), (0, last)] {
         if compare(&items[low], &items[high]).is_gt() {
             items.swap(low, high);
         }
     }
+
     // Layout: equal | `front`: lesser | `left`: unseen | `right`: greater | `back`: equal.
-    let (mut front, mut left, mut right, mut back) = (1, 1, items.len(), items.len());
+    let mut front = 1;
+    let mut left = 1;
+    let mut right = items.len();
+    let mut back = items.len();
+
     while left < right {
         let order = compare(&items[left], &items[0]);
         if order.is_eq() {
             items.swap(front, left);
             front += 1;
         }
+
         if order.is_le() {
             left += 1;
             continue;
         }
+
         // The item at `left` is greater: exchange it for the last lesser item, if there is one.
         right -= 1;
         while left < right {
@@ -67,15 +75,23 @@ fn divide<T>(items: &mut [T], compare: &impl Fn(&T, &T) -> Ordering) -> (usize, 
             right -= 1;
         }
     }
-    (1..=front).for_each(|n| items.swap(front - n, left - n));
+
+    for n in 1..=front {
+        items.swap(front - n, left - n);
+    }
+
     let behind = items.len() - back;
-    (0..behind).for_each(|n| items.swap(back + n, left + n));
+    for n in 0..behind {
+        items.swap(back + n, left + n);
+    }
     (left - front, left + behind)
 }
 
 fn heapsort<T>(items: &mut [T], compare: &impl Fn(&T, &T) -> Ordering) {
     let above = |a: &T, b: &T| compare(a, b).is_gt();
-    (0..items.len() / 2).rev().for_each(|at| sink(items, at, above));
+    for at in (0..items.len() / 2).rev() {
+        sink(items, at, above);
+    }
     for end in (1..items.len()).rev() {
         items.swap(0, end);
         sink(&mut items[..end], 0, above);

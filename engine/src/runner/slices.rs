@@ -57,8 +57,10 @@ pub(super) fn map(
     read: &(impl Fn(&mut Vec<(InputId, Bad)>, &mut TakeAt<'_>) -> Result<u64, Error> + Sync),
     map: &(dyn Fn(&Slice) -> Mapped + Sync),
 ) -> Mapped {
-    let ((queue, slices), mappers) = (mpsc::channel(), &AtomicUsize::new(0));
+    let (queue, slices) = mpsc::channel();
+    let mappers = &AtomicUsize::new(0);
     let slices = Mutex::new(slices);
+
     // Remove the file from the count of unfinished tasks, because each of its slices is counted instead.
     code.count_tasks([-1, 0]);
     let mapped = std::thread::scope(|scope| {
@@ -69,6 +71,7 @@ pub(super) fn map(
         };
         let reader = std::thread::Builder::new().spawn_scoped(scope, reader);
         let reader = reader.map_err(Error::write("start a thread for", "a compressed input"))?;
+
         // A worker's slot has resources for only one mapper.
         code.context.exec.run(if code.is_task { 1 } else { code.context.exec.threads() }, &|_| {
             mappers.fetch_add(1, Ordering::Relaxed);
@@ -81,6 +84,7 @@ pub(super) fn map(
         });
         reader.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     });
+
     code.count_tasks([1, 0]);
     mapped
 }
@@ -108,10 +112,12 @@ impl Slicer<'_> {
             }
             self.collect(0).map(|()| read)
         });
+
         match done {
             Err(Error::Interrupted) if self.has_too_many_bad() => {}
             done => self.all.read = done?,
         }
+
         self.all.bad.append(&mut damaged);
         Ok(self.all)
     }
@@ -125,6 +131,7 @@ impl Slicer<'_> {
                 Some(_) => {}
             }
         }
+
         while !block.is_empty() {
             // For lines, a block is a whole chunk. Cut it at a line end, so that slices do not depend on the chunk
             // size. Other blocks are one record each, and stay whole.
@@ -132,7 +139,8 @@ impl Slicer<'_> {
             let rest = block.get(last..).filter(|_| format.is_lines()).unwrap_or_default();
             let len = memchr::memchr(b'\n', rest).map_or(block.len(), |end| last + end + 1);
             self.slice.push((input, offset), &block[..len]);
-            (block, offset) = (&block[len..], offset + len as u64);
+            block = &block[len..];
+            offset = offset + len as u64;
             if self.slice.len >= SLICE {
                 self.send();
                 self.collect(2 * self.mappers.load(Ordering::Relaxed).max(1))?;

@@ -173,6 +173,7 @@ impl Rows {
             self.block.extend_from_slice(chunk.header());
             self.give(take)?;
         }
+
         let mut rows = chunk.rows();
         while !rows.is_empty() {
             if self.block.is_empty() {
@@ -204,18 +205,21 @@ impl Rows {
 /// Passes the records of a chunk to `take` as lines, which mappers of text read. A record that contains line feeds
 /// becomes several lines. A whole file is passed on unchanged.
 pub(super) fn fed_text(fed: &Fed, chunk: &Chunk<'_>, made: &mut Vec<u8>, take: &mut TakeAt<'_>) -> Result<(), Error> {
-    let (bytes, is_lines) = (chunk.bytes(), chunk.format().is_lines());
+    let bytes = chunk.bytes();
+    let is_lines = chunk.format().is_lines();
     let at = |offset| (chunk.input(), offset);
     if chunk.format() == Format::Whole {
         take(at(0), mark_of(chunk))?;
         return take(at(chunk.offset()), bytes);
     }
+
     if is_lines && *fed == Fed::Lines && memchr::memchr(b'\r', bytes).is_none() {
         take(at(chunk.offset()), bytes)?;
         // The last line of a file may lack its line feed, but scripts always get one.
         let end = chunk.offset() + bytes.len() as u64;
         return if bytes.last().is_some_and(|b| *b != b'\n') { take(at(end), b"\n") } else { Ok(()) };
     }
+
     let mut taken = Ok(());
     let add = |record: &[u8]| {
         fed.line(record, offset_of(record, chunk), made);
@@ -224,10 +228,12 @@ pub(super) fn fed_text(fed: &Fed, chunk: &Chunk<'_>, made: &mut Vec<u8>, take: &
             made.clear();
         }
     };
+
     match is_lines {
         true => lines(bytes, add),
         false => chunk.records().for_each(add),
     }
+
     taken?;
     take(at(chunk.offset()), made)?;
     made.clear();
@@ -274,7 +280,9 @@ impl Fed {
                 let (key, value) = at.map_or((line, &b""[..]), |at| (&line[..at], &line[at + separator.len()..]));
                 match read {
                     PairFields::Both(between) => {
-                        [key, between, value].iter().for_each(|part| out.extend_from_slice(part))
+                        for part in [key, between, value].iter() {
+                            out.extend_from_slice(part);
+                        }
                     }
                     PairFields::Key => out.extend_from_slice(key),
                     PairFields::Value => out.extend_from_slice(value),

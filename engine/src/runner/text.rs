@@ -177,9 +177,11 @@ impl Lines {
             f(&self.rest)?;
             self.rest.clear();
         }
+
         if !whole.is_empty() {
             f(whole)?;
         }
+
         self.rest.extend_from_slice(&block[last + 1..]);
         Ok(())
     }
@@ -345,18 +347,22 @@ impl TextPairs {
     /// Calls `emit` with the encoded key and the value of each line.
     #[inline(always)]
     fn pairs(&self, bytes: &[u8], part: Option<u32>, mut emit: impl FnMut(&[u8], &[u8])) {
-        let (mut made, mut carried) = (Vec::new(), Vec::new());
-        let (plain, as_it_is) = (self.is_plain(), self.is_plain() && self.width == 0);
+        let mut made = Vec::new();
+        let mut carried = Vec::new();
+        let plain = self.is_plain();
+        let as_it_is = self.is_plain() && self.width == 0;
         lines(bytes, |line| {
             let (key, value) = self.fields.split(line);
             let value = value.unwrap_or_default();
             if as_it_is {
                 return emit(key, value);
             }
+
             self.encode(key, part, &mut made);
             if plain {
                 return emit(&made, value);
             }
+
             // The original key cannot be recovered from the sort key, so store it at the start of the value.
             carried.clear();
             carried.extend_from_slice(&(key.len() as u32).to_le_bytes());
@@ -368,9 +374,12 @@ impl TextPairs {
 
     fn reduce<V: Values<Bytes>>(&self, key: &[u8], values: &mut V, out: &mut Output<'_>) {
         let key = key.get(self.width..).unwrap_or_default();
-        let (plain, mut line) = (self.is_plain(), Vec::new());
+        let plain = self.is_plain();
+        let mut line = Vec::new();
+
         // The report of the heaviest keys lists a group of keys that compare equal under the group's first key.
-        let (mut first, mut count) = (Vec::new(), 0);
+        let mut first = Vec::new();
+        let mut count = 0;
         while let Some(value) = values.next() {
             line.clear();
             count += 1;

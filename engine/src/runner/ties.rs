@@ -56,6 +56,7 @@ pub(super) fn sort(written: &mut Spool, pairs: &ShuffleApp) -> Result<(), Error>
     quicksort::sort(&mut index, &|a, b| {
         a.head.cmp(&b.head).then_with(|| if a.len.max(b.len) <= 8 { a.len.cmp(&b.len) } else { key(a).cmp(key(b)) })
     });
+
     written.clear();
     let mut block = Vec::new();
     for entry in index {
@@ -77,17 +78,24 @@ fn indexed(written: &Spool, pairs: &ShuffleApp) -> Result<Option<Index>, Error> 
     if written.len() > MAX_BYTES {
         return Ok(None);
     }
-    let (mut index, mut held, mut key, mut fits) = (Vec::new(), Vec::new(), Vec::new(), true);
+
+    let mut index = Vec::new();
+    let mut held = Vec::new();
+    let mut key = Vec::new();
+    let mut fits = true;
     whole_lines(written, |block| {
         lines(block, |line| {
             if fits {
                 pairs.key_of(line, &mut key);
                 fits = index.len() < MAX_LINES && held.len() + key.len() + line.len() < MAX_HELD;
             }
+
             if fits {
                 let head = (0..8).fold(0, |head, n| head << 8 | u64::from(key.get(n).copied().unwrap_or(0)));
                 index.push(Entry { head, at: held.len() as u32, len: key.len() as u32 });
-                [&key, line, b"\n"].iter().for_each(|bytes| held.extend_from_slice(bytes));
+                for bytes in [&key, line, b"\n"].iter() {
+                    held.extend_from_slice(bytes);
+                }
             }
         });
         Ok(())

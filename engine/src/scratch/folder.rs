@@ -48,6 +48,7 @@ impl Folder {
             Err(e) if e.kind() == io::ErrorKind::NotFound && !below.is_empty() => return Ok(()),
             entries => entries?,
         };
+
         for entry in entries {
             let entry = entry?;
             // Scratch files have UTF-8 names, so this is not a scratch file.
@@ -211,6 +212,7 @@ fn map_open(file: File, path: Option<&Path>, is_final: bool) -> io::Result<Arc<d
     if len == 0 {
         return Ok(Arc::new(Vec::new()));
     }
+
     // SAFETY: others may write to the file while it is mapped. Bytes are read through plain loads that make no
     // assumption about their values, and a file that shrinks is caught by the guard.
     let map = unsafe { memmap2::MmapOptions::new().len(len).map(&file) }?;

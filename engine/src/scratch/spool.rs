@@ -35,7 +35,8 @@ impl Spool {
     /// Discards everything that was written.
     pub(crate) fn clear(&mut self) {
         self.memory.clear();
-        (self.file, self.len) = (None, 0);
+        self.file = None;
+        self.len = 0;
     }
 
     pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
@@ -44,6 +45,7 @@ impl Spool {
             self.memory.extend_from_slice(bytes);
             return Ok(());
         }
+
         let file = match &mut self.file {
             Some(file) => file,
             None => self.file.insert(self.scratch.temporary()?),

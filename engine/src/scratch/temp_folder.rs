@@ -34,7 +34,8 @@ impl TempFolder {
     /// # Errors
     /// Fails if the folder cannot be created.
     pub fn new(parent: &Path, purpose: &str) -> io::Result<Self> {
-        let (mut builder, prefix) = (tempfile::Builder::new(), format!("{PREFIX}{purpose}-"));
+        let mut builder = tempfile::Builder::new();
+        let prefix = format!("{PREFIX}{purpose}-");
         builder.prefix(&prefix).suffix(SUFFIX).permissions(Permissions::from_mode(0o700));
         for _ in 0..TRIES {
             let folder = builder.tempdir_in(parent)?;
@@ -61,6 +62,7 @@ impl TempFolder {
             name.as_bytes().starts_with(PREFIX.as_bytes()) && name.as_bytes().ends_with(SUFFIX.as_bytes())
         };
         let user = rustix::process::geteuid().as_raw();
+
         for entry in fs::read_dir(parent).into_iter().flatten().flatten().filter(|entry| is_ours(&entry.file_name())) {
             if entry.metadata().is_ok_and(|meta| meta.is_dir() && meta.uid() == user)
                 && let Ok(lock) = File::open(entry.path())

@@ -27,6 +27,7 @@ impl Buckets {
         let low = sample.iter().copied().min().unwrap_or(0);
         let high = sample.iter().copied().max().unwrap_or(0);
         let shift = (high - low).leading_zeros().min(63);
+
         // Use few rows for few keys, because every row has a cost.
         let row_bits = (n / each.max(1)).max(2).ilog2().clamp(1, ROW_BITS);
         let row_shift = 64 - row_bits;
@@ -34,6 +35,7 @@ impl Buckets {
         for prefix in sample {
             seen[((prefix - low) << shift >> row_shift) as usize] += 1;
         }
+
         let mut count = 0;
         let per_sample = n as f64 / sample.len().max(1) as f64 / each as f64;
         let rows = seen

@@ -86,10 +86,12 @@ impl Shapes {
         if let Some(n) = numbers.get(&shape) {
             return *n;
         }
+
         let n = list.len() as u64;
         if n >= COPIED {
             return COPIED;
         }
+
         list.push(shape);
         numbers.insert(shape, n);
         n
@@ -224,6 +226,7 @@ impl SortBuffer {
         for (number, owner) in self.owners.iter().enumerate() {
             last[*owner as usize] = number;
         }
+
         for (number, owner) in self.owners.iter().enumerate() {
             let range = *owner as usize;
             let open = self.next[range] % BLOCK;
@@ -232,6 +235,7 @@ impl SortBuffer {
             let block = &self.pages[first / PAGE as usize][first % PAGE as usize..][..BLOCK as usize];
             let (end, start) = block.split_at(turned(first as u32) % BLOCK as usize);
             let n = filled.min(start.len());
+
             // SAFETY: a block is filled from where it starts, and all blocks of a range but the last are full.
             let filled = [&start[..n], &end[..filled - n]].map(|part| unsafe { part.assume_init_ref() });
             ranges[range].extend(filled.into_iter().filter(|part| !part.is_empty()));
@@ -248,7 +252,8 @@ impl SortBuffer {
     /// made in a separate tight loop, so that these misses overlap (see `prefetch`).
     #[inline(never)]
     fn add(&mut self, batch: &[(Entry, usize)]) {
-        let (mut places, is_small) = ([std::ptr::null_mut(); TOUCHED], self.next.len() <= FEW_RANGES);
+        let mut places = [std::ptr::null_mut(); TOUCHED];
+        let is_small = self.next.len() <= FEW_RANGES;
         for (place, (_, range)) in places.iter_mut().zip(batch) {
             let next = &mut self.next[*range];
             if next.is_multiple_of(BLOCK) {
@@ -257,6 +262,7 @@ impl SortBuffer {
             *place = self.pages[(*next / PAGE) as usize].as_ptr().wrapping_add(turned(*next));
             *next += 1;
         }
+
         for (place, (entry, _)) in places.into_iter().zip(batch) {
             // SAFETY: `block` made pages for all entries of the block that the place is in.
             unsafe { place.write(*entry) };
@@ -285,6 +291,7 @@ impl SortBuffer {
         let value_len = if value_stays { 0 } else { value.len() };
         let start = self.arena.room(size_of::<Head>() + key.len() + value_len);
         let address = if value_stays { value.as_ptr().expose_provenance() } else { 0 };
+
         // SAFETY: `room` gave that many bytes to us alone, aligned to eight.
         unsafe {
             start.cast::<Head>().write(Head { key_len: key.len(), value_len: value.len(), value: address });
@@ -365,6 +372,7 @@ impl<'e, 'c> SortBufferEmitter<'e, 'c> {
                 return (key.as_ptr().expose_provenance() as u64) << SHAPE_BITS | n;
             }
         }
+
         if let Some(value) = V::place(value) {
             let stays = self.stable.holds(value);
             if stays && self.stable.holds(key) {
@@ -376,6 +384,7 @@ impl<'e, 'c> SortBufferEmitter<'e, 'c> {
             }
             return self.log.copy(key, value, stays);
         }
+
         self.encoded.clear();
         V::encode(value, &mut self.encoded);
         self.log.copy(key, &self.encoded, false)

@@ -28,6 +28,7 @@ pub(crate) unsafe fn copy_entries(entries: &[Entry], known: &ShapeTable, out: &m
             out.heaviest.see(unsafe { known.key(&same[0]) }, same.len() as u64);
         }
     }
+
     for (number, some) in entries.chunks(TOUCHED).enumerate() {
         let later = entries[number * TOUCHED..].get(AHEAD..AHEAD + some.len()).unwrap_or(some);
         // SAFETY: each entry has `len` bytes at its address.
@@ -42,14 +43,19 @@ pub(crate) unsafe fn copy_entries(entries: &[Entry], known: &ShapeTable, out: &m
 /// Each of `entries` must have `len` readable bytes at its address.
 #[inline(never)]
 unsafe fn copy_records(entries: &[Entry], later: &[Entry], len: usize, out: &mut Output<'_>) {
-    let (separator, step) = (out.separator().unwrap_or(0), len + usize::from(out.separator().is_some()));
+    let separator = out.separator().unwrap_or(0);
+    let step = len + usize::from(out.separator().is_some());
     out.reserve(entries.len() * step + 1);
-    let (start, mut end) = (out.buf.as_mut_ptr(), out.buf.len());
+    let start = out.buf.as_mut_ptr();
+    let mut end = out.buf.len();
+
     // SAFETY: there is room for the records and a byte after them. If there is no separator, the next record overwrites
     // the extra byte.
     unsafe {
         for (entry, later) in entries.iter().zip(later) {
-            [0, len / 2, len - 1].into_iter().for_each(|offset| prefetch(later.address().addr() + offset));
+            for offset in [0, len / 2, len - 1] {
+                prefetch(later.address().addr() + offset);
+            }
             copy(entry.address(), start.add(end), len);
             start.add(end + len).write(separator);
             end += step;

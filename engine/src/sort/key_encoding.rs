@@ -16,7 +16,9 @@ pub(crate) fn text(mut key: &[u8], out: &mut Vec<u8>) {
 
 /// Flips all bits of an encoding, which reverses its sort order.
 pub(crate) fn invert(encoded: &mut [u8]) {
-    encoded.iter_mut().for_each(|b| *b = !*b);
+    for b in encoded.iter_mut() {
+        *b = !*b;
+    }
 }
 
 /// The encoding of 0. Positive numbers begin with a higher byte, negative numbers with a lower one.
@@ -66,6 +68,7 @@ impl<'t> Number<'t> {
         while out.last() == Some(&b'0') {
             out.pop();
         }
+
         out.push(0);
         if self.negative {
             invert(&mut out[from..]);

@@ -50,9 +50,11 @@ impl<E: Prefixed + Copy> Sorter<E> {
             sort_from(&mut self.sorted, key, from, 0);
             return &mut self.sorted;
         }
+
         // Radix sort by the leading bits in which the prefixes differ. Text uses only a few of the 256 byte values, so
         // separating most entries takes far more than log2(n) bits.
-        let (bits, shift) = ((n.ilog2() / 2 + 4).min(DIGIT_BITS), (high - low).leading_zeros());
+        let bits = (n.ilog2() / 2 + 4).min(DIGIT_BITS);
+        let shift = (high - low).leading_zeros();
         let top = |e: &E, bits: u32| ((e.prefix() - low) << shift >> (64 - bits)) as u32;
         let sorted_bits = if n <= 1 << INDEX_BITS {
             // Move indexes instead of entries, because the indexes fit the cache.
@@ -72,6 +74,7 @@ impl<E: Prefixed + Copy> Sorter<E> {
             distribute(|| all().map(|e| (top(e, bits), *e)), bits, &mut self.sorted);
             bits
         };
+
         for run in self.sorted.chunk_by_mut(|a, b| top(a, sorted_bits) == top(b, sorted_bits)) {
             if run.len() == 1 { mark_equal(run) } else { sort_from(run, key, from, 0) }
         }
@@ -83,7 +86,9 @@ impl<E: Prefixed + Copy> Sorter<E> {
 fn concat<E: Copy>(blocks: &[&[E]], n: usize, to: &mut Vec<E>) {
     to.clear();
     to.reserve(n);
-    blocks.iter().for_each(|block| to.extend_from_slice(block));
+    for block in blocks.iter() {
+        to.extend_from_slice(block);
+    }
 }
 
 /// Counting sort: replaces the contents of `to` with the items, sorted stably by the lowest `bits` bits of their
@@ -92,17 +97,24 @@ fn concat<E: Copy>(blocks: &[&[E]], n: usize, to: &mut Vec<E>) {
 fn distribute<T, I: Iterator<Item = (u32, T)>>(numbered: impl Fn() -> I, bits: u32, to: &mut Vec<T>) {
     let mut places = [0_u32; 1 << DIGIT_BITS];
     let mask = (1 << bits.min(DIGIT_BITS)) - 1;
-    numbered().for_each(|(number, _)| places[number as usize & mask] += 1);
+    for (number, _) in numbered() {
+        places[number as usize & mask] += 1;
+    }
+
     let mut n = 0;
-    places[..=mask].iter_mut().for_each(|place| n += std::mem::replace(place, n));
+    for place in places[..=mask].iter_mut() {
+        n += std::mem::replace(place, n);
+    }
+
     to.clear();
     to.reserve(n as usize);
     let room = to.spare_capacity_mut();
-    numbered().for_each(|(number, item)| {
+    for (number, item) in numbered() {
         let place = &mut places[number as usize & mask];
         room[*place as usize].write(item);
         *place += 1;
-    });
+    }
+
     // SAFETY: every item was written to a different place below `n`, so all `n` are initialised.
     unsafe { to.set_len(n as usize) };
 }
@@ -111,7 +123,9 @@ fn distribute<T, I: Iterator<Item = (u32, T)>>(numbered: impl Fn() -> I, bits: u
 #[inline(always)]
 fn mark_equal<E: Prefixed>(entries: &mut [E]) {
     let mark = entries.as_ptr().addr() as u64;
-    entries.iter_mut().for_each(|e| e.set_prefix(mark));
+    for e in entries.iter_mut() {
+        e.set_prefix(mark);
+    }
 }
 
 /// Sorts entries whose prefixes hold the eight key bytes at offset `from`. `round` is the recursion depth: how many
@@ -150,6 +164,7 @@ fn insert<E: Prefixed + Copy>(entries: &mut [E]) {
 fn resolve<E: Prefixed + Copy, K: Fn(&E) -> *const [u8]>(ties: &mut [E], key: &K, done: usize, round: usize) {
     // SAFETY: `key` gives slices that live as long as the entries.
     let bytes = |e: &E| unsafe { &*key(e) };
+
     // Keys that end within the compared bytes differ only in length: shorter ones are prefixes of longer ones.
     let class = |e: &E| bytes(e).len().min(done + 1);
     let first = class(&ties[0]);
@@ -162,10 +177,12 @@ fn resolve<E: Prefixed + Copy, K: Fn(&E) -> *const [u8]>(ties: &mut [E], key: &K
     } else if first <= done {
         return mark_equal(longer);
     }
+
     if round > ROUNDS {
         longer.sort_by(|a, b| bytes(a)[done..].cmp(&bytes(b)[done..]));
         return longer.chunk_by_mut(|a, b| bytes(a)[done..] == bytes(b)[done..]).for_each(mark_equal);
     }
+
     for e in longer.iter_mut() {
         e.set_prefix(prefix_of(&bytes(e)[done..]));
     }

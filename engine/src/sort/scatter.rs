@@ -78,7 +78,8 @@ impl<S: Scan, B: Fn(&S::Item) -> usize + Sync> Scatter<S, B> {
 
     /// Divides the parts into batches of at least `least` parts and `items` items each; the last may be smaller.
     pub(crate) fn batches(&self, least: usize, items: usize) -> Vec<Range<usize>> {
-        let (mut batches, mut first) = (Vec::new(), 0);
+        let mut batches = Vec::new();
+        let mut first = 0;
         while first < self.parts() {
             let enough = (first + least.max(1)..self.parts()).find(|end| self.start(*end) - self.start(first) >= items);
             let end = enough.unwrap_or(self.parts());
@@ -130,6 +131,7 @@ fn places<S: Scan>(scans: &[S], counts: &mut [Vec<u32>], parts: usize, buckets: 
     for (i, scan) in scans.iter().enumerate() {
         scans_of[scan.part()].push(i);
     }
+
     let mut starts = Vec::with_capacity(parts * buckets + 1);
     let mut at = 0u32;
     for scans in &scans_of {
@@ -141,6 +143,7 @@ fn places<S: Scan>(scans: &[S], counts: &mut [Vec<u32>], parts: usize, buckets: 
             }
         }
     }
+
     starts.push(at as usize);
     starts
 }
@@ -152,7 +155,8 @@ fn of_part(starts: &[usize], part: usize, buckets: usize) -> &[usize] {
 
 /// Groups consecutive buckets, which begin at `starts`, into runs of about `each` items. Empty runs are omitted.
 fn cut(starts: &[usize], each: usize) -> impl Iterator<Item = Range<usize>> {
-    let (mut first, last) = (0, starts.len() - 1);
+    let mut first = 0;
+    let last = starts.len() - 1;
     let runs = std::iter::from_fn(move || {
         let from = starts[first];
         let run = (first < last).then(|| first..starts.partition_point(|s| *s < from + each).clamp(first + 1, last));
@@ -185,6 +189,7 @@ impl<T: Copy> Scattered<T> {
         // SAFETY: as above.
         let mut rest = unsafe { self.items[..n].assume_init_mut() };
         let mut groups = Vec::new();
+
         for part in 0..(self.starts.len() - 1) / self.buckets {
             let starts = of_part(&self.starts, part, self.buckets);
             for run in cut(starts, each) {

@@ -51,8 +51,11 @@ impl<'l> Division<'l> {
         for log in logs {
             let own = log.ranges();
             ranges.resize(own.len(), Vec::new());
-            ranges.iter_mut().zip(own).for_each(|(all, blocks)| all.extend(blocks));
+            for (all, blocks) in ranges.iter_mut().zip(own) {
+                all.extend(blocks);
+            }
         }
+
         let divide = |blocks: Vec<&'l [Entry]>| {
             let n: usize = blocks.iter().map(|b| b.len()).sum();
             let divided = (n > knob!(HEAVY, 256, 4096)).then(|| Divided::new(exec, &blocks, n));

@@ -88,7 +88,8 @@ impl Reader {
         if self.read.is_multiple_of(TOUCHED) {
             self.touch();
         }
-        (self.current, self.read) = (*entry, self.read + 1);
+        self.current = *entry;
+        self.read = self.read + 1;
         true
     }
 
@@ -145,12 +146,14 @@ impl<'r> Batcher<'r> {
         if len == segment::FOOTER_LEN as u64 {
             return self.next_map();
         }
+
         if len > self.small {
             self.flush()?;
             self.runs.add((self.added, 0), segment, (0, len), name);
             self.added += 1;
             return self.next_map();
         }
+
         let mut reader = match self.reader.take() {
             Some(reader) => reader.reopen(segment, len, name)?,
             None => segment::Reader::open(segment, 0, len, name)?,
@@ -158,6 +161,7 @@ impl<'r> Batcher<'r> {
         while reader.next()? {
             self.push(reader.key(), reader.value())?;
         }
+
         self.reader = Some(reader);
         self.next_map()
     }
@@ -214,7 +218,9 @@ impl<'r> Batcher<'r> {
         if self.batch.entries.is_empty() {
             return Ok(());
         }
-        let (order, mut batch) = ((self.added, 0), std::mem::take(&mut self.batch));
+
+        let order = (self.added, 0);
+        let mut batch = std::mem::take(&mut self.batch);
         self.added += 1;
         batch.sort(&mut self.sorter);
         if let Some(left) = self.room.checked_sub((batch.bytes.len() + size_of_val(&*batch.entries)) as u64) {
@@ -224,7 +230,9 @@ impl<'r> Batcher<'r> {
             self.runs.add_batch(order, batch);
             return Ok(());
         }
-        let (mut pairs, mut run) = (Reader::new(Arc::new(batch)), self.runs.create(order)?);
+
+        let mut pairs = Reader::new(Arc::new(batch));
+        let mut run = self.runs.create(order)?;
         while pairs.advance() {
             run.push(0, pairs.key(), pairs.value())?;
         }

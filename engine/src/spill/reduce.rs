@@ -36,13 +36,18 @@ impl<A: App, M: Slots<Value = Stored<A>>> Spill<M> for TableSpill<'_, A> {
         let mut value_bytes = Vec::new();
         let mut inline = [0; INLINE];
         let mut apart = if table.is_reseeded() { apart(self.app, table, self.parts) } else { Vec::new() };
+
         for part in 0..self.parts {
             let mut items = apart.get_mut(part as usize).map(std::mem::take).unwrap_or_default();
             items.reserve(drained.of_part(part as usize).map(<[_]>::len).sum());
-            drained.of_part(part as usize).for_each(|some| items.extend_from_slice(some));
+            for some in drained.of_part(part as usize) {
+                items.extend_from_slice(some);
+            }
+
             if !table.is_reseeded() {
                 table.each_in(hash_range(part as usize, self.parts as usize), |entry| items.push(Item::of(entry)));
             }
+
             let mut pushed = Ok(());
             let mut push = |item: &Item<M::Slot>| {
                 // SAFETY: the table and what its keys and values refer to are alive.
@@ -55,12 +60,16 @@ impl<A: App, M: Slots<Value = Stored<A>>> Spill<M> for TableSpill<'_, A> {
                     })
                 }
             };
+
             let mut visit = |window: &[Item<M::Slot>]| {
                 if pushed.is_ok() {
-                    window.iter().for_each(|item| slots.touch(&item.kept));
+                    for item in window.iter() {
+                        slots.touch(&item.kept);
+                    }
                     pushed = window.iter().try_for_each(&mut push);
                 }
             };
+
             // SAFETY: as above. Only folding tables are drained, so the order of equal keys does not matter.
             unsafe { Sort { place: &|_| 0, visit: &mut visit }.buckets(&mut items, &[]) };
             pushed?;
@@ -140,9 +149,11 @@ impl MergedValues<'_> {
             self.count += 1;
             return true;
         }
+
         if self.ended.is_some() || self.failed.is_some() {
             return false;
         }
+
         match self.merge.advance() {
             // Neighbouring keys usually differ in their last byte, so checking it first often avoids a full comparison.
             Ok(true) if self.merge.key().last() == self.key.last() && self.merge.key() == self.key => {
@@ -184,7 +195,8 @@ pub(crate) fn reduce_merge(
     out: &mut Output<'_>,
     check: &mut dyn FnMut() -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let (mut key, mut keys) = (Vec::new(), 0);
+    let mut key = Vec::new();
+    let mut keys = 0;
     let mut more = merge.advance()?;
     while more {
         key.clear();
@@ -193,6 +205,7 @@ pub(crate) fn reduce_merge(
         let mut values =
             MergedValues { merge: &mut merge, key: &key, pending: true, count: 0, ended: None, failed: &mut failed };
         reduce(&key, &mut values, out);
+
         // Skip the values that the app did not read.
         while values.step() {}
         more = values.ended.unwrap_or(false);
@@ -200,6 +213,7 @@ pub(crate) fn reduce_merge(
         if let Some(e) = failed {
             return Err(e);
         }
+
         out.heaviest.see(&key, count);
         keys += 1;
         if keys % UNCHECKED_KEYS == 0 {
@@ -222,7 +236,8 @@ pub(crate) fn reduce_entries<A: App>(
         // SAFETY: the sort buffer and its input are alive.
         let key = unsafe { known.key(&entries[at]) };
         let n = 1 + entries[at + 1..].iter().take_while(|e| e.prefix() == entries[at].prefix()).count();
-        (values.at, values.end) = (at, at + n);
+        values.at = at;
+        values.end = at + n;
         reduce.reduce(key, &mut values, out);
         out.heaviest.see(key, n as u64);
     }
@@ -242,10 +257,12 @@ impl<V: Value> Values<V> for EntryValues<'_> {
         if self.at == self.end {
             return None;
         }
+
         if let Some(next) = self.untouched.at(self.entries, self.at) {
             // SAFETY: the sort buffer and its input are alive.
             unsafe { self.known.touch(next) };
         }
+
         // SAFETY: the sort buffer and its input are alive.
         let (_, value) = unsafe { self.known.pair(&self.entries[self.at]) };
         self.at += 1;

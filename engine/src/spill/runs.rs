@@ -145,6 +145,7 @@ impl Runs {
                 *lock(&self.all) = runs;
                 return Ok(());
             }
+
             // Merge as few runs as possible, so that most data is not copied again.
             while excess > 0 && runs.len() > 1 {
                 let some: Vec<Run> = runs.drain(..fan_in.min(excess + 1).min(runs.len())).collect();
@@ -224,6 +225,7 @@ impl RunWriter<'_> {
         while self.partition + 1 < partitions {
             self.next_segment()?;
         }
+
         let Some(segment) = self.segment else { return Ok(()) };
         let (file, summary) = segment.finish().map_err(self.runs.failed())?;
         self.segments.push((self.at, summary.bytes));

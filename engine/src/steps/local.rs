@@ -52,7 +52,8 @@ impl LocalJob<'_> {
         self.check(&target)?;
         // Run the passes on a thread of `exec`. From an outside thread, each phase of a short pass would wait for two
         // thread wake-ups.
-        let (target, done) = (Mutex::new(Some(target)), Mutex::new(Err(Error::Interrupted)));
+        let target = Mutex::new(Some(target));
+        let done = Mutex::new(Err(Error::Interrupted));
         context.exec.run(1, &|_| *lock(&done) = self.run_passes(lock(&target).take(), context));
         done.into_inner().unwrap_or_else(PoisonError::into_inner)
     }
@@ -60,13 +61,16 @@ impl LocalJob<'_> {
     fn run_passes(&self, target: Option<Target>, context: &Context<'_>) -> Result<Report, Error> {
         let scratch = &self.options.scratch;
         let folder = TempFolder::new(scratch, "steps").map_err(Error::write("create a folder in", scratch))?;
+
         // The command line defaults to one reducer when it writes to standard output, so in that case only a larger
         // number means that the user chose it.
         let has_reducers = self.options.reducers.is_some_and(|n| n > 1 || !matches!(target, Some(Target::Writer(_))));
         let (held, bad, report) = Default::default();
         let mut passes = Passes { job: self, folder: folder.path(), held, bad, target, context, report };
-        let (graph, mut progress) = (&self.steps.graph, Progress::new(self.keep.is_some()).with_reducers(has_reducers));
+        let graph = &self.steps.graph;
+        let mut progress = Progress::new(self.keep.is_some()).with_reducers(has_reducers);
         context.observer.steps(graph, &progress);
+
         while let Some(call) = progress.next(graph) {
             // Check the counters before each pass, as a cluster does. After the last pass it is too late to fail,
             // because the output is published.
@@ -76,10 +80,14 @@ impl LocalJob<'_> {
                 // Ignore errors: leftovers are removed with the temporary folder.
                 let _ = remove_folder(&folder.path().join(dataset));
             }
+
             progress.advance(graph, &passes.run(&call)?);
             context.observer.steps(graph, &progress);
         }
-        progress.notes.values().for_each(|note| context.observer.note(note));
+
+        for note in progress.notes.values() {
+            context.observer.note(note);
+        }
         Ok(Report { counters: progress.counters, steps: progress.steps, ..passes.report })
     }
 
@@ -93,6 +101,7 @@ impl LocalJob<'_> {
                 return Err(Error::Usage(e));
             }
         }
+
         let output = match target {
             Target::Folder { path, overwrite } => commit::check(path, *overwrite).map(|()| Some(path))?,
             Target::Writer(_) | Target::Memory(_) => None,
@@ -100,6 +109,7 @@ impl LocalJob<'_> {
         let Some((keep, overwrite)) = self.keep else { return Ok(()) };
         let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.into());
         let inputs: Vec<PathBuf> = self.inputs.iter().flatten().map(|input| absolute(&input.path)).collect();
+
         for folder in graph.kept().iter().map(|step| keep.join(&step.name)) {
             let whole = absolute(&folder);
             if output.is_some_and(|output| whole.starts_with(absolute(output)))
@@ -142,9 +152,12 @@ impl Passes<'_> {
             }
             None => self.parts(&call.pass.reads)?,
         };
-        let (in_memory, bytes) = (self.in_memory(), inputs.iter().map(|input| input.len).sum());
+
+        let in_memory = self.in_memory();
+        let bytes = inputs.iter().map(|input| input.len).sum();
         let room = most_held(all.memory).saturating_sub(in_memory);
         options.chunk = options.chunk.min(even_chunk(bytes));
+
         // Keep the output in memory only if the input would fit: the output of a pass is seldom much smaller.
         let holds = job.writes_only_parts() && bytes <= room && skip_bad_records == 0 && call.folder != ROWS;
         let held =
@@ -156,17 +169,20 @@ impl Passes<'_> {
             _ if holds => Target::Memory(held.clone()),
             _ => folder(held.folder.clone(), false),
         };
+
         options.reducers = all.reducers.filter(|_| call.pass.writes == Writes::Output);
         match call.is_last() {
             true => options.compress = all.compress.or(job.compression()),
             false => (options.compress, options.sync, options.write_behind) = Default::default(),
         }
+
         let is_held = matches!(target, Target::Memory(_));
         options.memory -= in_memory + if is_held { room } else { 0 };
         let report = self.run_job(&*job, inputs, &options, target)?;
         if report.bad_records > 0 && !call.is_last() {
             self.bad.extend(commit::bad_records(&held.folder).map_err(Error::write("read", &held.folder))?);
         }
+
         self.held.extend(is_held.then(|| (call.folder.clone(), held.take())));
         Ok(report)
     }
@@ -194,6 +210,7 @@ impl Passes<'_> {
                 listed => parts.extend(listed?),
             }
         }
+
         compact::sort_by(&mut parts, |a, b| a.path.as_os_str().cmp(b.path.as_os_str()));
         Ok(parts)
     }
@@ -221,21 +238,26 @@ impl Passes<'_> {
             Error::Usage(e) => Error::Usage(format!("{}: {e}", call.label)),
             e => e,
         })?;
+
         let all = &mut self.report;
         if call.input.is_some() {
             all.inputs += done.inputs;
             all.input_bytes += done.input_bytes;
         }
+
         all.emitted += done.emitted;
         all.bad_records += done.bad_records;
         all.spilled_runs += done.spilled_runs;
         all.spilled_bytes += done.spilled_bytes;
+
         // Overwrite instead of adding, because only the last pass writes the job's output.
-        (all.output_records, all.output_bytes) = (done.output_records, done.output_bytes);
+        all.output_records = done.output_records;
+        all.output_bytes = done.output_bytes;
         all.parts = done.parts;
         if !call.pass.converts() {
             all.heaviest = done.heaviest;
         }
+
         let Report { input_bytes, output_records: records, output_bytes: bytes, counters, .. } = done;
         Ok(Outcome { input_bytes, records, bytes, counters })
     }

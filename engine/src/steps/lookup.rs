@@ -83,6 +83,7 @@ impl LookupJob {
         if let Some(job) = self.loaded.get() {
             return Ok((&**job, ranges));
         }
+
         // Tasks that start together each load the table instead of waiting for one another. A waiting task could block
         // a thread that the loading task needs.
         let parts = (0..).zip(task.inputs).filter(|(_, object)| self.is_looked_up(&object.name));
@@ -136,8 +137,11 @@ impl Tasks for LookupJob {
             (0..).zip(objects).partition(|(_, object): &(u32, &Object)| self.is_looked_up(&object.name));
         let listing = Vec::from_iter(mapped.iter().map(|(_, object)| Object::clone(object)));
         let mut plan = self.unloaded.divide(&listing, options, target)?;
+
         for ranges in &mut plan.tasks {
-            ranges.iter_mut().for_each(|range| range.object = mapped[range.object as usize].0);
+            for range in ranges.iter_mut() {
+                range.object = mapped[range.object as usize].0;
+            }
             // A worker fetches only objects that a task's ranges name, so add an empty range for each part of the table.
             ranges.extend(looked_up.iter().map(|(object, _)| Range { object: *object, start: 0, end: 0 }));
         }

@@ -76,9 +76,11 @@ impl Remote {
 
     /// The start of the object, long enough to determine its format.
     fn start(&self, format: Format) -> io::Result<Slice> {
-        let (mut start, mut len) = (self.head()?, CSV_MARGINS[0]);
+        let mut start = self.head()?;
+        let mut len = CSV_MARGINS[0];
         while !format.is_known(start.bytes()) && (start.bytes().len() as u64) < self.len {
-            (start, len) = (self.ranges.peek(0..self.len.min(len))?, len.saturating_mul(16));
+            start = self.ranges.peek(0..self.len.min(len))?;
+            len = len.saturating_mul(16);
         }
         Ok(start)
     }
@@ -86,14 +88,18 @@ impl Remote {
     fn records(&self, format: Format, Range { start, end }: Range<u64>) -> io::Result<Range<u64>> {
         if !matches!(format, Format::Csv(_)) {
             // Request both boundaries before returning an error, so that the worker fetches them together.
-            let (start, end) = (self.record_from(format, start), self.record_from(format, end));
+            let start = self.record_from(format, start);
+            let end = self.record_from(format, end);
             return Ok(start?..end?);
         }
+
         // Find the end by scanning forward from the first row, which avoids a second backward search.
-        let (start, mut margin) = (self.record_from(format, start)?, CSV_MARGINS[0]);
+        let start = self.record_from(format, start)?;
+        let mut margin = CSV_MARGINS[0];
         if start >= end {
             return Ok(start..start);
         }
+
         loop {
             let bytes = self.ranges.map(start..self.len.min(end.saturating_add(margin)))?;
             let rows = Window { bytes: bytes.bytes(), from: 0, len: self.len - start };
@@ -112,7 +118,10 @@ impl Remote {
             Format::Csv(_) => &CSV_MARGINS,
             _ => &[knob!(MARGIN, 1, 16)],
         };
-        let (mut before, mut after, mut rest) = (first[0], first[0], first[1..].iter());
+        let mut before = first[0];
+        let mut after = first[0];
+        let mut rest = first[1..].iter();
+
         loop {
             let from = at.saturating_sub(before);
             let bytes = self.ranges.peek(from..self.len.min(at.saturating_add(after)))?;
@@ -135,8 +144,10 @@ impl Remote {
             kept.end = if is_near { kept.end.max(next.end) } else { kept.end };
             is_near
         });
+
         let within =
             chunks.into_iter().map(|chunk| chunk.start.min(self.len)..chunk.end.max(chunk.start).min(self.len));
+
         // Request all chunks before returning an error, so that the worker fetches them together.
         Vec::from_iter(within.map(|chunk| self.ranges.map(chunk).map(drop))).into_iter().collect()
     }

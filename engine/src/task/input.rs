@@ -75,6 +75,7 @@ impl<'t> TaskInput<'t> {
                 "the task needs bytes {start} to {end} of input {object}, but the input is shorter"
             )));
         }
+
         let names = listing.iter().map(|o| o.name.clone()).collect();
         let units = lay_out(listing, ranges, &reading);
         let (partial, mapped, pinned) = Default::default();
@@ -146,6 +147,7 @@ impl<'t> TaskInput<'t> {
         {
             return Ok((mapping.clone(), *access));
         }
+
         let mut all = lock(&self.mapped);
         let mapping = match all.get(&object).and_then(Weak::upgrade) {
             Some(mapping) => mapping,
@@ -159,6 +161,7 @@ impl<'t> TaskInput<'t> {
                 mapping
             }
         };
+
         drop(all);
         self.check(object, &*mapping)?;
         let access = match self.reading.excludes_folders(object, &self.names) {
@@ -205,10 +208,12 @@ impl<'t> TaskInput<'t> {
             Some((_, Partial::Nothing)) => return Ok(0),
             None => {}
         }
+
         let (mapping, access) = self.map(object, loader)?;
         if access == Access::Parquet {
             return load_parquet(loader, visit);
         }
+
         let all = self.bytes(object, &*mapping);
         if access == Access::Stream {
             // The range that begins at 0 reads all records. If the planner did not know that the object is a stream, it
@@ -217,13 +222,15 @@ impl<'t> TaskInput<'t> {
             self.check(object, &*mapping)?;
             return Ok(read);
         }
+
         let whole = Text { mapping: &*mapping, bytes: all, offset: 0, start: all, format: self.reading.format.of(all) };
         self.load_text(range, whole, loader, visit, &|| self.check(object, &*mapping))
     }
 
     /// Copies a byte range of an object. The whole object must be on this machine.
     pub(crate) fn read_range(&self, range: Range, loader: &mut Loader) -> Result<Vec<u8>, Error> {
-        let ((mapping, _), bytes) = (self.map(range.object, loader)?, range.start as usize..range.end as usize);
+        let (mapping, _) = self.map(range.object, loader)?;
+        let bytes = range.start as usize..range.end as usize;
         let copy = self.bytes(range.object, &*mapping)[bytes.clone()].to_vec();
         mapping.release(bytes);
         self.check(range.object, &*mapping).map(|()| copy)
@@ -236,7 +243,8 @@ impl<'t> TaskInput<'t> {
         loader: &mut Loader,
         visit: &mut Visit<'_>,
     ) -> Result<u64, Error> {
-        let (mapping, bytes) = (&of.bytes, of.bytes.bytes());
+        let mapping = &of.bytes;
+        let bytes = of.bytes.bytes();
         let start = match of.format {
             _ if bytes.len() as u64 == self.listing[range.object as usize].len => bytes,
             Format::Csv(_) => of.start.bytes(),
@@ -262,12 +270,14 @@ impl<'t> TaskInput<'t> {
         let within = |at: u64| text.bytes.len().min(at.saturating_sub(text.offset) as usize);
         for at in (start..end).step_by(chunk) {
             let next = end.min(at.saturating_add(chunk as u64));
-            let (from, to) = (within(at), within(next));
+            let from = within(at);
+            let to = within(next);
             let known = loader.last.filter(|(of, ended, _)| (*of, *ended) == (object, at as usize));
             let cut = match self.exact {
                 true => from..to,
                 false => text.format.cut_known(known.map(|(.., first)| within(first as u64)), text.bytes, from, to),
             };
+
             loader.last = Some((object, next as usize, text.offset as usize + cut.end));
             if !cut.is_empty() {
                 let bytes = &text.bytes[cut.clone()];
@@ -277,6 +287,7 @@ impl<'t> TaskInput<'t> {
                 check()?;
                 result?;
             }
+
             if self.held.release && !self.held.pin {
                 text.mapping.release(from..to);
             }
@@ -310,13 +321,16 @@ fn lay_out(listing: &[Object], ranges: &[Range], reading: &ReadOptions) -> Vec<U
             units.extend(starts.map(piece));
             continue;
         }
+
         if let Some(Unit::Few(first, end)) = units.last_mut()
             && bytes + len <= chunk
             && *end - *first < knob!(UNIT_RANGES, 1, 3)
         {
-            (*end, bytes) = (n + 1, bytes + len);
+            *end = n + 1;
+            bytes = bytes + len;
             continue;
         }
+
         units.push(Unit::Few(n, n + 1));
         bytes = len;
     }
@@ -370,7 +384,9 @@ impl InputSource for TaskInput<'_> {
         for mapping in lock(&self.pinned).iter() {
             mapping.release(0..mapping.bytes().len());
         }
-        self.excerpts().for_each(|(_, of)| of.bytes.release(0..of.bytes.bytes().len()));
+        for (_, of) in self.excerpts() {
+            of.bytes.release(0..of.bytes.bytes().len());
+        }
     }
 }
 
@@ -388,7 +404,8 @@ impl Sampled for TaskInput<'_> {
     }
 
     fn open(&self, input: u32) -> Result<ReadSome<'_>, Error> {
-        let (len, remote) = (self.listing[input as usize].len, self.remote(input));
+        let len = self.listing[input as usize].len;
+        let remote = self.remote(input);
         let excerpt = self.excerpts().find(|(object, _)| *object == input).map(|(_, excerpt)| excerpt);
         Ok(Box::new(move |buf, at| {
             let most = usize::try_from(len.saturating_sub(at)).unwrap_or(usize::MAX).min(buf.len());

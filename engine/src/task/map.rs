@@ -102,6 +102,7 @@ pub(crate) fn map(
     )?;
     input.find_excerpts()?;
     let run = Pipeline::new(app, options, context, &input, task.parts, scratch.clone()).of_map_task(task.splitters);
+
     // An app with few keys writes tiny segments compared to its input, so compressing them would cost more than it
     // saves.
     let compresses = options.compress_segments && !app.folds_to_few_keys();
@@ -122,10 +123,17 @@ pub(crate) fn write_segments(
         let bad = write_bad(task.file, &bad, report.bad_records, &**scratch)?;
         let mut all = Digester::default();
         all.update(&file_digest.0);
+
         // Include the length of each segment, because the file's digest does not show where one segment ends and the
         // next begins.
-        segments.iter().for_each(|s| all.update(&s.len.to_le_bytes()));
-        bad.iter().for_each(|bad| all.update(&bad.digest.0));
+        for s in segments.iter() {
+            all.update(&s.len.to_le_bytes());
+        }
+
+        for bad in bad.iter() {
+            all.update(&bad.digest.0);
+        }
+
         Ok(MapOutput {
             segments,
             digest: all.finish(),
@@ -147,6 +155,7 @@ fn check_task(app: &dyn AnyApp, task: MapTask<'_>, options: &Options) -> Result<
     if parts == 0 || parts > MAX_PARTS || (app.top().is_some() && parts > 1) {
         return Err(Error::Usage(format!("the job has {parts} parts; this app allows 1 to {MAX_PARTS}")));
     }
+
     if app.shuffle() == Shuffle::Sort && (splitters.len() + 1 != parts as usize || !splitters.is_sorted()) {
         let n = splitters.len();
         return Err(Error::Usage(format!("the {n} boundary keys are unsorted or do not match {parts} parts")));

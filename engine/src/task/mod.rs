@@ -63,7 +63,9 @@ fn removing_on_failure<T>(
     run().inspect_err(|_| {
         // Ignore errors here, so that the task's own error is reported. Files that cannot be removed here are removed
         // with the job.
-        files.iter().for_each(|file| drop(scratch.remove(file)));
+        for file in files.iter() {
+            drop(scratch.remove(file));
+        }
     })
 }
 

@@ -115,6 +115,7 @@ impl TaskPlan {
         if !std::mem::take(&mut self.shareable) {
             return;
         }
+
         let most = (self.tasks.len() / knob!(MIN_SHARED_TASKS, 1, 3)).min(MAX_RANGES);
         // Bytes that still fit into the last task.
         let mut room = 0;
@@ -172,6 +173,7 @@ fn check(objects: &[Object], format: Format) -> Result<(), Error> {
     if u32::try_from(objects.len()).is_err() {
         return Err(Error::Usage(format!("{} inputs are too many for one job; name fewer", objects.len())));
     }
+
     for object in objects {
         if let Format::Fixed(size) = format
             && !object.is_stream()
@@ -200,11 +202,13 @@ pub(crate) fn plan_splits(
 ) -> Result<TaskPlan, Error> {
     check(objects, format)?;
     let bytes = objects.iter().fold(0, |sum: u64, o| sum.saturating_add(o.len));
+
     // A job that only maps writes a part for each task, so the limit of parts bounds the tasks.
     let target = if parts == 0 { target.max(bytes / u64::from(MAX_PARTS / 2)) } else { target };
     let target = target.max(bytes.div_ceil(max_tasks()));
     let chunk = options.chunk as u64;
     let together = if combines { divide(objects, format, chunk, target) } else { Vec::new() };
+
     // `divide` skips empty inputs, so `together` is also empty if all inputs are. The fallback then gives each input a
     // task.
     let tasks = if together.is_empty() { divide_each(objects, format, chunk, target) } else { together };
@@ -234,6 +238,7 @@ pub fn divide(objects: &[Object], format: Format, chunk: u64, target: u64) -> Ve
     let total = objects.iter().fold(0, |sum: u64, o| sum.saturating_add(o.len));
     let target = target.max(total.div_ceil(max_tasks())).max(1);
     let mut tasks: Vec<Vec<Range>> = Vec::new();
+
     // Bytes that still fit into the last task.
     let mut room = 0;
     for (number, object) in objects.iter().enumerate() {
@@ -241,16 +246,19 @@ pub fn divide(objects: &[Object], format: Format, chunk: u64, target: u64) -> Ve
         // datasets, use only the file extension.
         let is_stream = if format == records::FORMAT { object.compression().is_some() } else { object.is_stream() };
         let splits = format != Format::Whole && !is_stream;
+
         // Skip empty files. An empty compressed file is invalid, so it gets a task, which reports the error.
         if object.len == 0 && object.compression().is_none() {
             continue;
         }
+
         let mut start = 0u64;
         loop {
             if room == 0 || tasks.last().is_none_or(|task| task.len() >= knob!(MAX_RANGES, 1, 4)) {
                 tasks.push(Vec::new());
                 room = target;
             }
+
             // Objects are cut only at multiples of `chunk`, so a task may exceed its target.
             let end = match splits {
                 true => start.saturating_add(room).div_ceil(chunk).saturating_mul(chunk).min(object.len),
@@ -259,6 +267,7 @@ pub fn divide(objects: &[Object], format: Format, chunk: u64, target: u64) -> Ve
             if let Some(task) = tasks.last_mut() {
                 task.push(Range { object: number as u32, start, end });
             }
+
             room = room.saturating_sub(end - start);
             start = end;
             if start >= object.len {
@@ -266,6 +275,7 @@ pub fn divide(objects: &[Object], format: Format, chunk: u64, target: u64) -> Ve
             }
         }
     }
+
     // Give each range of a dataset its own task, unless the ranges are small or too many. A task with one part can run
     // on the worker that wrote and cached that part, whereas a task with two parts would have to fetch one of them.
     let ranges = tasks.iter().map(Vec::len).sum::<usize>() as u64;

@@ -118,7 +118,8 @@ pub(crate) fn reduce(
     context: &Context<'_>,
 ) -> Result<PartOutput, Error> {
     check(app, options)?;
-    let (part, file) = (task.part, task.file);
+    let part = task.part;
+    let file = task.file;
     write_part((part, file), scratch, options, |store| merge((app, rows), task, scratch, options, context, store))
 }
 
@@ -177,18 +178,24 @@ pub(crate) fn merge(
 ) -> Result<Report, Error> {
     let nothing = Names { names: task.inputs, format: options.format.unwrap_or(app.format()) };
     let run = Pipeline::new(app, options, context, &nothing, 1, scratch.clone()).with_rows(rows);
-    let (part, input_bytes) = (task.part, task.segments.iter().map(Segment::len).sum());
+    let part = task.part;
+    let input_bytes = task.segments.iter().map(Segment::len).sum();
     let room = knob!(options.memory / IN_MEMORY, 0, 4096);
     let mut runs = Batcher::new(&run.shared.runs, task.segments.len(), room);
     let mut segments = task.segments.into_iter().peekable();
+
     while let Some(segment) = segments.next() {
         // Prefetch the end of the next segment: small segments are scattered in memory, and their footer is read first.
         if let Some(Segment { bytes: SegmentBytes::Mapped(next), .. }) = segments.peek() {
-            next.bytes().rchunks(LINE).take(PREFETCHED).for_each(|line| prefetch(line.as_ptr().addr()));
+            for line in next.bytes().rchunks(LINE).take(PREFETCHED) {
+                prefetch(line.as_ptr().addr());
+            }
         }
+
         if context.stop.load(Relaxed) {
             return Err(Error::Interrupted);
         }
+
         let is_merged = matches!(&segment.bytes, SegmentBytes::Mapped(slice) if is_merged(slice.bytes()));
         let (bytes, len, name) = fetched(segment, &mut runs.room, &**scratch)?;
         match is_merged {
@@ -196,10 +203,13 @@ pub(crate) fn merge(
             false => runs.add(bytes, len, name.into())?,
         }
     }
+
     runs.finish()?;
     drop(runs);
     let mut report = run.run(store)?.report;
-    report.heaviest.iter_mut().for_each(|heavy| heavy.part = part);
+    for heavy in report.heaviest.iter_mut() {
+        heavy.part = part;
+    }
     Ok(Report { input_bytes, ..report })
 }
 
@@ -226,9 +236,11 @@ fn fetched(segment: Segment, room: &mut u64, scratch: &dyn Scratch) -> Result<(B
                 let got = fetch.copy(&mut *file, &mut digester, scratch)?;
                 (Arc::new(file), got)
             };
+
             if got != len {
                 return Err(failed(got, format!("it ends after {got} of {len} bytes; fetch it again")));
             }
+
             let found = digester.finish();
             if let Some(digest) = digest.filter(|digest| *digest != found) {
                 let why = format!("its digest is {found}, not {digest}; fetch it again, or run its map task again");

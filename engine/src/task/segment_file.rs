@@ -60,6 +60,7 @@ impl SegmentFile {
             offset += entry.len;
             Some(entry)
         };
+
         let all: Option<Vec<SegmentEntry>> = lock(&self.entries).iter().map(place).collect();
         let all =
             all.ok_or_else(|| Error::Usage("a part of a map task was not finished; report this as a bug".into()))?;
@@ -109,7 +110,8 @@ impl Sink for Pairs<'_> {
         self.segment();
         let Some(segment) = self.segment.take() else { return Ok(given) };
         let (file, summary) = segment.finish()?;
-        let (digest, len) = (file.digester.finish(), summary.bytes);
+        let digest = file.digester.finish();
+        let len = summary.bytes;
         lock(&self.file.entries)[self.part] = Some(SegmentEntry { offset: 0, len, records: summary.records, digest });
         Box::new(file.inner).close(given)
     }

@@ -14,7 +14,8 @@ pub struct Flags {
 }
 
 pub fn build(flags: Flags, chain: &mut Chain) {
-    let (left, right) = (chain.input("left").map(by_key), chain.input("right").map(by_key));
+    let left = chain.input("left").map(by_key);
+    let right = chain.input("right").map(by_key);
     if flags.keep_left {
         chain.left_join("joined", left, right, |key, left, right, out: &mut Pairs<(Bytes, Bytes)>| {
             out.emit(key, (left, right.unwrap_or_default()));

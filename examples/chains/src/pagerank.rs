@@ -29,6 +29,7 @@ pub fn build(flags: Flags, chain: &mut Chain) {
         let sources = Vec::from_iter(sources.iter().map(u32::to_be_bytes));
         out.emit(page, (degree.iter().next().unwrap_or(1), sources.as_flattened()));
     });
+
     let first = pages.map(|page, (degree, _), out: &mut Pairs<f64>| out.emit(page, 1.0 / f64::from(degree)));
     let first = chain.map("first", first);
     let shares = chain.repeat(first, Rounds::exactly(flags.rounds), |chain, shares| {
@@ -37,6 +38,7 @@ pub fn build(flags: Flags, chain: &mut Chain) {
         });
         chain.map("shares", next)
     });
+
     let ranks = pages.map_with(shares, |key, (degree, _), shares, out: &mut Pairs<f64>| {
         let page = key.try_into().map_or(0, u32::from_be_bytes);
         out.emit(page.to_string().as_bytes(), shares.get(key).unwrap_or_default() * f64::from(degree));
@@ -62,9 +64,11 @@ fn parse(chunk: &Chunk<'_>, out: &mut Pairs<u32>) {
 
 /// The number at the start of a text, and the rest.
 fn number(text: &[u8]) -> Option<(u32, &[u8])> {
-    let (mut number, mut rest) = (0_u32, text);
+    let mut number = 0_u32;
+    let mut rest = text;
     while let [digit @ b'0'..=b'9', more @ ..] = rest {
-        (number, rest) = (number.checked_mul(10)?.checked_add(u32::from(digit - b'0'))?, more);
+        number = number.checked_mul(10)?.checked_add(u32::from(digit - b'0'))?;
+        rest = more;
     }
     (rest.len() < text.len()).then_some((number, rest))
 }

@@ -30,6 +30,7 @@ pub fn build(flags: Flags, chain: &mut Chain) {
             out.emit(&file.to_be_bytes(), ((share, files.len() as u32), word));
         }
     });
+
     let weights = postings.map_with(names, |file, ((share, files), word), names, out: &mut Pairs<(f64, Bytes)>| {
         let rarity = (names.len() as f64 / f64::from(files)).ln();
         out.emit(file, (share * rarity, word));
@@ -41,9 +42,13 @@ pub fn build(flags: Flags, chain: &mut Chain) {
             words.select_nth_unstable_by(flags.top, heavier);
             words.truncate(flags.top);
         }
+
         words.sort_unstable_by(heavier);
-        words.into_iter().for_each(|word| out.emit(file, word));
+        for word in words {
+            out.emit(file, word);
+        }
     });
+
     let named = best.map_with(names, |file, word, names, out: &mut Pairs<(f64, Bytes)>| {
         out.emit(names.get(file).unwrap_or_default(), word);
     });
@@ -53,12 +58,13 @@ pub fn build(flags: Flags, chain: &mut Chain) {
 /// Emits each word of a file with its share of all the file's words.
 fn shares(file: &Chunk<'_>, out: &mut Pairs<(InputId, f64)>) {
     let expected = file.bytes().len().min(1 << 20) / 16;
-    let (mut counts, mut all) =
-        (HashMap::<&[u8], u32, _>::with_capacity_and_hasher(expected, RandomState::default()), 0_u32);
+    let mut counts = HashMap::<&[u8], u32, _>::with_capacity_and_hasher(expected, RandomState::default());
+    let mut all = 0_u32;
     file.words(|word| {
         *counts.entry(word).or_default() += 1;
         all += 1;
     });
+
     for (word, count) in counts {
         out.emit(word, (file.input(), f64::from(count) / f64::from(all)));
     }

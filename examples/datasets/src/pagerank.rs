@@ -12,6 +12,7 @@ pub fn pagerank(links: &str, rounds: usize) -> Dataset<(u32, f64)> {
     let sources = links.map(|(page, target)| (target, page)).group_by_key();
     let pages = links.count_by_key().full_join(&sources);
     let pages = pages.map_values(|(degree, sources)| (degree.unwrap_or(1) as f64, sources.unwrap_or_default()));
+
     // A share is the rank that a page passes along each of its links.
     let mut shares = pages.map_values(|(degree, _)| 1.0 / degree);
     for _ in 0..rounds {

@@ -45,6 +45,7 @@ pub(super) fn judge(name: &str, secret: Lookup<Secret>, now: Timestamp) -> Findi
         Ok(secret) => secret,
         Err(finding) => return finding,
     };
+
     // `None` sorts first, so a missing certificate is reported before any expiry.
     let (end, key) = (end(&secret, "tls.crt"), "tls.crt").min((end(&secret, "ca.crt"), "ca.crt"));
     let Some(end) = end else { return Finding::bad(CHECK, format!("{what} has no certificate in {key}"), RENEW) };

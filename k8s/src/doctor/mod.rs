@@ -155,17 +155,20 @@ pub fn examine(client: Client, options: &Options) -> BoxFuture<'_, Vec<Finding>>
         if operator {
             found.push(reader.definition().await);
         }
+
         found.push(judge::namespace(reader.one_of_all::<Namespace>(&options.namespace).await.map(|one| one.metadata)));
         found.extend(reader.volumes().await);
         found.extend(reader.services().await);
         if options.in_pod {
             found.push(reader.dns().await);
         }
+
         found.push(reader.network().await);
         let pods = reader.some::<Pod>(&reader.of_installation()).await;
         let of_masters = masters.there().and_then(|set| set.spec.template.spec.as_ref());
         let of_pods = pods.there().into_iter().flatten().filter_map(|pod| pod.spec.as_ref());
         let secrets = certificates::secrets_of(of_pods.chain(of_masters));
+
         for name in secrets {
             let secret = match certificates::mounted(&Path::new(certificates::MOUNTED).join(&name)) {
                 Some(secret) => Lookup::Found(secret),
@@ -173,6 +176,7 @@ pub fn examine(client: Client, options: &Options) -> BoxFuture<'_, Vec<Finding>>
             };
             found.push(certificates::judge(&name, secret, Timestamp::now()));
         }
+
         found.push(judge::masters(masters, &options.name));
         found.extend(judge::pods(pods));
         found.push(judge::quota(reader.some::<ResourceQuota>(&ListParams::default()).await));

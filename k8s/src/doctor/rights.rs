@@ -30,12 +30,14 @@ pub(super) fn of_masters() -> Vec<Right> {
         value.as_array().into_iter().flatten().filter_map(Value::as_str).map(String::from).collect()
     };
     let mut all = Vec::new();
+
     for rule in role.and_then(|role| role["rules"].as_array()).into_iter().flatten() {
         for group in texts(&rule["apiGroups"]) {
             for resource in texts(&rule["resources"]) {
                 let (resource, subresource) = resource.split_once('/').unwrap_or((&resource, ""));
                 for verb in texts(&rule["verbs"]) {
-                    let (group, resource) = (group.clone(), resource.to_string());
+                    let group = group.clone();
+                    let resource = resource.to_string();
                     all.push(Right { verb, group, resource, subresource: subresource.into() });
                 }
             }

@@ -22,6 +22,7 @@ pub(super) fn apply(all: &mut Vec<Node>, choices: &Choices) -> Result<(), Error>
     if let Some(namespace) = &choices.namespace {
         set_namespace(all, namespace)?;
     }
+
     set_masters(all, choices.masters)?;
     if let Some(image) = &choices.image {
         for (kind, name) in [("StatefulSet", NAME), ("Job", "gristmill-init")] {
@@ -29,6 +30,7 @@ pub(super) fn apply(all: &mut Vec<Node>, choices: &Choices) -> Result<(), Error>
         }
         in_pool(all, |pool| put_text(pool, &["template", "spec", "containers", "0", "image"], image))?;
     }
+
     if let Some(url) = &choices.store {
         set_store(all, url)?;
     }
@@ -71,6 +73,7 @@ fn set_store(all: &mut Vec<Node>, url: &str) -> Result<(), Error> {
         }
         Ok(())
     };
+
     far(find(all, "StatefulSet", NAME)?, &["spec", "template", "spec"])?;
     in_pool(all, |pool| {
         far(pool, &["template", "spec"])?;
@@ -80,11 +83,13 @@ fn set_store(all: &mut Vec<Node>, url: &str) -> Result<(), Error> {
         arguments.insert(place + 1, Node::Text(CACHE.into()));
         Ok(())
     })?;
+
     for name in ["gristmill-masters", "gristmill-workers"] {
         let port = [("port".into(), Node::Int(443)), ("protocol".into(), Node::Text("TCP".into()))];
         let rule = Node::Map(vec![("ports".into(), Node::List(vec![Node::Map(port.into())]))]);
         list(find(all, "NetworkPolicy", name)?, &["spec", "egress"])?.push(rule);
     }
+
     find(all, "PersistentVolumeClaim", "gristmill-store")?;
     all.retain(|one| !(kind(one) == "PersistentVolumeClaim" && is_called(one, "gristmill-store")));
     Ok(())

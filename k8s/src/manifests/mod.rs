@@ -76,6 +76,7 @@ fn check(choices: &Choices) -> Result<(), Error> {
     if let Some(masters) = choices.masters.filter(|masters| ![1, 3, 5].contains(masters)) {
         return Err(Error::Masters(masters));
     }
+
     let inner = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     let is_label = |name: &str| {
         let ends = name.bytes().next().is_some_and(inner) && name.bytes().last().is_some_and(inner);
@@ -84,6 +85,7 @@ fn check(choices: &Choices) -> Result<(), Error> {
     if let Some(namespace) = choices.namespace.as_ref().filter(|namespace| !is_label(namespace)) {
         return Err(Error::Namespace(namespace.clone()));
     }
+
     let is_image = |image: &str| {
         let good = |b: u8| b.is_ascii_alphanumeric() || b"-._:/@+".contains(&b);
         (1..=512).contains(&image.len()) && image.bytes().all(good) && !image.starts_with('-')
@@ -91,6 +93,7 @@ fn check(choices: &Choices) -> Result<(), Error> {
     if let Some(image) = choices.image.as_ref().filter(|image| !is_image(image)) {
         return Err(Error::Image(image.clone()));
     }
+
     let is_store = |url: &str| {
         let bucket = ["s3://", "az://", "gs://"].iter().find_map(|scheme| url.strip_prefix(scheme));
         // No `$`, because Kubernetes expands $(NAME) in arguments.
@@ -99,6 +102,7 @@ fn check(choices: &Choices) -> Result<(), Error> {
             && url.bytes().all(plain)
             && bucket.is_some_and(|rest| !rest.is_empty() && !rest.starts_with('/'))
     };
+
     match choices.store.as_ref().filter(|url| !is_store(url)) {
         Some(url) => Err(Error::Store(url.clone())),
         None => Ok(()),

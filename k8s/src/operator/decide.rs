@@ -26,6 +26,7 @@ pub(super) fn next(spec: &MapReduceJobSpec, status: &MapReduceJobStatus, term: i
     if status.term > term {
         return Step::Leave;
     }
+
     if status.phase.is_some_and(Phase::has_ended) {
         // The TTL starts at the completion time. Without one, the object is kept.
         let ended = status.completion_time.as_ref().map(|time| time.0);
@@ -35,6 +36,7 @@ pub(super) fn next(spec: &MapReduceJobSpec, status: &MapReduceJobStatus, term: i
             until => Step::Rest(until),
         };
     }
+
     match &status.job_id {
         _ if spec.suspend => Step::Hold,
         None => Step::Submit,

@@ -111,7 +111,8 @@ pub struct Settings {
 
 impl Default for Settings {
     fn default() -> Self {
-        let (running, otherwise) = (Duration::from_secs(2), Duration::from_secs(60));
+        let running = Duration::from_secs(2);
+        let otherwise = Duration::from_secs(60);
         Self { running, otherwise, instance: None, cluster: String::new() }
     }
 }
@@ -150,6 +151,7 @@ pub async fn run(
         recorders: Recorders::new(client, reporter),
         remembered: Mutex::default(),
     });
+
     // If the connection dies silently, the watcher notices shortly after this timeout.
     let watch = watcher::Config::default().timeout(WATCH_SECONDS);
     let turns = Controller::new(context.api.clone(), watch)
@@ -173,6 +175,7 @@ pub async fn run(
         }
         std::future::ready(())
     });
+
     tokio::select! {
         () = followed => {}
         () = stop => {}
@@ -185,6 +188,7 @@ async fn turn(object: Arc<MapReduceJob>, operator: Arc<Operator>) -> Result<Acti
     if object.status.as_ref().is_some_and(|status| status.term > operator.term_beside(status)) {
         return Ok(Action::requeue(operator.settings.otherwise));
     }
+
     let uid = object.uid().ok_or(Error::Nameless)?;
     // A job that has ended needs no cancelling. Remove the finalizer, so that its object can be deleted even if no
     // operator is running.
@@ -197,6 +201,7 @@ async fn turn(object: Arc<MapReduceJob>, operator: Arc<Operator>) -> Result<Acti
             false => operator.apply(&object).await,
         };
     }
+
     let inner = operator.clone();
     let done = finalizer(&operator.api, FINALIZER, object, |event| async move {
         match event {
@@ -210,6 +215,7 @@ async fn turn(object: Arc<MapReduceJob>, operator: Arc<Operator>) -> Result<Acti
         finalizer::Error::AddFinalizer(e) | finalizer::Error::RemoveFinalizer(e) => Error::Finalizer(Box::new(e)),
         finalizer::Error::UnnamedObject | finalizer::Error::InvalidFinalizer => Error::Nameless,
     })?;
+
     // Use `get_mut` instead of `remember`, which would recreate the entry of an object that was just deleted.
     if let Some(known) = operator.remembered.lock().unwrap_or_else(PoisonError::into_inner).get_mut(&uid) {
         known.failures = 0;
@@ -259,11 +265,14 @@ impl Operator {
         if !all.iter().any(|one| one == FINALIZER) {
             return Ok(false);
         }
+
         let name = object.metadata.name.as_deref().ok_or(Error::Nameless)?;
         let others: Vec<&String> = all.iter().filter(|one| *one != FINALIZER).collect();
+
         // The resource version makes the patch fail if another client has changed the finalizers meanwhile.
         let merged = json!({"metadata": {"finalizers": others, "resourceVersion": object.metadata.resource_version}});
-        let (what, params) = ("remove the finalizer", PatchParams::default());
+        let what = "remove the finalizer";
+        let params = PatchParams::default();
         let done = within(what, self.api.patch(name, &params, &Patch::Merge(merged))).await?;
         match done {
             Ok(_) => Ok(true),
@@ -323,6 +332,7 @@ impl Operator {
             return self.write_status(object, status, &LinkedJob::Gone).await;
         };
         let late = decide::deadline(&object.spec, status).is_some_and(|deadline| deadline <= Timestamp::now());
+
         // Cancel a job that has missed its deadline, unless it is already publishing its output.
         if late && job.ended_ms == 0 && job.state() != JobState::Committing {
             self.cancel(id, status::DEADLINE).await?;
@@ -362,6 +372,7 @@ impl Operator {
             )
             .await;
         }
+
         if let Some(uid) = object.uid() {
             self.remembered.lock().unwrap_or_else(PoisonError::into_inner).remove(&uid);
         }
@@ -374,7 +385,8 @@ impl Operator {
         if status.job_id.is_some() {
             return Ok(status.job_id.clone());
         }
-        let (owner, what) = (owner(object)?, "find the job");
+        let owner = owner(object)?;
+        let what = "find the job";
         let key = spec::key(&owner.uid, status.submissions);
         within(what, self.jobs.find(&key, &owner)).await?.map_err(|e| Error::Jobs(what, e))
     }
@@ -401,6 +413,7 @@ impl Operator {
         new.cluster = Some(self.settings.cluster.clone()).filter(|cluster| !cluster.is_empty());
         let since = self.remember(&uid, |known| known.written).map(|written| written.elapsed());
         let soon = since.is_some_and(|since| since < self.settings.running);
+
         // Rate-limit writes that only update progress. Each write triggers a watch event and another reconciliation, so
         // progress would otherwise be written in a tight loop.
         if new != *old && !(soon && status::differ_in_progress_alone(old, &new)) {
@@ -410,9 +423,11 @@ impl Operator {
                 object_events::publish(&self.recorders, &object.object_ref(&()), event).await;
             }
         }
+
         if new.job_id.is_none() || new.phase.is_some_and(Phase::has_ended) {
             return Ok(Action::requeue(self.settings.otherwise));
         }
+
         // Reconcile again at the deadline, if that comes before the next poll. Ignore a deadline that has passed: the
         // job may be publishing, and then cannot be cancelled.
         let now = Timestamp::now();
@@ -432,7 +447,8 @@ impl Operator {
             "metadata": {"name": name, "resourceVersion": object.metadata.resource_version, "uid": object.metadata.uid},
             "status": status,
         });
-        let (what, params) = ("write the status", PatchParams::apply(FIELD_MANAGER).force());
+        let what = "write the status";
+        let params = PatchParams::apply(FIELD_MANAGER).force();
         let written = within(what, self.api.patch_status(name, &params, &Patch::Apply(applied))).await?;
         written.map(drop).map_err(|e| Error::Api(what, e))
     }
@@ -440,7 +456,8 @@ impl Operator {
     async fn delete(&self, object: &MapReduceJob) -> Result<Action, Error> {
         let name = object.metadata.name.as_deref().ok_or(Error::Nameless)?;
         let exactly = Preconditions { uid: object.uid(), resource_version: object.resource_version() };
-        let (what, params) = ("delete the object", DeleteParams::background().preconditions(exactly));
+        let what = "delete the object";
+        let params = DeleteParams::background().preconditions(exactly);
         match within(what, self.api.delete(name, &params)).await? {
             Ok(_) => Ok(Action::await_change()),
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(Action::await_change()),

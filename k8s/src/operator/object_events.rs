@@ -34,14 +34,17 @@ pub(super) fn between(old: &MapReduceJobStatus, new: &MapReduceJobStatus) -> Vec
         let found = status.conditions.iter().find(|condition| condition.type_ == kind && condition.status == wanted);
         found.map(|condition| (condition.reason.clone(), condition.message.clone()))
     };
+
     if let Some(job) = new.job_id.as_ref().filter(|job| old.job_id.as_ref() != Some(job)) {
         tell("Submitted", &format!("job {job}"), false);
     }
+
     let refused = condition(new, "Accepted", "False");
     if refused.is_some() && refused != condition(old, "Accepted", "False") {
         let (reason, message) = refused.unwrap_or_default();
         tell("Refused", &format!("{reason}: {message}"), true);
     }
+
     match new.phase.filter(|phase| old.phase != Some(*phase)) {
         Some(Phase::Running) => tell("Started", "its tasks are running", false),
         Some(Phase::Suspended) => tell("Suspended", message, false),

@@ -18,6 +18,7 @@ pub(super) fn job(spec: &MapReduceJobSpec) -> JobSpec {
         Some(Compress::Gzip) => Compression::Gzip,
         Some(Compress::Zstd) => Compression::Zstd,
     };
+
     let phase = match spec.phase {
         None => Phase::Unspecified,
         Some(SinglePhase::Map) => Phase::Map,

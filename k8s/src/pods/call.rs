@@ -60,12 +60,14 @@ pub(crate) async fn ask(
         let body = response.into_body().collect_bytes().await?;
         Ok::<_, kube::Error>((code, after.map(Duration::from_secs), body))
     };
+
     let answer = tokio::time::timeout(within, call).await;
     let answer = answer.map_err(|_| Failure::Unreachable(format!("no answer within {} s", within.as_secs_f64())))?;
     let (code, after, body) = answer.map_err(|e| Failure::Unreachable(describe(&e)))?;
     if code.is_success() {
         return Ok(body.to_vec());
     }
+
     let status = serde_json::from_slice(&body).unwrap_or_else(|_| {
         // Proxies and rate limits answer in plain text.
         Status::failure(&line(&String::from_utf8_lossy(&body)), "").with_code(code.as_u16())

@@ -54,13 +54,16 @@ impl Folder {
         if read.texts.as_ref() == Some(&texts) {
             return false;
         }
+
         match texts.as_ref().map_err(Clone::clone).and_then(pool::files) {
             Ok(files) => {
                 read.good = files.into_iter().map(|(name, file)| (name, Arc::new(file))).collect();
-                (read.wrong, read.was_good) = (None, true);
+                read.wrong = None;
+                read.was_good = true;
             }
             Err(wrong) => read.wrong = Some(reason("PoolsInvalid", &wrong)),
         }
+
         read.texts = Some(texts);
         true
     }

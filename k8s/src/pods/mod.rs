@@ -137,6 +137,7 @@ impl Launcher {
         if !first || prefix.len() > LABEL || prefix.ends_with('-') || !prefix.bytes().all(plain) {
             return Err(Error::Prefix(prefix));
         }
+
         let owner = owner.map(|(kind, name)| {
             let owner = Owner::new(&kind, name, namespace.clone(), pod.clone());
             owner.map_err(|kinds| Error::Owner { kind, kinds })
@@ -170,6 +171,7 @@ impl Launcher {
             Some(owner) => Some(owner.reference(&self.shared.client).await?),
             None => None,
         };
+
         // Check the term again, because looking up the owner may have taken a long time.
         let cluster = self.leads(term)?;
         let made = pod::PodInputs {
@@ -180,6 +182,7 @@ impl Launcher {
             template: &file.template,
             capabilities: &file.pool.capabilities,
         };
+
         let invalid = |text: String| Refusal::Never(reason("Invalid", &text));
         let object = pod::build(made, seat).map_err(invalid)?;
         let body = serde_json::to_vec(&object).map_err(|e| invalid(e.to_string()))?;
@@ -187,7 +190,9 @@ impl Launcher {
         match ask(&self.shared.client, self.shared.pods().create(&params, body), WITHIN).await {
             Ok(made) => {
                 // Cache the new pod. Ignore a response that cannot be parsed, because the watch also reports the pod.
-                serde_json::from_slice(&made).iter().for_each(|Parsed(made)| self.is_there(made));
+                for Parsed(made) in serde_json::from_slice(&made).iter() {
+                    self.is_there(made);
+                }
                 Ok(())
             }
             Err(failure) if failure.is_already_exists() => self.is_ours(&object, cluster, seat).await,
@@ -213,6 +218,7 @@ impl Launcher {
             }
             Err(failure) => return Err(failure.into()),
         };
+
         let unreadable =
             |e: serde_json::Error| Refusal::Later(reason("Unreachable", &format!("pod {name}: {e}")), None);
         let Parsed::<Object>(there) = serde_json::from_slice(&there).map_err(unreadable)?;
@@ -220,6 +226,7 @@ impl Launcher {
             self.is_there(&there);
             return Ok(());
         }
+
         let owner_text = match pod::cluster(&there) {
             Some(other) if other == cluster => "a pod of another pool".to_string(),
             Some(other) => format!("a pod of cluster {other:016x}"),
@@ -247,6 +254,7 @@ impl Launcher {
         if now.is_some_and(|now| now != uid) {
             return String::new();
         }
+
         let params = LogParams {
             container: Some(pod::CONTAINER.into()),
             tail_lines: Some(LINES),
@@ -339,8 +347,10 @@ impl Pods for Launcher {
             now.term = term;
             return;
         }
+
         let cache = Arc::new(PodCache::default());
-        let (shared, watched) = (self.shared.clone(), cache.clone());
+        let shared = self.shared.clone();
+        let watched = cache.clone();
         let task = self.runtime.spawn(async move {
             let api = Api::namespaced(shared.client.clone(), &shared.namespace);
             let watch = watch::watch(api, cluster, &watched, || shared.changed.notify_one());

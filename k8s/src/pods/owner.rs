@@ -65,6 +65,7 @@ impl Owner {
         {
             return Ok(reference.clone());
         }
+
         let uid = match self.by_own_pod(client).await? {
             Some(uid) => uid,
             None => self.by_name(client).await?,
@@ -79,6 +80,7 @@ impl Owner {
             // update the owner's finalizers.
             block_owner_deletion: Some(false),
         };
+
         *found = Some((Instant::now(), reference.clone()));
         Ok(reference)
     }
@@ -130,6 +132,7 @@ impl Owner {
                 });
             }
         };
+
         let object: Value = serde_json::from_slice(&body).map_err(unreadable)?;
         let uid = object["metadata"]["uid"].as_str().filter(|uid| !uid.is_empty());
         uid.map(String::from).ok_or_else(|| Refusal::Later(reason("NoOwner", &format!("{what} has no UID")), None))

@@ -116,12 +116,14 @@ async fn follow(
     let mut listed = false;
     let begun = Instant::now();
     let mut last = begun;
+
     loop {
         let until = if listed { begun + LISTED_EVERY } else { last + LIST_WITHIN };
         // Check the deadline explicitly, because `timeout_at` never expires while events keep arriving.
         if listed && Instant::now() >= until {
             return Ok(());
         }
+
         let event = match timeout_at(until, events.next()).await {
             Ok(Some(Ok(event))) => event,
             Ok(Some(Err(e))) => return Err(describe_watch_error(&e)),

@@ -108,6 +108,7 @@ pub fn parse(name: &str, text: &str) -> Result<File, String> {
             pod::POOL
         ));
     }
+
     let mut options = serde_saphyr::Options::default();
     options.with_snippet = false;
     let written: Written = serde_saphyr::from_str_with_options(text, options).map_err(|e| unreadable(text, &e))?;
@@ -116,6 +117,7 @@ pub fn parse(name: &str, text: &str) -> Result<File, String> {
     if let Some(path) = unknown(&written.template, &kept) {
         return Err(format!("template{path}: unknown field"));
     }
+
     pod::check(&template)?;
     let slots = slots(written.slots, template.spec.as_ref().and_then(pod::slots))?;
     let mut capabilities = written.capabilities.clone();
@@ -125,6 +127,7 @@ pub fn parse(name: &str, text: &str) -> Result<File, String> {
     if capabilities.len() > CAPABILITIES || capabilities.iter().any(|word| !(1..=CAPABILITY).contains(&word.len())) {
         return Err(format!("capabilities: at most {CAPABILITIES} words of 1 to {CAPABILITY} bytes are allowed"));
     }
+
     let own = format!("pool:{name}");
     if capabilities.len() < CAPABILITIES
         && !capabilities.contains(&own)
@@ -132,10 +135,12 @@ pub fn parse(name: &str, text: &str) -> Result<File, String> {
     {
         capabilities.push(own);
     }
+
     within("max", written.max, (0, WORKERS))?;
     if written.min > written.max {
         return Err(format!("min: {} is larger than max, {}", written.min, written.max));
     }
+
     within("pending", written.pending, (1, PENDING))?;
     let pool = Pool {
         name: name.into(),
@@ -181,6 +186,7 @@ fn slots(written: Option<u32>, argument: Option<u32>) -> Result<u32, String> {
         }
         (file, argument) => file.or(argument).unwrap_or_default(),
     };
+
     within("slots", slots, (1, SLOTS))?;
     Ok(slots)
 }
@@ -197,6 +203,7 @@ fn time(field: &str, text: &str, (min, max): (Duration, Duration)) -> Result<Dur
     let wrong = || format!("{field}: {text:?} is not a duration; write it as 90s, 5m or 1h30m");
     let mut whole = Duration::ZERO;
     let mut rest = text;
+
     // Units must come in this order, each at most once.
     for (unit, seconds) in [('d', 24 * 3600), ('h', 3600), ('m', 60), ('s', 1_u64)] {
         let digits = rest.len() - rest.trim_start_matches(|c: char| c.is_ascii_digit()).len();
@@ -207,9 +214,11 @@ fn time(field: &str, text: &str, (min, max): (Duration, Duration)) -> Result<Dur
             rest = after;
         }
     }
+
     if !rest.is_empty() || text.is_empty() {
         return Err(wrong());
     }
+
     match (min..=max).contains(&whole) {
         true => Ok(whole),
         false => Err(format!("{field}: {text} is not between {} s and {} s", min.as_secs(), max.as_secs())),
@@ -261,6 +270,7 @@ pub fn texts(folder: &Path) -> Result<BTreeMap<String, String>, String> {
         if name.starts_with('.') {
             continue;
         }
+
         let Some(pool) = name.strip_suffix(".yaml") else {
             return Err(format!(
                 "{} is not the file of a pool: name it POOL.yaml, or start its name with a dot",

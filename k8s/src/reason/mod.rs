@@ -39,7 +39,8 @@ pub(crate) fn cut(text: &str, bytes: usize) -> String {
 pub fn standing(pod: &Pod) -> (Phase, bool, Option<Reason>) {
     let nothing = PodStatus::default();
     let status = pod.status.as_ref().unwrap_or(&nothing);
-    let (phase, leaving) = (phase(status), leaving(pod, status));
+    let phase = phase(status);
+    let leaving = leaving(pod, status);
     let reason = match phase {
         Phase::Ended => ended(pod, status),
         _ if leaving => of_itself(status).or_else(|| disrupted(status)).or_else(|| deleted(pod)),

@@ -68,6 +68,7 @@ impl Folder {
             file.try_lock_shared().map_err(busy)?;
             Ok(Some(FolderLock(file)))
         };
+
         let taken = take().map_err(|e| Error::new("read the folder", path.display(), e))?;
         Self::with_lock(path, taken)
     }
@@ -98,7 +99,8 @@ impl Folder {
         name: &str,
         job: J,
     ) -> impl Future<Output = Result<(), Error>> + Send + 'static + use<J> {
-        let (inner, place) = (self.inner.clone(), self.inner.path.join(name));
+        let inner = self.inner.clone();
+        let place = self.inner.path.join(name);
         let work = worker.run(move || {
             let held = inner.lock.read().unwrap_or_else(PoisonError::into_inner);
             if held.is_none() {
@@ -117,6 +119,7 @@ impl Inner {
         if let Some(file) = open.get(name) {
             return Ok(file.clone());
         }
+
         let path = self.path.join(name);
         let new = !path.exists();
         let file = Arc::new(OpenOptions::new().write(true).create(true).truncate(false).open(&path)?);
@@ -124,6 +127,7 @@ impl Inner {
             file.sync_all()?;
             sync_folder(&self.path)?;
         }
+
         open.insert(name.to_string(), file.clone());
         Ok(file)
     }
@@ -201,12 +205,14 @@ fn read_up_to(file: &File, offset: u64, bytes: usize) -> io::Result<Vec<u8>> {
     let wanted = usize::try_from(length.saturating_sub(offset)).map_or(bytes, |left| left.min(bytes));
     let mut buffer = vec![0; wanted];
     let mut filled = 0;
+
     while filled < wanted {
         match file.read_at(&mut buffer[filled..], offset + filled as u64)? {
             0 => break,
             n => filled += n,
         }
     }
+
     buffer.truncate(filled);
     Ok(buffer)
 }
@@ -232,6 +238,7 @@ impl Files for Folder {
                     found.push(FileInfo { name: entry.file_name().to_string_lossy().into_owned(), bytes: meta.len() });
                 }
             }
+
             found.sort_by(|a, b| a.name.cmp(&b.name));
             Ok(found)
         };
@@ -258,7 +265,8 @@ impl Files for Folder {
     }
 
     fn seal(&self, name: &str, to: &str) -> impl Future<Output = Result<(), Error>> + Send + 'static + use<> {
-        let (file, target) = (name.to_string(), to.to_string());
+        let file = name.to_string();
+        let target = to.to_string();
         self.run(&self.long, "save", to, move |inner| inner.seal(&file, &target))
     }
 

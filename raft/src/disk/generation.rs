@@ -17,12 +17,14 @@ fn all(path: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
         entries => entries?,
     };
     let mut found = Vec::new();
+
     for entry in entries {
         let entry = entry?;
         if let Some(number) = entry.file_name().to_str().and_then(|name| name.parse().ok()) {
             found.push((number, entry.path()));
         }
     }
+
     found.sort();
     Ok(found)
 }

@@ -73,6 +73,7 @@ impl SledKv {
             generation::remove_others(path, &open.path)?;
             Ok(open)
         };
+
         let place = |e| Error::new("open the database", path.display(), e);
         let open = caught(opened).map_err(place)?;
         let worker = Worker::start("raft-log").map_err(place)?;
@@ -85,7 +86,8 @@ impl SledKv {
         what: &'static str,
         job: J,
     ) -> impl Future<Output = Result<(), Error>> + Send + 'static + use<J> {
-        let (inner, place) = (self.inner.clone(), self.inner.path.clone());
+        let inner = self.inner.clone();
+        let place = self.inner.path.clone();
         let work = self.worker.run(move || job(&inner));
         async move { work.await.unwrap_or_else(|e| Err(Error::new(what, place.display(), e))) }
     }
@@ -115,12 +117,14 @@ impl Inner {
             copy(&old.db, &new.db)?;
             new.sync()?;
             new.close()?;
+
             // Reopen the copy before verifying it, so that the comparison reads the disk and not sled's cache.
             let new = Open::at(path)?;
             compare(&old.db, &new.db)?;
             generation::finish(&new.path)?;
             Ok(new)
         })?;
+
         let now = next.path.clone();
         let old = self.open.write().unwrap_or_else(PoisonError::into_inner).replace(next);
         let removed = caught(|| {
@@ -192,6 +196,7 @@ fn copy(from: &sled::Db, to: &sled::Db) -> io::Result<()> {
             batch.insert(key, value);
             copied += 1;
         }
+
         if copied == 0 {
             return Ok(());
         }
@@ -207,6 +212,7 @@ fn compare(old: &sled::Db, new: &sled::Db) -> io::Result<()> {
             return Err(io::Error::other("sled lost data while it copied the database"));
         }
     }
+
     match found.next() {
         None => Ok(()),
         Some(_) => Err(io::Error::other("sled added data while it copied the database")),

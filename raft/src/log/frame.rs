@@ -76,14 +76,17 @@ pub(crate) fn decode(frame: Vec<u8>) -> Result<Frame, Damage> {
         return Err(Damage::Short(frame.len()));
     };
     let previous: Hash = previous.try_into().unwrap_or(NO_HASH);
-    let (found, length) = (frame.len() - HEADER_BYTES, usize::try_from(length).unwrap_or(usize::MAX));
+    let found = frame.len() - HEADER_BYTES;
+    let length = usize::try_from(length).unwrap_or(usize::MAX);
     if found != length {
         return Err(Damage::Length { expected: length, found });
     }
+
     let crc = crc32c::crc32c_append(crc32c::crc32c(&frame[..CRC_AT]), &frame[HEADER_BYTES..]);
     if u64::from(crc) != expected {
         return Err(Damage::Checksum { expected: u32::try_from(expected).unwrap_or(0), found: crc });
     }
+
     let tip = Tip { id: LogId::new_term_index(term, index), hash: hash(&frame) };
     let payload = Bytes::from(frame).slice(HEADER_BYTES..);
     Ok(Frame { tip, previous, payload })

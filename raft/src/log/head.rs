@@ -57,6 +57,7 @@ impl Head {
             purged: self.purged.as_ref().map(Into::into),
             committed: self.committed.as_ref().map(Into::into),
         };
+
         let record = record.encode_to_vec();
         [&crc32c::crc32c(&record).to_be_bytes(), &record[..]].concat()
     }
@@ -69,6 +70,7 @@ impl Head {
         if u32::from_be_bytes(*crc) != crc32c::crc32c(record) {
             return Err("a head with a wrong checksum".to_string());
         }
+
         let record = Record::decode(record).map_err(|e| format!("a head that cannot be decoded ({e})"))?;
         Ok(Self {
             node: record.node,

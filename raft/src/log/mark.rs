@@ -46,11 +46,13 @@ impl<F: Files> Mark<F> {
                 Err(problem) => problems.push(format!("slot {slot}: {problem}")),
             }
         }
+
         // A crash damages only the slot that is being written: see `Mark::settle`. Two bad slots mean that data was
         // lost.
         if newest.is_none() && problems.len() == 2 {
             return Err(Error::loss("a mark with a valid slot", problems.join(", ")));
         }
+
         let count = newest.as_ref().map_or(0, |(count, _)| *count);
         Ok((Self { files, count }, newest.map(|(_, head)| head)))
     }
@@ -96,6 +98,7 @@ fn parse_slot(bytes: &[u8]) -> Result<(u64, Head), String> {
     if crc32c::crc32c(content) != crc {
         return Err("checksum mismatch".to_string());
     }
+
     let slot = Slot::decode(content).map_err(|e| e.to_string())?;
     Ok((slot.count, Head::decode(&slot.head)?))
 }

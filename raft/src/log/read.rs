@@ -37,16 +37,19 @@ impl<'a, K: Kv> Reader<'a, K> {
         if self.next >= self.end {
             return Ok(None);
         }
+
         let index = self.next;
         let frame = frame::decode(self.gather(index)?)
             .map_err(|damage| Error::loss(format!("an intact entry {index}"), damage.to_string()))?;
         if frame.tip.id.index() != index {
             return Err(Error::loss(format!("entry {index}"), format!("entry {} in its place", frame.tip.id.index())));
         }
+
         if self.expected.is_some_and(|expected| expected != frame.previous) {
             let expected = format!("entry {index} that follows entry {}", index.wrapping_sub(1));
             return Err(Error::loss(expected, "an entry that follows a different one"));
         }
+
         self.expected = Some(frame.tip.hash);
         self.next += 1;
         Ok(Some(frame))
@@ -66,6 +69,7 @@ impl<'a, K: Kv> Reader<'a, K> {
             bytes.extend(self.fetched.pop().map(|(_, _, value)| value).unwrap_or_default());
             chunks += 1;
         }
+
         if chunks == 0 {
             let found = self.peek()?.map_or("the end of the log".to_string(), |(next, _)| format!("entry {next}"));
             return Err(Error::loss(format!("entry {index}"), found));

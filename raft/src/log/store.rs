@@ -174,6 +174,7 @@ impl State {
         } else if id.index() != self.head.next_index() || Some(&id) <= self.head.last.as_ref().map(|tip| &tip.id) {
             return Err(Error::Misuse(format!("entry {id} cannot follow {}", self.head)));
         }
+
         let payload = message::encode_payload(&entry.payload);
         if payload.len() > MAX_PAYLOAD_BYTES {
             return Err(Error::Misuse(format!(
@@ -181,6 +182,7 @@ impl State {
                 payload.len()
             )));
         }
+
         let (frame, tip) = frame::encode(&id, &self.head.last_hash(), &payload);
         self.head.last = Some(tip.clone());
         self.tail_bytes += frame.len();
@@ -242,12 +244,14 @@ impl<Rt: AsyncRuntime, K: Kv> Store<Rt, K> {
         if let Some(purged) = state.head.purged.as_ref().filter(|tip| tip.id.index() == index) {
             return Ok(purged.clone());
         }
+
         let start = state.tail_start();
         if index >= start
             && let Some(kept) = usize::try_from(index - start).ok().and_then(|at| state.tail.get(at))
         {
             return Ok(kept.tip.clone());
         }
+
         drop(state);
         let frame = Reader::new(&self.kv, index, index + 1, None).next()?;
         Ok(frame.ok_or_else(|| Error::loss(format!("entry {index}"), "no entry"))?.tip)
@@ -261,13 +265,15 @@ impl<Rt: AsyncRuntime, K: Kv> Store<Rt, K> {
                 let state = self.shared.lock();
                 state.usable()?;
                 let first = state.head.first_index().max(state.gap_until);
-                let (start, end) = (start.max(first), end.min(state.head.next_index()));
+                let start = start.max(first);
+                let end = end.min(state.head.next_index());
                 let tail_start = state.tail_start();
                 let skip = usize::try_from(start.saturating_sub(tail_start)).unwrap_or(usize::MAX);
                 let take = usize::try_from(end.saturating_sub(start.max(tail_start))).unwrap_or(usize::MAX);
                 let tail: Vec<_> = state.tail.iter().skip(skip).take(take).cloned().collect();
                 ((start, end.min(tail_start)), tail, state.epoch)
             };
+
             match self.read_disk(from_disk, max_bytes) {
                 Ok((mut entries, bytes)) => {
                     let complete = entries.len() as u64 == from_disk.1.saturating_sub(from_disk.0);
@@ -295,7 +301,8 @@ impl<Rt: AsyncRuntime, K: Kv> Store<Rt, K> {
 
     fn read_disk(&self, (start, end): (u64, u64), max_bytes: usize) -> Result<(Vec<Entry>, usize), Error> {
         let mut reader = Reader::new(&self.kv, start, end, None);
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         while bytes < max_bytes
             && let Some(frame) = reader.next()?
         {
@@ -408,6 +415,7 @@ impl<Rt: AsyncRuntime, K: Kv> RaftLogStorage<Types<Rt>> for Store<Rt, K> {
         if last.is_some_and(|id| id.index() >= self.shared.lock().head.next_index()) {
             return Ok(());
         }
+
         let last = last.map(|id| self.tip_at(id.index())).transpose()?;
         {
             let mut state = self.shared.lock();
@@ -428,6 +436,7 @@ impl<Rt: AsyncRuntime, K: Kv> RaftLogStorage<Types<Rt>> for Store<Rt, K> {
             let state = self.shared.lock();
             (state.head.next_index(), state.gap_until)
         };
+
         // A snapshot may end after the last entry of the log. The log then continues after it, with a new chain of
         // hashes.
         let beyond = upto.index() >= next;
@@ -439,17 +448,21 @@ impl<Rt: AsyncRuntime, K: Kv> RaftLogStorage<Types<Rt>> for Store<Rt, K> {
             if upto.id.index() < state.head.first_index() {
                 return Ok(());
             }
+
             state.head.purged = Some(upto.clone());
             if beyond {
                 state.head.last = Some(upto.clone());
             }
+
             while state.tail_start() <= upto.id.index() && !state.tail.is_empty() {
                 state.pop_front();
             }
+
             state.written = state.written.max(upto.id.index() + 1);
             state.epoch += 1;
             state.head.last.clone()
         };
+
         let last = last.unwrap_or_else(|| upto.clone());
         Ok(self.send(Write::Purge { upto, last }).await?)
     }

@@ -171,6 +171,7 @@ pub(crate) fn decode_payload(mut bytes: Bytes) -> Result<types::Payload, Invalid
     if bytes.is_empty() {
         return Err(Invalid::Missing("the kind of the entry"));
     }
+
     let content = bytes.split_off(1);
     match bytes[0] {
         0 => Ok(types::Payload::Blank),

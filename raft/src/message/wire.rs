@@ -119,6 +119,7 @@ impl<Rt: AsyncRuntime> TryFrom<Append> for AppendEntriesRequest<Types<Rt>> {
             let log_id = types::LogId::new_term_index(record.term, record.index);
             Ok(types::Entry { log_id, payload: decode_payload(record.payload)? })
         };
+
         Ok(Self {
             vote: append.vote.ok_or(Invalid::Missing("the vote"))?.into(),
             prev_log_id: append.previous.map(Into::into),
@@ -340,8 +341,10 @@ pub(crate) fn to_transferred<Rt: AsyncRuntime>(
         let actual = changed.actual.ok_or(Invalid::Missing("the actual vote"))?.into();
         return Ok(Err(TransferLeaderError::VoteChanged { expected, actual }));
     }
+
     Ok(transferred.behind.map_or(Ok(()), |behind| {
-        let (expected, actual) = (behind.expected.map(Into::into), behind.actual.map(Into::into));
+        let expected = behind.expected.map(Into::into);
+        let actual = behind.actual.map(Into::into);
         Err(TransferLeaderError::LogNotFlushed { expected, actual })
     }))
 }

@@ -62,6 +62,7 @@ impl State {
                         put(content, offset, &bytes);
                     }
                 }
+
                 put(content, offset, &bytes);
                 Ok(())
             }
@@ -74,6 +75,7 @@ impl State {
                         self.durable.remove(&gone);
                     }
                 }
+
                 self.now.insert(to, content);
                 Ok(())
             }
@@ -97,11 +99,13 @@ impl State {
                 }
             }
         }
+
         for gone in std::mem::take(&mut self.removed) {
             if random.below(2) == 0 {
                 self.durable.remove(&gone);
             }
         }
+
         // After a power loss, a file that was only appended to keeps some prefix of its content.
         for (name, content) in &self.now {
             if !self.durable.contains_key(name) {
@@ -166,6 +170,7 @@ impl<Rt: AsyncRuntime> ModelFiles<Rt> {
                 inner.files.finish(number, lie)
             })
         };
+
         let running = match begun {
             Ok((time, number)) if time.is_zero() => Err(finish(number)),
             Ok((time, number)) => Ok(Rt::spawn(async move {
@@ -174,6 +179,7 @@ impl<Rt: AsyncRuntime> ModelFiles<Rt> {
             })),
             Err(e) => Err(Err(e)),
         };
+
         async move {
             match running {
                 Err(done) => done,

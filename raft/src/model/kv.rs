@@ -57,6 +57,7 @@ impl State {
             self.waste += old.as_ref().map_or(0, |v| v.len() as u64);
             undo.push((key, old));
         }
+
         self.written += 1;
         self.pending.push_back(Written { number: self.written, undo });
     }
@@ -67,6 +68,7 @@ impl State {
         while self.pending.front().is_some_and(|first| first.number <= number) {
             covered.extend(self.pending.pop_front());
         }
+
         if !covered.is_empty() {
             self.covered.push_back(covered);
         }
@@ -114,8 +116,10 @@ impl State {
         if keys.len() < 2 {
             return None;
         }
+
         let mut pick = || keys.get(usize::try_from(random.below(keys.len() as u64)).ok()?);
-        let (from, to) = (pick()?, pick()?);
+        let from = pick()?;
+        let to = pick()?;
         let value = self.now.get(from)?.clone();
         self.set(to, Some(value));
         Some(format!("the value of key {from:02x?} under key {to:02x?}"))
@@ -164,6 +168,7 @@ impl<Rt: AsyncRuntime> ModelKv<Rt> {
                 Ok(())
             })
         };
+
         let running = match begun {
             Ok((time, upto)) if time.is_zero() => Err(cover(upto)),
             Ok((time, upto)) => Ok(Rt::spawn(async move {
@@ -172,6 +177,7 @@ impl<Rt: AsyncRuntime> ModelKv<Rt> {
             })),
             Err(e) => Err(Err(e)),
         };
+
         async move {
             match running {
                 Err(done) => done,

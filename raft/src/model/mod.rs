@@ -111,10 +111,12 @@ impl<Rt: AsyncRuntime> Disk<Rt> {
     pub fn rot(&self) -> Option<String> {
         let mut inner = lock(&self.inner);
         let Inner { kv, files, random, .. } = &mut *inner;
-        let (in_kv, in_files) = (kv.bytes(), files.bytes());
+        let in_kv = kv.bytes();
+        let in_files = files.bytes();
         if in_kv + in_files == 0 {
             return None;
         }
+
         let at = random.below(in_kv + in_files);
         let bit = 1 << random.below(8);
         if at < in_kv { kv.flip(at, bit) } else { files.flip(at - in_kv, bit) }
@@ -190,7 +192,8 @@ impl Handle {
 
 impl Inner {
     fn sync_time(&mut self) -> Duration {
-        let (min, max) = (self.faults.sync_min, self.faults.sync_max.max(self.faults.sync_min));
+        let min = self.faults.sync_min;
+        let max = self.faults.sync_max.max(self.faults.sync_min);
         let spread = u64::try_from((max - min).as_nanos()).unwrap_or(u64::MAX);
         min + Duration::from_nanos(if spread == 0 { 0 } else { self.random.below(spread) })
     }

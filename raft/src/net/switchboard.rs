@@ -90,7 +90,8 @@ impl<Rt: AsyncRuntime> Net for Switchboard<Rt> {
         request: Bytes,
         within: Duration,
     ) -> impl Future<Output = Result<Bytes, Error>> + Send + 'static + use<Rt> {
-        let (line, to) = (self.clone(), to.id);
+        let line = self.clone();
+        let to = to.id;
         async move {
             let answer = Rt::timeout(within, line.service(to)?.handle(request)).await;
             line.answer(to, answer.unwrap_or_else(|_| Err(Error::Unknown(format!("no answer within {within:?}")))))
@@ -103,7 +104,8 @@ impl<Rt: AsyncRuntime> Net for Switchboard<Rt> {
         chunks: BoxStream<'static, Bytes>,
         _stall: Duration,
     ) -> impl Future<Output = Result<Bytes, Error>> + Send + 'static + use<Rt> {
-        let (line, to) = (self.clone(), to.id);
+        let line = self.clone();
+        let to = to.id;
         async move {
             let answer = line.service(to)?.receive(chunks).await;
             line.answer(to, answer)

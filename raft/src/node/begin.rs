@@ -46,8 +46,10 @@ pub async fn begin<Rt: AsyncRuntime, K: Kv, F: Files>(
         let message = format!("the folder already belongs to {}", super::id(identity.node));
         return Err(Error::Refused(message));
     }
+
     let &Beginning { cluster, term, index, .. } = beginning;
     message::check_index(index).map_err(|e| Error::Refused(crate::chain(&e)))?;
+
     // 0 is excluded, so that a message without an id matches no node.
     let identity = Identity { node: Rt::thread_rng().next_u64().max(1), cluster };
     let node = Some(identity.node);

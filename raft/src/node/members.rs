@@ -63,6 +63,7 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         } else {
             self.inner.raft.add_learner(peer.id, member, false).await
         };
+
         let added = added.map_err(|error| self.write_error(error))?;
         match peer.id == self.inner.identity.node {
             true => Ok(()),
@@ -126,11 +127,13 @@ impl<E: Env, S: StateMachine> Node<E, S> {
     pub fn heir(&self) -> Option<Peer> {
         let receiver = self.inner.raft.metrics();
         let metrics = receiver.borrow_watched();
-        let (heard, matched) = (metrics.heartbeat.as_ref()?, metrics.replication.as_ref()?);
+        let heard = metrics.heartbeat.as_ref()?;
+        let matched = metrics.replication.as_ref()?;
         let lives = |id: &u64| {
             let at = heard.get(id).copied().flatten();
             *id != self.inner.identity.node && at.is_some_and(|at| at.elapsed() < self.inner.election * 2)
         };
+
         let voters = metrics.membership_config.voter_ids().filter(lives);
         let id = voters.max_by_key(|id| matched.get(id).copied().flatten().map(|last| last.index()))?;
         let member = metrics.membership_config.membership().get_node(&id)?;
@@ -150,6 +153,7 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         if !self.inner.raft.voter_ids().any(|voter| voter == to) {
             return Err(Error::Refused(format!("{} is not a voting member", id(to))));
         }
+
         let mut metrics = self.inner.raft.metrics();
         let asked = self.inner.raft.trigger().transfer_leader(to).await;
         asked.map_err(|fatal| Error::Ended(self.why_ended(&fatal)))?;

@@ -105,6 +105,7 @@ fn next_step(node: &Option<u64>, disk_failed: bool) -> String {
         return "; no data is known to be lost: repair the disk or free space on it, then start the node again"
             .to_string();
     }
+
     let Some(node) = node else {
         return "; do not start a node with it again: move the folder away, start with an empty one, then remove the \
                 folder's old id if `gristmill raft members` lists one"

@@ -77,6 +77,7 @@ impl<E: Env, S: StateMachine> Node<E, S> {
                 me.cluster
             )));
         }
+
         if to != me.node {
             return Err(Error::Refused(format!("this is {}, not {}", id(me.node), id(to))));
         }
@@ -103,6 +104,7 @@ impl<E: Env, S: StateMachine> Node<E, S> {
             file.discard().await;
             return Err(error);
         }
+
         let sealed = file.into_sealed();
         let meta = sealed.check_in_turns().await.map_err(|e| refused(&e))?;
         let snapshot = openraft::Snapshot { meta, snapshot: sealed };
@@ -132,6 +134,7 @@ async fn fill<Rt: AsyncRuntime, F: crate::disk::Files>(
         }
         file.add(chunk.into()).await.map_err(|e| refused(&e))?;
     }
+
     if found == expected {
         return Ok(());
     }

@@ -155,7 +155,8 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         let store = open::start::<E::Rt, _, _>(disks.kv, disks.files.clone(), checked, options.rebuild_above_bytes);
         let store = store.await.map_err(in_log)?;
         let addresses = Addresses::default();
-        let (net, append_within) = (connect(identity), options.election_max);
+        let net = connect(identity);
+        let append_within = options.election_max;
         let peers = Peers { net, identity, addresses: addresses.clone(), append_within };
         let network = Factory { peers, kinds: PhantomData };
         let raft = openraft::Raft::new(identity.node, config, network, store.clone(), machine.clone()).await;
@@ -166,6 +167,7 @@ impl<E: Env, S: StateMachine> Node<E, S> {
                 return Err(Error::Ended(store.ended().unwrap_or_else(|| crate::chain(&fatal))));
             }
         };
+
         drop(E::Rt::spawn(snapshot_by_size::<E, S>(raft.clone(), unsaved, options.snapshot_bytes)));
         drop(E::Rt::spawn(follow_addresses::<E, S>(raft.clone(), addresses)));
         let inner = Inner {
@@ -197,6 +199,7 @@ async fn snapshot_by_size<E: Env, S: StateMachine>(
             openraft_rt::Select2::First(Ok(_)) if raft.trigger().snapshot().await.is_ok() => {}
             _ => return,
         }
+
         // The new snapshot resets the byte count. Wait for the count to change, so that its old value does not trigger
         // another snapshot.
         if unsaved.changed().await.is_err() {

@@ -149,6 +149,7 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         if is_known(&metrics.borrow_watched()) {
             return;
         }
+
         let led = async move { metrics.wait_until(|m| is_known(m) || m.running_state.is_err()).await };
         // If there is still no leader, the caller's next request fails and says so.
         let _ = E::Rt::timeout(within, led).await;

@@ -20,13 +20,15 @@ impl App for WordCount {
 
     fn map(&mut self, records: &[u8], out: &mut Pairs) -> Result<(), String> {
         // Start of the current word, and whether the last byte before this stretch was in a word.
-        let (mut start, mut within) = (0, false);
+        let mut start = 0;
+        let mut within = false;
         for (n, stretch) in records.chunks(64).enumerate() {
             let bits = in_words(stretch);
             // Turns a bit for each byte in a word into a bit for each place where a word begins or ends.
             let mut edges = bits ^ (bits << 1 | u64::from(within));
             within = bits >> 63 == 1;
             let ends = edges & !bits;
+
             while edges != 0 {
                 let at = n * 64 + edges.trailing_zeros() as usize;
                 if ends & edges & edges.wrapping_neg() != 0 {
@@ -37,6 +39,7 @@ impl App for WordCount {
                 edges &= edges - 1;
             }
         }
+
         if within {
             self.words.add(records, (start, records.len()), 1, out);
         }

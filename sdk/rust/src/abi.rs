@@ -159,6 +159,7 @@ pub unsafe fn realloc(old: *mut u8, old_len: usize, align: usize, len: usize) ->
     if len == 0 {
         return std::ptr::without_provenance_mut(align.max(1));
     }
+
     // SAFETY: no layout is empty, and `old` was allocated here with `old_len` bytes.
     unsafe {
         let at = alloc(layout(len));

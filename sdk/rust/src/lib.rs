@@ -68,7 +68,9 @@ pub trait App: Sized {
     /// # Errors
     /// An error fails the task with the error's text.
     fn combine(&mut self, key: &[u8], values: Values<'_>, out: &mut Pairs) -> Result<(), String> {
-        values.for_each(|value| out.push(key, value));
+        for value in values {
+            out.push(key, value);
+        }
         Ok(())
     }
 

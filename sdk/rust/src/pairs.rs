@@ -62,6 +62,7 @@ pub(crate) fn groups(
         {
             after = behind;
         }
+
         begin = pairs.len() - of.len();
         f(key, Values(&of[..of.len() - after.len()]), after.is_empty())?;
         rest = after;

@@ -63,7 +63,8 @@ impl Sums {
     pub fn new(keys: usize) -> Self {
         let slots = (2 * keys).clamp(1 << 10, 1 << 26).next_power_of_two();
         let shift = u64::BITS - slots.trailing_zeros();
-        let (slots, long) = (vec![Slot::default(); slots], Vec::new());
+        let slots = vec![Slot::default(); slots];
+        let long = Vec::new();
         Self { slots, shift, used: 0, long, asked: [Asked::default(); ASKED], waiting: 0 }
     }
 
@@ -80,12 +81,15 @@ impl Sums {
                 [eight(&padded), eight(&padded[8..])]
             }
         };
+
         let hash = head[0].wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ head[1].wrapping_mul(0xc2b2_ae3d_27d4_eb4f);
         let hash = (hash ^ hash >> 32).wrapping_mul(0x9fb2_1c65_1e98_df25);
-        let (len, home) = (key.len() as u32, (hash >> self.shift) as u32);
+        let len = key.len() as u32;
+        let home = (hash >> self.shift) as u32;
         if key.len() > INLINE {
             return self.find(&Asked { head, len, home, n }, key, out);
         }
+
         self.asked[self.waiting] = Asked { head, len, home, n };
         self.waiting = (self.waiting + 1) % ASKED;
         if self.waiting == 0 {
@@ -101,7 +105,9 @@ impl Sums {
         let sums = asked.iter().map(|asked| slots[asked.home as usize & (slots.len() - 1)].sum);
         // The total is unused; computing it prefetches all the slots into the cache.
         std::hint::black_box(sums.fold(0, u64::wrapping_add));
-        asked[..n].iter().for_each(|asked| self.find(asked, &[], out));
+        for asked in asked[..n].iter() {
+            self.find(asked, &[], out);
+        }
     }
 
     /// Adds to a key's sum, inserting the key if it is new. `key` holds a long key's bytes, and is
@@ -114,6 +120,7 @@ impl Sums {
             if slot.sum == 0 {
                 break;
             }
+
             if slot.head == asked.head
                 && slot.len == asked.len
                 && (key.is_empty() || self.long[slot.at as usize..].starts_with(key))
@@ -123,10 +130,12 @@ impl Sums {
             }
             at = (at + 1) & last;
         }
+
         if self.used >= self.slots.len() / 2 || self.long.len() > self.slots.len() * size_of::<Slot>() {
             self.hand_on_found(out);
             at = asked.home as usize & last;
         }
+
         let Asked { head, len, n, .. } = *asked;
         self.slots[at] = Slot { head, sum: n.max(1), len, at: self.long.len() as u32 };
         self.long.extend_from_slice(key);
@@ -151,9 +160,11 @@ impl Sums {
                 short[8..].copy_from_slice(&slot.head[1].to_le_bytes());
                 &short[..len]
             };
+
             out.push(key, &slot.sum.to_le_bytes());
             slot.sum = 0;
         }
+
         self.long.clear();
         self.used = 0;
     }

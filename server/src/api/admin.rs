@@ -51,7 +51,8 @@ struct Members<E: Env, S: StateMachine> {
 
 impl<E: Env, S: StateMachine> Admin for Members<E, S> {
     async fn status(&self, _: Request<proto::StatusRequest>) -> Result<Response<proto::NodeStatus>, Status> {
-        let (me, metrics) = (self.node.identity(), self.node.metrics());
+        let me = self.node.identity();
+        let metrics = self.node.metrics();
         Ok(Response::new(proto::NodeStatus {
             cluster: me.cluster,
             id: me.node,
@@ -79,8 +80,10 @@ impl<E: Env, S: StateMachine> Admin for Members<E, S> {
             let message = format!("this is cluster {cluster:016x}, not {:016x}", request.cluster);
             return Err(Status::failed_precondition(message));
         }
+
         let node = request.node.filter(|node| node.id != 0);
         let node = node.ok_or_else(|| Status::invalid_argument("the request to add a node lacks the node's id"))?;
+
         // Check only the address's syntax. Each node decides for itself whether it allows unencrypted connections to
         // that address.
         address::check_plain(&node.address, true).map_err(|e| Status::invalid_argument(e.to_string()))?;
@@ -94,11 +97,13 @@ impl<E: Env, S: StateMachine> Admin for Members<E, S> {
         if let Some(leader) = self.forward(&request) {
             return leader.remove(id).await.map(|()| Response::new(proto::RemoveResponse {})).map_err(forwarded);
         }
+
         // Only the leader has the current list of members.
         let metrics = self.leading()?;
         if !metrics.voters.iter().chain(&metrics.learners).any(|peer| peer.id == id) {
             return Err(Status::not_found(format!("node {id:016x} is not a member of this cluster")));
         }
+
         self.node.remove_member(id).await.map_err(|e| status(&e))?;
         Ok(Response::new(proto::RemoveResponse {}))
     }
@@ -107,11 +112,13 @@ impl<E: Env, S: StateMachine> Admin for Members<E, S> {
         &self,
         request: Request<proto::TransferRequest>,
     ) -> Result<Response<proto::TransferResponse>, Status> {
-        let (me, to) = (self.node.identity().node, request.get_ref().to);
+        let me = self.node.identity().node;
+        let to = request.get_ref().to;
         if let Some(leader) = self.forward(&request) {
             let heir = leader.transfer(Some(to)).await.map_err(forwarded)?;
             return Ok(Response::new(proto::TransferResponse { leader: Some(member(heir)) }));
         }
+
         let metrics = self.leading()?;
         let heir = match to {
             0 => self.node.heir().or_else(|| metrics.voters.into_iter().find(|peer| peer.id != me)),
@@ -121,6 +128,7 @@ impl<E: Env, S: StateMachine> Admin for Members<E, S> {
             0 => Status::failed_precondition("no other master can take over the leadership"),
             _ => Status::not_found(format!("node {to:016x} is not a voter of this cluster")),
         })?;
+
         if heir.id != me {
             self.node.transfer_leadership(heir.id, TRANSFER_WITHIN).await.map_err(|e| status(&e))?;
         }
@@ -131,7 +139,8 @@ impl<E: Env, S: StateMachine> Admin for Members<E, S> {
 impl<E: Env, S: StateMachine> Members<E, S> {
     /// A client for forwarding this request to the leader. `None` if this node must answer the request itself.
     fn forward<T>(&self, request: &Request<T>) -> Option<Client> {
-        let (leadership, headers) = (self.node.leadership(), request.metadata());
+        let leadership = self.node.leadership();
+        let headers = request.metadata();
         let leader = leadership.leader.filter(|_| !leadership.here && !headers.contains_key(PASSED_ON))?;
         let within = grpc_status::deadline(headers.as_ref()).unwrap_or(TRANSFER_WITHIN * 2);
         let client = Client::new(self.channels.clone()?, &leader.address, within);
@@ -303,6 +312,7 @@ impl Client {
             if left.is_zero() {
                 return Err(Error::NoLeader { address: self.at.clone(), within: self.within });
             }
+
             let call = ask(self.client(&address)?, left);
             let failed = |source| Error::Call { address: address.clone(), source };
             let late = |_| failed(net::Error::Unknown(format!("no answer within {left:?}")));
@@ -320,12 +330,14 @@ impl Client {
                 }
                 continue;
             }
+
             let outcome = grpc_status::outcome(&status);
             // If a redirect led to a leader that has since stopped, start again at the original address.
             let gone = matches!(outcome, net::Error::NotSent(_)) && address != self.at;
             if !gone {
                 return Err(failed(outcome));
             }
+
             address.clone_from(&self.at);
             sleep(RETRY_INTERVAL).await;
         }

@@ -68,7 +68,8 @@ struct StoredVersion {
 impl StoredVersion {
     fn of(at: Name, meta: Meta) -> Option<Self> {
         let (app, version) = at.as_str().strip_prefix(&below(""))?.split_once('/')?;
-        let (app, version) = (app.to_string(), version.parse().ok()?);
+        let app = app.to_string();
+        let version = version.parse().ok()?;
         Some(Self { app, version, at, meta })
     }
 
@@ -105,6 +106,7 @@ impl Apps {
             if !is_older(&meta, MIN_FILE_AGE / 2) {
                 return Ok(true);
             }
+
             match self.renew(&name, &meta.version).await {
                 Ok(()) => return Ok(true),
                 // Another call rewrote or deleted the file, or an earlier attempt succeeded but its response was lost.
@@ -127,6 +129,7 @@ impl Apps {
             whole.await?;
             Ok(all)
         });
+
         let bytes: Arc<dyn Mapping> = Arc::new(bytes.await.0?);
         patiently(|| self.store.replace(name, version, bytes.clone())).await.0
     }
@@ -147,10 +150,12 @@ impl Apps {
             Err(e) if e.kind == Kind::NotFound => return Ok(None),
             bytes => bytes.map_err(status)?,
         };
+
         // The version was removed.
         if bytes.is_empty() {
             return Ok(None);
         }
+
         let app = api::PushedApp::decode(&bytes[..]);
         app.map(Some).map_err(|e| Status::data_loss(format!("{at} is damaged: {e}")))
     }
@@ -167,7 +172,8 @@ impl Apps {
 
     /// Denies access to another user's app, and records the denial in the audit log.
     fn refuse(&self, who: &Principal, action: &str, name: &str) -> Status {
-        let (message, next_step) = (format!("app {name} belongs to another user"), "choose another name".to_string());
+        let message = format!("app {name} belongs to another user");
+        let next_step = "choose another name".to_string();
         let why = ApiError::Refused { code: Code::Denied, message, next_step };
         self.node.denied(who, action, name, &why);
         of_api(why)
@@ -180,12 +186,14 @@ impl Apps {
             if !who.may(Right::AppsPush, Right::AppsPushAny, &owner) {
                 return Err(self.refuse(who, "Apps/Push", name));
             }
+
             let newest = versions.into_iter().next();
             if let Some(newest) = &newest
                 && self.read(&newest.at).await?.and_then(|there| there.app) == Some(app.clone())
             {
                 return Ok(api::PushAppResponse { version: newest.version, existed: true });
             }
+
             let version = newest.map_or(1, |newest| newest.version.saturating_add(1));
             let app = Some(app.clone());
             let pushed = api::PushedApp { name: name.into(), version, app, pushed_ms: now_ms(), owner };
@@ -217,23 +225,28 @@ impl Apps {
         if self.node.app_files().await.is_err() {
             return Ok(0);
         }
+
         let root = format!("{ROOT}/apps/files/");
         let mut files = patiently(|| list_all(&self.store, &root)).await.0.map_err(status)?;
         files.retain(|(_, meta)| is_older(meta, MIN_FILE_AGE));
+
         // Read the versions before the jobs. In the opposite order, both reads would miss a file if a job is submitted
         // and its version removed between them.
         let versions = self.versions("").await?;
         let mut needed = BTreeSet::new();
+
         for kept in &versions {
             if !kept.is_removed() {
                 let app = self.read(&kept.at).await?.and_then(|pushed| pushed.app).unwrap_or_default();
                 needed.extend(app.files.iter().map(|file| commit::app_file(&file.digest)));
             }
         }
+
         let Ok(of_jobs) = self.node.app_files().await else { return Ok(0) };
         needed.extend(of_jobs.iter().map(|digest| commit::app_file(digest)));
         files.retain(|(name, _)| !needed.contains(name.as_str()));
         let mut gone = 0;
+
         for (name, _) in &files {
             // The file may have been rewritten since it was listed.
             let meta = self.look_up(name).await?;
@@ -242,6 +255,7 @@ impl Apps {
                 gone += 1;
             }
         }
+
         for pair in versions.windows(2) {
             let [newer, kept] = pair else { continue };
             if kept.is_removed() && newer.app == kept.app && is_older(&kept.meta, MIN_FILE_AGE) {
@@ -303,6 +317,7 @@ impl Service for Apps {
         if digests.len() > 1000 || digests.iter().any(|digest| digest.len() != 32) {
             return Err(Status::invalid_argument("send at most 1000 digests, of 32 bytes each"));
         }
+
         let mut missing = Vec::new();
         for digest in digests {
             if !self.has(&digest).await? {
@@ -313,7 +328,8 @@ impl Service for Apps {
     }
 
     async fn put_file(&self, request: Request<Streaming<api::PutRequest>>) -> Result<Response<api::FileInfo>, Status> {
-        let (who, mut messages) = (who(&request)?, request.into_inner());
+        let who = who(&request)?;
+        let mut messages = request.into_inner();
         let first = messages.next().await.transpose()?.and_then(|message| message.part);
         let Some(Part::Begin(begin)) = first else {
             return Err(Status::invalid_argument("the first message must contain the file's digest"));
@@ -321,11 +337,13 @@ impl Service for Apps {
         let digest = unhex(&begin.name).ok_or_else(|| {
             Status::invalid_argument(format!("{:?} is not a SHA-256 of 64 hexadecimal digits", begin.name))
         })?;
+
         let name = Name::new(commit::app_file(&digest)).map_err(status)?;
         // Hold an upload slot until the file is stored.
         let _slot = self.data.budgets.uploads.one(&who.name).await;
         let received = self.data.receive(&who, &name, limits::FILE_BYTES, &mut messages).await?;
-        let (bytes, crc32c) = (received.bytes, received.crc32c);
+        let bytes = received.bytes;
+        let crc32c = received.crc32c;
         let failed = |e: std::io::Error| Status::internal(format!("this master cannot read {name}: {e}"));
         let content = map_file(&received.path).map_err(failed)?;
         let digested = content.clone();
@@ -333,6 +351,7 @@ impl Service for Apps {
         if found.await.map_err(|e| Status::internal(e.to_string()))? != digest {
             return Err(Status::invalid_argument(format!("the received file does not have the digest {}", begin.name)));
         }
+
         let is_there = match patiently(|| self.store.put(&name, content.clone())).await.0 {
             Err(e) if e.kind == Kind::AlreadyExists => self.has(&digest).await?,
             put => put.map(|()| true).map_err(status)?,
@@ -346,7 +365,8 @@ impl Service for Apps {
     type GetFileStream = Pieces;
 
     async fn get_file(&self, request: Request<api::GetFileRequest>) -> Result<Response<Pieces>, Status> {
-        let (who, digest) = (who(&request)?, request.into_inner().digest);
+        let who = who(&request)?;
+        let digest = request.into_inner().digest;
         if digest.len() != 32 {
             return Err(Status::invalid_argument("a digest must have 32 bytes"));
         }
@@ -365,9 +385,11 @@ impl Service for Apps {
                 format!("an app needs a kind, and may have at most {max_files} files and 63 KiB of flags and names");
             return Err(Status::invalid_argument(what));
         }
+
         if app.files.iter().map(|file| &file.path).collect::<BTreeSet<_>>().len() < app.files.len() {
             return Err(Status::invalid_argument("two files of the app have the same name; rename one of them"));
         }
+
         for file in &app.files {
             if file.digest.len() != 32 || !self.has(&file.digest).await? {
                 return Err(Status::failed_precondition(format!(
@@ -376,6 +398,7 @@ impl Service for Apps {
                 )));
             }
         }
+
         let pushed = self.make(&who, &name, app).await?;
         self.node.done(&who, "Apps/Push", &format!("{name}@{}", pushed.version));
         Ok(Response::new(pushed))
@@ -387,6 +410,7 @@ impl Service for Apps {
         if !name.is_empty() {
             check_name(&name)?;
         }
+
         let mut all = self.versions(&name).await?;
         if !name.is_empty() {
             let owner = self.owner(&all).await?.unwrap_or_default();
@@ -394,6 +418,7 @@ impl Service for Apps {
                 return Err(no_such(&name, version));
             }
         }
+
         all.retain(|kept| !kept.is_removed() && (version == 0 || kept.version == version));
         if all.is_empty() && !name.is_empty() {
             return Err(no_such(&name, version));
@@ -401,12 +426,15 @@ impl Service for Apps {
         if newest {
             all.dedup_by(|next, first| next.app == first.app);
         }
+
         if !page_token.is_empty() {
             let last = page_token.split_once('@').and_then(|(app, version)| Some((app, version.parse::<u32>().ok()?)));
             let (app, version) = last.ok_or_else(|| Status::invalid_argument("the page token is invalid"))?;
             all.retain(|kept| (kept.app.as_str(), Reverse(kept.version)) > (app, Reverse(version)));
         }
-        let (mut answer, mut bytes) = (api::ListAppsResponse::default(), 0);
+
+        let mut answer = api::ListAppsResponse::default();
+        let mut bytes = 0;
         for (n, kept) in all.iter().enumerate() {
             let pushed = self.read(&kept.at).await?;
             if let Some(pushed) = pushed.filter(|pushed| who.may(Right::AppsRead, Right::AppsReadAny, &pushed.owner)) {
@@ -435,13 +463,16 @@ impl Service for Apps {
             let sees = who.may(Right::AppsRead, Right::AppsReadAny, &owner);
             return Err(if sees { self.refuse(&who, "Apps/Remove", &name) } else { no_such(&name, version) });
         }
+
         chosen.retain(|kept| !kept.is_removed() && (version == 0 || kept.version == version));
         if chosen.is_empty() {
             return Err(no_such(&name, version));
         }
+
         for kept in &chosen {
             self.forget(kept).await?;
         }
+
         self.node.done(&who, "Apps/Remove", &name);
         let versions = u32::try_from(chosen.len()).unwrap_or(u32::MAX);
         Ok(Response::new(api::RemoveAppResponse { versions, files: self.collected().await }))

@@ -54,7 +54,8 @@ impl Budget {
     /// Reserves `amount`, or the per-user limit if that is smaller. `None` if that much is not available.
     pub(crate) fn take(self: &Arc<Self>, user: &Arc<str>, amount: u64) -> Option<Share> {
         let (mut held, amount) = (lock(&self.held), amount.min(self.of_a_user));
-        let (own, all) = (held.get(user).copied().unwrap_or(0), held.values().sum::<u64>());
+        let own = held.get(user).copied().unwrap_or(0);
+        let all = held.values().sum::<u64>();
         (amount <= self.of_a_user - own && amount <= self.of_all - all).then(|| {
             held.insert(user.clone(), own + amount);
             Share { budget: self.clone(), user: user.clone(), amount }

@@ -84,13 +84,15 @@ impl Guard {
         shown: &PeerIdentity,
         from: &From,
     ) -> Result<Caller, ApiError> {
-        let (master, worker) = (shown.roles.has_any(Roles::MASTER), shown.roles.has_any(Roles::WORKER));
+        let master = shown.roles.has_any(Roles::MASTER);
+        let worker = shown.roles.has_any(Roles::WORKER);
         match needs {
             Needs::Nothing => return Ok(Caller::Nobody),
             Needs::Master | Needs::Worker | Needs::Node => return Ok(Caller::Node { master, worker }),
             Needs::MasterOr(_) if master => return Ok(Caller::Node { master, worker }),
             _ => {}
         }
+
         let user = |who| Caller::User(Principal { from: from.0.clone(), ..who });
         match (bearer(headers)?, &self.0.node) {
             (Some(token), Some(node)) => {
@@ -161,6 +163,7 @@ fn bearer(headers: &HeaderMap) -> Result<Option<&str>, ApiError> {
     if all.next().is_some() {
         return Err(none("the request has several 'authorization' headers"));
     }
+
     let text = one.to_str().ok().filter(|text| text.len() <= MAX_TOKEN_BYTES);
     let token = text.and_then(|text| text.split_once(' ')).filter(|(kind, _)| kind.eq_ignore_ascii_case("bearer"));
     let token = token.map(|(_, token)| token.trim()).filter(|token| !token.is_empty());
@@ -180,6 +183,7 @@ fn of_denial(denial: Denial, shown: &PeerIdentity) -> ApiError {
         };
         message = format!("{message}: {}", shown.lacks(whom));
     }
+
     let (code, next_step) = match denial {
         Denial::Unknown => (Code::Unauthenticated, "log in with `gristmill login`"),
         Denial::Password => (Code::Denied, "change it with `gristmill passwd`"),
@@ -206,6 +210,7 @@ async fn admitted(State(guard): State<Guard>, request: Request, next: Next) -> R
         }
         return answered(guard, request.uri().path().trim_start_matches('/').to_string(), request, next).await;
     }
+
     // The metrics endpoint is plain HTTP, not gRPC. Browsers open it too, so return HTTP errors.
     let call = format!("{} {}", request.method(), metrics::PATH);
     if guard.0.node.is_none() {
@@ -213,9 +218,11 @@ async fn admitted(State(guard): State<Guard>, request: Request, next: Next) -> R
             "workers cannot check who may read metrics; start this one with --metrics ADDRESS, and read them there";
         return http::refusal(&Status::permission_denied(why));
     }
+
     if !guard.0.login && !http::is_named_here(&request) {
         return http::refusal(&http::not_named_here());
     }
+
     let answer = answered(guard, call, request, next).await;
     match Status::from_header_map(answer.headers()) {
         Some(refusal) => http::refusal(&refusal),
@@ -239,6 +246,7 @@ async fn answered(guard: Guard, call: String, mut request: Request, next: Next) 
             Err(why)
         }
     });
+
     match decided {
         Ok(caller) => {
             if let Caller::User(who) = caller {

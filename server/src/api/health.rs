@@ -77,6 +77,7 @@ pub(crate) fn probed(routes: Routes, ready: Ready) -> Routes {
             }
         }
     };
+
     let router = routes.into_axum_router().route("/healthz", get(|| async { "ok\n" }));
     Routes::from(router.route("/readyz", get(is_ready)))
 }
@@ -94,7 +95,8 @@ pub(crate) fn health(
     let answering = master.cloned().map(|node| Answering::Master { node, channels: channels.clone(), login });
     let service = answering.unwrap_or(Answering::Worker).health(reporter.clone());
     if let Some(node) = master.cloned() {
-        let (channels, ready) = (channels.clone(), ready.clone());
+        let channels = channels.clone();
+        let ready = ready.clone();
         tokio::spawn(async move {
             let mut caught_up = false;
             while node.log().ended().is_none() {

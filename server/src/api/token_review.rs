@@ -96,6 +96,7 @@ pub fn api(text: &str) -> Result<String, String> {
         "http" => return Err("http:// works only for addresses of this machine; use https://".into()),
         _ => return Err("write it as https://HOST:PORT".into()),
     }
+
     let more = !url.username().is_empty() || url.password().is_some() || url.query().is_some();
     if more || url.fragment().is_some() {
         return Err("write it as https://HOST:PORT, without a user or query".into());
@@ -105,7 +106,8 @@ pub fn api(text: &str) -> Result<String, String> {
 
 /// The API server's URL from a pod's environment variables. `None` outside a pod.
 pub fn api_of_pod(variable: impl Fn(&str) -> Option<String>) -> Option<String> {
-    let (host, port) = (variable("KUBERNETES_SERVICE_HOST")?, variable("KUBERNETES_SERVICE_PORT")?);
+    let host = variable("KUBERNETES_SERVICE_HOST")?;
+    let port = variable("KUBERNETES_SERVICE_PORT")?;
     let host = if host.contains(':') { format!("[{host}]") } else { host };
     api(&format!("https://{host}:{port}")).ok()
 }
@@ -130,7 +132,9 @@ impl fmt::Debug for Reviewer {
 
 impl Reviewer {
     pub(crate) fn new(config: Config) -> Self {
-        let (client, turns, known) = (Mutex::default(), Semaphore::new(MAX_CONCURRENT), Mutex::default());
+        let client = Mutex::default();
+        let turns = Semaphore::new(MAX_CONCURRENT);
+        let known = Mutex::default();
         Self(Arc::new(Inner { config, client, turns, known }))
     }
 
@@ -149,6 +153,7 @@ impl Reviewer {
         if let Some(known) = self.cached(&digest) {
             return Ok(known.account);
         }
+
         let late = |_| Err(format!("no answer within {} s", WITHIN.as_secs()));
         let reviewed = timeout(WITHIN, self.reviewed(digest, token)).await.unwrap_or_else(late);
         reviewed.map_err(|why| ApiError::Refused {
@@ -165,10 +170,12 @@ impl Reviewer {
     async fn reviewed(&self, digest: [u8; 32], token: &str) -> Result<Option<Arc<str>>, String> {
         // The semaphore is never closed.
         let _turn = self.0.turns.acquire().await.ok();
+
         // Another call may have reviewed the same token meanwhile.
         if let Some(known) = self.cached(&digest) {
             return Ok(known.account);
         }
+
         let account = self.ask(token).await?;
         let kept = if account.is_some() { CACHE_LIFETIMES.0 } else { CACHE_LIFETIMES.1 };
         let kept = CachedReview { until: Instant::now() + kept, account: account.clone() };
@@ -187,6 +194,7 @@ impl Reviewer {
             "apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview",
             "spec": {"token": token, "audiences": [audience]},
         });
+
         let request = client.post(format!("{api}{PATH}")).bearer_auth(own.as_str());
         let request = request.header(CONTENT_TYPE, "application/json").header(ACCEPT, "application/json");
         let mut answer = request.body(review.to_string()).send().await.map_err(|e| describe(&e))?;
@@ -199,6 +207,7 @@ impl Reviewer {
             }
             status => return Err(format!("it answered {status}")),
         }
+
         let mut body = Vec::new();
         while let Some(piece) = answer.chunk().await.map_err(|e| describe(&e))? {
             if body.len() + piece.len() > MAX_ANSWER_BYTES {
@@ -225,6 +234,7 @@ impl Reviewer {
         {
             return Ok((client.clone(), token));
         }
+
         let client = trusting(&authority, config)?;
         *kept = Some((authority, client.clone()));
         Ok((client, token))
@@ -285,11 +295,13 @@ struct User {
 fn account_of(answer: &[u8], audience: &str) -> Result<Option<Arc<str>>, String> {
     let review: Review = serde_json::from_slice(answer).map_err(|_| "its answer is not a TokenReview".to_string())?;
     let Status { authenticated, audiences, user } = review.status;
+
     // An API server that does not support audiences returns an empty list. Reject the token in that case too, because
     // it is only valid for the API server itself.
     if !authenticated || !audiences.iter().any(|one| one == audience) {
         return Ok(None);
     }
+
     let plain = |part: &str| !part.is_empty() && !part.contains([':', '/']);
     let account = user.username.strip_prefix(ACCOUNT).and_then(|account| account.split_once(':'));
     let account = account.filter(|(namespace, name)| plain(namespace) && plain(name));

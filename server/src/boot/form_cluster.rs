@@ -86,6 +86,7 @@ impl Peers {
         if !self.addresses.iter().any(|address| address == here) {
             return Err(Error::Peers { here: here.to_string(), peers: self.addresses.join(",") });
         }
+
         let twin =
             listener.twin().map_err(|source| crate::net::listener::Error::Listen { address: here.into(), source })?;
         let (end, mut ended) = watch::channel(false);
@@ -99,6 +100,7 @@ impl Peers {
             // Also returns if `end` is dropped, because the caller gave up waiting.
             let _ = ended.wait_for(|over| *over).await;
         }));
+
         let turn = self.ask(channels, here, report).await;
         end.send_replace(true);
         let _ = serving.await;
@@ -110,7 +112,9 @@ impl Peers {
         let makes = self.addresses.first().is_some_and(|first| first == here);
         let mut reported = String::new();
         loop {
-            let (mut waiting, mut missing, mut otherwise) = (0, String::new(), None);
+            let mut waiting = 0;
+            let mut missing = String::new();
+            let mut otherwise = None;
             for at in &others {
                 match admin::Client::new(channels.clone(), at, ANSWER_WITHIN).status().await {
                     Ok(status) if status.cluster != 0 && [0, self.token].contains(&status.token) => {
@@ -136,9 +140,11 @@ impl Peers {
                     }
                 }
             }
+
             if makes && waiting == others.len() {
                 return Turn::Make;
             }
+
             // Report mismatched settings in preference to unreachable masters, because waiting does not fix them.
             let missing = otherwise.unwrap_or(missing);
             if !missing.is_empty() && missing != reported {
@@ -162,7 +168,9 @@ fn waits<T>() -> Result<Response<T>, Status> {
 
 impl Admin for Waiting {
     async fn status(&self, _: Request<proto::StatusRequest>) -> Result<Response<proto::NodeStatus>, Status> {
-        let (role, gathering, token) = ("waiting".to_string(), self.gathering, self.token);
+        let role = "waiting".to_string();
+        let gathering = self.gathering;
+        let token = self.token;
         Ok(Response::new(proto::NodeStatus { role, gathering, token, ..Default::default() }))
     }
 

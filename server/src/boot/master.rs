@@ -47,6 +47,7 @@ impl Master {
         if let Some(wanted) = &part.restore {
             restore::begin(data, wanted, here, &world).await?;
         }
+
         // Ignore a failure: the store's id is then created when the first worker registers.
         let _ = identity::create(store).await;
         let membership = membership::find(process, part, listener).await?;
@@ -65,11 +66,13 @@ impl Master {
             Some(config) => Some(crate::pools::Kubernetes::connect(config, &world).await?),
             None => None,
         };
+
         let pods: Option<Arc<dyn Pods>> = None;
         #[cfg(feature = "kubernetes")]
         let pods = kubernetes.as_ref().and_then(crate::pools::Kubernetes::pods).or(pods);
         let options = master::Options { log: log.clone(), leader, accounts, pods };
         let node = MasterNode::start(world.clone(), options, disks, |_| transport).await?;
+
         // If the log already has members, treat this node as a member. It may have created or joined the cluster, and
         // crashed before it recorded that in its folder.
         let known = node.log().metrics();

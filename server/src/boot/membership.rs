@@ -70,6 +70,7 @@ async fn join(cluster: u64, masters: &[String], channels: &Channels, me: &Peer) 
                 Err(e) => failed = Some(e),
             }
         }
+
         if let Some(e) = failed.filter(|_| begun.elapsed() > JOIN_WITHIN) {
             return Err(e.into());
         }
@@ -99,6 +100,7 @@ pub(super) async fn say_where(node: MasterNode<World>, channels: Channels, here:
             Some(known) if known.address != here => {}
             _ => return,
         }
+
         let others = members.iter().filter(|member| member.id != me.id).map(|member| member.address.as_str());
         for at in [here.as_str()].into_iter().chain(others) {
             let client = admin::Client::new(channels.clone(), at, ADD_WITHIN);
@@ -142,6 +144,7 @@ pub(super) async fn find(process: &Process, part: &MasterPart, listener: &Listen
         },
         (None, None, None) => Membership::New(rand::random::<u64>().max(1)),
     };
+
     let stage = if matches!(found, Membership::New(_)) { Stage::New } else { Stage::Joining };
     folder::belong(data, found.cluster(), stage)?;
     Ok(found)

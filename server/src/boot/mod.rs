@@ -252,17 +252,21 @@ impl Node {
         Box::pin(async move {
             let (process, listener) = Process::open(common, network, master.is_some(), notes).await?;
             let access = master.as_ref().map(|(part, _)| part.access.clone());
-            let (mut routes, mut started) = (Routes::default(), None);
+            let mut routes = Routes::default();
+            let mut started = None;
             if let Some((part, apps)) = master {
                 let (master, services) = Master::start(&process, &part, apps, &listener).await?;
                 process.page.is_master(&master.node);
-                (routes, started) = (services, Some(master));
+                routes = services;
+                started = Some(master);
             }
+
             let masters = worker.as_ref().map(|(part, _)| part.masters.clone()).unwrap_or_default();
             let worker = worker.map(|(part, apps)| start_worker(&process, part, apps)).transpose()?;
             if let Some(worker) = &worker {
                 routes = routes.add_service(SegmentService(worker.clone()).service());
             }
+
             let routes = guarded(&process, started.as_ref(), access, routes);
             let (end, mut ended) = watch::channel(false);
             let serving = tokio::spawn(listener.serve(routes, async move {
@@ -275,7 +279,9 @@ impl Node {
 
     /// Sets how long a job's history and logs are kept after the job ends. By default they are kept forever.
     pub fn set_retention(&self, retention: Duration) {
-        self.master.iter().for_each(|master| master.node.set_retention(retention));
+        for master in self.master.iter() {
+            master.node.set_retention(retention);
+        }
     }
 
     /// Runs the master and the worker until `stop` completes or the worker has drained. Calls `ready` with the node's
@@ -290,6 +296,7 @@ impl Node {
             settled = self.settle() => settled?,
             () = &mut stop => return Ok(()),
         }
+
         self.begin();
         ready(&self.process.here);
         let broken = async {
@@ -298,6 +305,7 @@ impl Node {
                 None => std::future::pending().await,
             }
         };
+
         // The process exits when its worker has drained, unless it also runs a master.
         let drained = async {
             match &mut self.working {
@@ -310,6 +318,7 @@ impl Node {
             () = drained => return Ok(()),
             why = broken => why,
         };
+
         self.close().await;
         Err(Error::Ended(why))
     }
@@ -333,13 +342,16 @@ impl Node {
     /// Starts the background tasks and the worker, once the node has joined its cluster.
     fn begin(&mut self) {
         if let Some(master) = &self.master {
-            let (node, channels, here) = (&master.node, &self.process.channels, &self.process.here);
+            let node = &master.node;
+            let channels = &self.process.channels;
+            let here = &self.process.here;
             self.tasks.push(tokio::spawn(say_where(node.clone(), channels.clone(), here.clone())));
             self.tasks.push(tokio::spawn(master.apps.clone().collect_for_ever()));
         } else {
             // The worker's own errors do not distinguish a wrong secret or certificate from a broken connection, so
             // diagnose the connection separately.
-            let (finder, notes) = (self.finder(EXPLAIN_AFTER), self.process.notes.clone());
+            let finder = self.finder(EXPLAIN_AFTER);
+            let notes = self.process.notes.clone();
             self.tasks.push(tokio::spawn(async move {
                 if let Err(why) = finder.find(|_| ()).await {
                     notes(Note::Trouble { what: format!("cannot reach a master: {why}") });
@@ -362,6 +374,7 @@ impl Node {
                 } else {
                     worker.drain()
                 }
+
                 let ended = async {
                     tokio::select! {
                         _ = working => {}
@@ -375,6 +388,7 @@ impl Node {
                     self.process.trouble(what);
                 }
             }
+
             if let Some(master) = &self.master {
                 master.node.stop().await;
             }
@@ -415,6 +429,7 @@ fn start_worker(process: &Process, part: WorkerPart, apps: Apps) -> Result<Worke
     for address in &masters {
         common.wire.check(address)?;
     }
+
     let options = worker::Options {
         name: part.name,
         address: ip.map_or_else(|| here.clone(), |ip| routes::join(here, ip)),
@@ -427,6 +442,7 @@ fn start_worker(process: &Process, part: WorkerPart, apps: Apps) -> Result<Worke
         folder: folder::worker(&common.data)?,
         master_timeout: times.master_timeout,
     };
+
     let worker =
         Worker::new(process.world((&scratch, part.scratch), apps, (part.slots as usize, part.threads)), options);
     process.page.is_worker(&worker);
@@ -484,12 +500,16 @@ impl Times {
     pub(super) fn with(mut self, network: Network) -> Self {
         let Self { log, leader, .. } = &mut self;
         if let Some(time) = network.election_timeout {
-            (log.heartbeat, log.election_min, log.election_max) = (time / 3, time, time * 3 / 2);
+            log.heartbeat = time / 3;
+            log.election_min = time;
+            log.election_max = time * 3 / 2;
         }
+
         log.heartbeat = network.heartbeat.unwrap_or(log.heartbeat);
         if let Some(time) = network.worker_timeout {
             // Shorten the long poll if necessary, so that a worker polls at least three times per lease.
-            (leader.lease, leader.poll_wait) = (time, leader.poll_wait.min(time / 3));
+            leader.lease = time;
+            leader.poll_wait = leader.poll_wait.min(time / 3);
         }
         self
     }

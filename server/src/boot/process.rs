@@ -61,6 +61,7 @@ impl Process {
         let connector = Connector { wire: common.wire.clone(), ..Connector::new(times.log.election_min) };
         let metrics = Metrics::new()?;
         let counted = metrics.clone();
+
         // A master whose folder already belongs to a cluster starts even if the store is down, because the other
         // masters need it for their quorum. On a first start, the error more likely means a wrong store address, so
         // fail.
@@ -72,6 +73,7 @@ impl Process {
             notes(Note::Trouble { what: format!("starting although the store does not answer: {e}") });
             Ok(())
         };
+
         let store = Shared::open_or(&common.store, tolerate).await?.attach(&common.attach).await?;
         let store = store.on_call(move |call, took, why| counted.stored(call, took, why));
         let log = notes.clone();
@@ -83,6 +85,7 @@ impl Process {
         if let Some(ip) = network.ip.filter(|_| has_master) {
             channels.announce(&here, ip, crate::dates::now_ms());
         }
+
         let readiness = Ready::not_yet("this node has not joined the cluster yet");
         // Serve metrics and health checks early. A master may wait a long time for its peers, and operators need to see
         // why.
@@ -114,14 +117,19 @@ impl Process {
         apps: Apps,
         slots_and_threads: (usize, usize),
     ) -> World {
-        let (notes, metrics) = (self.notes.clone(), self.metrics.clone());
+        let notes = self.notes.clone();
+        let metrics = self.metrics.clone();
+
         // If this process also runs a master, the master determines readiness, so the worker must not update it.
         let readiness = (!self.has_master).then(|| self.readiness.clone());
         let noted = move |note: Note| {
             metrics.record(&note);
-            readiness.iter().for_each(|ready| ready.update(&note));
+            for ready in readiness.iter() {
+                ready.update(&note);
+            }
             notes(note);
         };
+
         let scratch: Arc<dyn scratch::Scratch> = match limit {
             Some(limit) => Arc::new(crate::world::Disk::new(folder, limit)),
             None => Arc::new(scratch::Folder::new(folder)),

@@ -53,6 +53,7 @@ pub(crate) async fn begin(data: &Path, wanted: &str, here: &str, world: &World) 
     if !begun && !is_empty(&log).map_err(|source| folder::Error::Unusable { path: log.clone(), source })? {
         return Err(Error::Log(log));
     }
+
     let name = backup::find(world, wanted).await?;
     let loaded = backup::load(world, &name).await?;
     let mut message = format!("starting a new cluster from backup {name}, with {} commands", loaded.info.applied);
@@ -63,6 +64,7 @@ pub(crate) async fn begin(data: &Path, wanted: &str, here: &str, world: &World) 
 
     let cluster = rand::random::<u64>().max(1);
     folder::belong(data, cluster, Stage::Restoring)?;
+
     // Remove the files of an interrupted restore.
     folder::clear(&log)?;
     folder::make_private(&log)?;

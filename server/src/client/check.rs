@@ -77,6 +77,7 @@ impl Answering {
         if asked != LEADER && asked != service(Some(&id(node))) {
             return Err(Status::not_found("this master belongs to another cluster"));
         }
+
         let is_current = timeout(CONFIRM_WITHIN, has_caught_up(node, channels)).await.unwrap_or(false);
         // The cluster is usable once its first command, which initialises it, has been applied. With login, it also
         // needs the key that signs tokens, which is created with the first user.

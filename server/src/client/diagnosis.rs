@@ -38,12 +38,14 @@ impl Miss {
 /// Diagnoses connections to an address. `None` if they work. `advice` is added to the message if nothing listens there.
 pub(crate) async fn diagnose(connector: &Connector, address: &str, advice: &str) -> Option<Miss> {
     let greeted = async {
-        let (mut stream, mut first) = (connector.open(address).await?, [0; 4]);
+        let mut stream = connector.open(address).await?;
+        let mut first = [0; 4];
         // Ignore write errors: a server that has closed the connection may have sent its reason first.
         let _ = stream.write_all(GREETING).await;
         let _ = stream.flush().await;
         stream.read_exact(&mut first).await.map(|_| first)
     };
+
     Some(match greeted.await {
         Ok([0, _, _, SETTINGS]) => return None,
         Ok([ALERT, 3, ..]) => Miss::lasting(format!(

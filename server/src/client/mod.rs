@@ -65,7 +65,8 @@ pub struct Finder {
 impl Finder {
     /// Creates a finder for use by a node, which looks for the masters in `named`.
     pub(crate) fn of_node(connector: &Connector, named: Vec<String>, wait: Duration) -> Self {
-        let (connector, others) = (connector.clone(), Members::default());
+        let connector = connector.clone();
+        let others = Members::default();
         Self { connector, named, others, wait, wants_leader: true, advice: START_THE_MASTER }
     }
 
@@ -78,10 +79,12 @@ impl Finder {
     pub fn channel(self, report: fn(&str)) -> Result<Channel, address::Error> {
         self.named.iter().try_for_each(|address| self.connector.wire.check(address))?;
         let endpoint = self.connector.endpoint(self.named.first().map_or("", String::as_str))?;
+
         // Deadline of the wait during the current outage.
         let outage = Arc::new(Mutex::new(None));
         let connect = move |_: Uri| {
-            let (finder, outage) = (self.clone(), outage.clone());
+            let finder = self.clone();
+            let outage = outage.clone();
             async move {
                 let outage = || outage.lock().unwrap_or_else(PoisonError::into_inner);
                 let until = *outage().get_or_insert(Instant::now() + finder.wait);
@@ -109,7 +112,8 @@ impl Finder {
     ///
     /// Why no master answers, and what to do, in one line.
     pub async fn find(&self, report: impl Fn(&str)) -> Result<String, String> {
-        let (mut search, named) = (pin!(self.search()), self.named.join(","));
+        let mut search = pin!(self.search());
+        let named = self.named.join(",");
         let (address, is_led) = match timeout(REPORT_AFTER, &mut search).await {
             Ok(found) => found?,
             Err(_) => {
@@ -117,6 +121,7 @@ impl Finder {
                 search.await?
             }
         };
+
         if !is_led && !self.wait.is_zero() {
             report(&format!("the cluster at {named} has no leader; more than half of its masters must run"));
         }
@@ -134,7 +139,8 @@ impl Finder {
         let others = self.others.addresses.iter().filter(|address| !self.named.contains(address));
         let mut attempts = JoinSet::new();
         for (rank, address) in (0u32..).zip(self.named.iter().chain(others)) {
-            let (finder, address) = (self.clone(), address.clone());
+            let finder = self.clone();
+            let address = address.clone();
             attempts.spawn(async move {
                 // Skip the sleep for the first address: even a zero sleep lasts until the timer's next millisecond
                 // tick.
@@ -144,6 +150,7 @@ impl Finder {
                 (rank, finder.ask_until(&address, until).await, address)
             });
         }
+
         let mut failed = Vec::new();
         while let Some(Ok((rank, answer, address))) = attempts.join_next().await {
             match answer {
@@ -151,6 +158,7 @@ impl Finder {
                 _ => failed.push((rank, answer, address)),
             }
         }
+
         failed.sort_by_key(|(rank, answer, _)| (answer.is_err(), *rank));
         let mut failed = failed.into_iter();
         let (_, best, address) = failed.next().ok_or("no address of a master is given")?;
@@ -185,6 +193,7 @@ impl Finder {
                 Err(status) => self.interpret(address, &status, cluster.is_some()).await,
             }
         };
+
         let seconds = ANSWER_WITHIN.as_secs();
         let silent = format!("{address} did not answer within {seconds} s; check the address, and the master's log");
         timeout(ANSWER_WITHIN, asked).await.unwrap_or(Err(Miss::lasting(silent)))

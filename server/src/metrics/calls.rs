@@ -32,12 +32,14 @@ impl Metrics {
 async fn measured(State(metrics): State<Metrics>, request: Request, next: Next) -> Response {
     let path = request.uri().path().trim_start_matches('/');
     let known = CALLS.iter().find(|(name, _)| *name == path).and_then(|(name, _)| name.strip_prefix(PUBLIC));
+
     // Skip forwarded calls: the master that the client called records them.
     let Some(name) = known.filter(|_| !request.headers().contains_key(PASSED_ON)) else {
         return next.run(request).await;
     };
     let mut call = Call { metrics, name, begun: Instant::now(), code: None };
     let (head, body) = next.run(request).await.into_parts();
+
     // A call that fails without a body has its gRPC status in the headers. All other calls have it in the trailers.
     call.read_status(&head.headers);
     Response::from_parts(head, Body::new(Answer { body, call }))

@@ -85,12 +85,16 @@ impl Metrics {
         for (state, reason) in table::ENDS {
             self.0.jobs_ended.with_label_values(&[state, reason]);
         }
+
         for cause in (1..).map_while(|n| Cause::try_from(n).ok()) {
             for stage in ["survey", "map", "reduce"] {
                 self.0.attempt_failures.with_label_values(&[stage, &table::word(cause.as_str_name(), "CAUSE_")]);
             }
         }
-        table::LEAVINGS.iter().for_each(|how| drop(self.0.workers_left.with_label_values(&[how])));
+
+        for how in table::LEAVINGS.iter() {
+            drop(self.0.workers_left.with_label_values(&[how]));
+        }
     }
 
     /// Initialises a worker's metrics to zero.

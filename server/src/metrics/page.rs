@@ -106,11 +106,13 @@ fn put_all(seen: &Sources, page: &Registry) -> Result<(), Error> {
         table::DISK_SIZE.put(page, [([], bytes(disk.f_blocks))])?;
         table::DISK_FREE.put(page, [([], bytes(disk.f_bavail))])?;
     }
+
     if let Wire::Tls(tls) = &seen.wire
         && let Some(at) = tls.sides().ends_at
     {
         table::CERTIFICATE.put(page, [([], at as f64)])?;
     }
+
     if let Some(node) = seen.master.get() {
         put_log(node, page)?;
         if let Some((metrics, pools)) = node.metrics() {
@@ -118,6 +120,7 @@ fn put_all(seen: &Sources, page: &Registry) -> Result<(), Error> {
             put_pools(&pools, page)?;
         }
     }
+
     if let Some(node) = seen.worker.get() {
         let (busy, slots) = node.load();
         table::WORKER_SLOTS.put(page, [([], slots.into())])?;
@@ -137,6 +140,7 @@ impl Sources {
         {
             return bytes;
         }
+
         let files = Folder::new(self.data.join(SCRATCH)).list("").unwrap_or_default();
         let bytes = files.into_iter().map(|(_, bytes)| bytes).sum();
         *counted = Some((Instant::now(), bytes));
@@ -148,6 +152,7 @@ fn put_log(node: &MasterNode<World>, page: &Registry) -> Result<(), Error> {
     let log = node.log().metrics();
     let count = |n: u64| [([], n as f64)];
     table::TERM.put(page, count(log.leadership.term))?;
+
     // A leader that has lost its quorum reports 0.
     table::LEADS.put(page, count((log.leadership.here && node.log().has_quorum()).into()))?;
     table::LED.put(page, count(log.leadership.leader.is_some().into()))?;

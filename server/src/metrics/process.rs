@@ -24,10 +24,12 @@ pub(super) fn put(page: &Registry) -> Result<(), Error> {
             table::STARTED.put(page, [([], booted + started as f64 / ticks)])?;
         }
     }
+
     if let Ok(open) = fs::read_dir("/proc/self/fd") {
         // Exclude the descriptor that `read_dir` itself has opened.
         table::OPEN_FILES.put(page, [([], open.count().saturating_sub(1) as f64)])?;
     }
+
     let limit = getrlimit(Resource::Nofile).current;
     table::MAX_FILES.put(page, [([], limit.map_or(f64::INFINITY, |limit| limit as f64))])
 }
@@ -47,7 +49,8 @@ fn read(stat: &str) -> Option<Stat> {
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     // `number` is the field's number in proc(5). `fields` starts at field 3.
     let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
-    let (cpu, threads) = (field(14)? + field(15)?, field(20)?);
+    let cpu = field(14)? + field(15)?;
+    let threads = field(20)?;
     Some(Stat { cpu, threads, started: field(22)?, size: field(23)?, resident: field(24)? })
 }
 

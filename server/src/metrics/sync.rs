@@ -37,10 +37,14 @@ impl<K: Kv> Kv for Synced<K> {
     }
 
     fn barrier(&self) -> impl Future<Output = Result<(), Error>> + Send + 'static + use<K> {
-        let (begun, report, synced) = (Instant::now(), self.report.clone(), self.kv.barrier());
+        let begun = Instant::now();
+        let report = self.report.clone();
+        let synced = self.kv.barrier();
         async move {
             let done = synced.await;
-            report.iter().for_each(|report| report(begun.elapsed()));
+            for report in report.iter() {
+                report(begun.elapsed());
+            }
             done
         }
     }

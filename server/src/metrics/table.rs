@@ -158,6 +158,7 @@ impl Metric {
             }
             return Ok(());
         }
+
         let gauge = GaugeVec::new(self.options(), self.labels)?;
         page.register(Box::new(gauge.clone()))?;
         for (labels, value) in values {

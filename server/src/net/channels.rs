@@ -77,10 +77,12 @@ impl Channels {
         let (address, ip) = routes::split(address);
         let ip = ip.or_else(|| kept.routes.ip_of(address));
         if kept.pairs.get(address).is_none_or(|pair| pair.ip != ip) {
-            let (calls, bulk) = (self.connector.channel_via(address, ip)?, self.connector.channel_via(address, ip)?);
+            let calls = self.connector.channel_via(address, ip)?;
+            let bulk = self.connector.channel_via(address, ip)?;
             kept.make_room();
             kept.pairs.insert(address.to_string(), Pair { calls, bulk, ip, used: clock });
         }
+
         let Some(pair) = kept.pairs.get_mut(address) else { return self.connector.channel(address) };
         pair.used = clock;
         Ok(match lane {

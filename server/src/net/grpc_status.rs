@@ -29,6 +29,7 @@ pub(crate) fn deadline(headers: &HeaderMap) -> Option<Duration> {
     if digits.len() > 8 || !digits.bytes().all(|b| b.is_ascii_digit()) {
         return None;
     }
+
     let n: u64 = digits.parse().ok()?;
     match unit {
         "H" => Some(Duration::from_secs(n * 3600)),
@@ -59,6 +60,7 @@ pub fn outcome(status: &Status) -> Error {
     if never_connected(status) {
         return Error::NotSent(status.message().into());
     }
+
     let text = text(status);
     // A status with a source comes from the local network stack, not from the server.
     match status.code() {
@@ -109,7 +111,8 @@ pub fn output_exists(status: &Status) -> bool {
 /// full message also ends with the next step, for clients that do not read details, so that suffix is removed.
 pub(crate) fn message_and_next_step(status: &Status) -> (&str, String) {
     let next_step = status.get_details_error_info().and_then(|mut info| info.metadata.remove("next_step"));
-    let (message, next_step) = (status.message(), next_step.unwrap_or_default());
+    let message = status.message();
+    let next_step = next_step.unwrap_or_default();
     (message.strip_suffix(&format!("; {next_step}")).unwrap_or(message), next_step)
 }
 
@@ -143,6 +146,7 @@ fn text(status: &Status) -> String {
         "" => status.code().description().to_string(),
         message => message.to_string(),
     };
+
     for cause in std::iter::successors(status.source(), |e| (*e).source()) {
         let cause = cause.to_string();
         if !text.contains(&cause) && text.len() < 1000 {

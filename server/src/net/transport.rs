@@ -78,7 +78,8 @@ impl Net for Transport {
         request: Bytes,
         within: Duration,
     ) -> impl Future<Output = Result<Bytes, Error>> + Send + 'static + use<> {
-        let (client, channels) = (self.client(to, Lane::Calls), self.channels.clone());
+        let client = self.client(to, Lane::Calls);
+        let channels = self.channels.clone();
         async move {
             let mut client = client?;
             if request.len() > MAX_MESSAGE_BYTES {
@@ -102,6 +103,7 @@ impl Net for Transport {
             let bytes = Arc::new(AtomicU64::new(0));
             let answer = client.stream(Request::new(Frames { chunks, taken, bytes: bytes.clone() }));
             tokio::pin!(answer);
+
             loop {
                 tokio::select! {
                     answer = &mut answer => {
@@ -116,6 +118,7 @@ impl Net for Transport {
                     },
                 }
             }
+
             let sent = bytes.load(Ordering::Relaxed);
             grpc_status::within(stall + Duration::from_secs(1 + sent / SLOWEST_BYTES_A_SECOND), answer)
                 .await

@@ -129,7 +129,8 @@ impl Plain {
         let mut first = [0xff];
         stream.peek(&mut first).await?;
         if first == NODE[..1] {
-            let (mut begin, mut proof) = ([0; NODE.len()], [0; PROOF_BYTES]);
+            let mut begin = [0; NODE.len()];
+            let mut proof = [0; PROOF_BYTES];
             stream.read_exact(&mut begin).await?;
             stream.read_exact(&mut proof).await?;
             let right = self.nodes.is_none_or(|Proof(own)| own.ct_eq(&proof).into());
@@ -138,6 +139,7 @@ impl Plain {
             }
             return Ok(Stream::Plain(stream, Roles::BOTH));
         }
+
         let roles = if self.nodes.is_some() { Roles::NONE } else { Roles::BOTH };
         Ok(Stream::Plain(stream, roles))
     }

@@ -54,6 +54,7 @@ impl HttpService for Reader {
             // length, and ignores a requested range: https://cloud.google.com/storage/docs/transcoding
             request.headers_mut().insert(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
         }
+
         // After refusing a write, MinIO closes the connection without notice, which breaks the next request on it. The
         // library retries that request after a clean close, but not after a reset. Map a reset to an error kind that
         // the library retries.
@@ -68,6 +69,7 @@ impl HttpService for Reader {
         if !(lists && reads && response.status().is_success()) {
             return Ok(response);
         }
+
         let (mut parts, body) = response.into_parts();
         let (body, odd) =
             without_odd_keys(&body.bytes().await?).map_err(|e| HttpError::new(HttpErrorKind::Decode, e))?;
@@ -81,9 +83,15 @@ impl HttpService for Reader {
 /// returned.
 fn without_odd_keys(page: &[u8]) -> Result<(Bytes, OddKeys), quick_xml::Error> {
     let mut reader = quick_xml::Reader::from_reader(page);
-    let (mut kept, mut odd, mut copied) = (Vec::with_capacity(page.len()), OddKeys::default(), 0);
+    let mut kept = Vec::with_capacity(page.len());
+    let mut odd = OddKeys::default();
+    let mut copied = 0;
+
     // The current entry's offset in the page, its key, and its object size.
-    let (mut begin, mut key, mut length) = (0, None, None);
+    let mut begin = 0;
+    let mut key = None;
+    let mut length = None;
+
     loop {
         let at = reader.buffer_position() as usize;
         match reader.read_event()? {
@@ -110,6 +118,7 @@ fn without_odd_keys(page: &[u8]) -> Result<(Bytes, OddKeys), quick_xml::Error> {
             _ => {}
         }
     }
+
     kept.extend_from_slice(&page[copied..]);
     Ok((kept.into(), odd))
 }

@@ -25,7 +25,10 @@ impl FromStr for Attach {
         if let Location::Folder(_) = location {
             return Err("only buckets can be attached: s3://, az:// or gs://".into());
         }
-        let (mut readers, mut writers, mut prefix) = (Vec::new(), Vec::new(), String::new());
+
+        let mut readers = Vec::new();
+        let mut writers = Vec::new();
+        let mut prefix = String::new();
         for field in fields {
             match field.split_once('=').filter(|(_, value)| !value.is_empty()) {
                 Some(("read", role)) => readers.push(role.into()),

@@ -42,12 +42,15 @@ pub(super) fn configured(
     variables: &[(String, String)],
     options: &ClientOptions,
 ) -> Result<AmazonS3Builder, Cause> {
-    let (files, env) = (Fs::real(), Env::from(HashMap::from_iter(variables.iter().cloned())));
+    let files = Fs::real();
+    let env = Env::from(HashMap::from_iter(variables.iter().cloned()));
+
     // `load` is async but reads the files synchronously, so it is ready at the first poll.
     let profiles = aws_config::profile::load(&files, &env, &<_>::default(), None).now_or_never();
     let profiles = profiles.ok_or("cannot read the profiles in ~/.aws")?;
     let has = |builder: &AmazonS3Builder, key| builder.get_config_value(&key).is_some_and(|value| !value.is_empty());
     let says_yes = |key| builder.get_config_value(&key).is_some_and(|value| is_yes(&value));
+
     // Credentials from environment variables take precedence. Leave those to `object_store`, which reads them itself
     // and, unlike `aws-config`, can fall back to IMDSv1.
     let is_settled = [Key::AccessKeyId, Key::SecretAccessKey].into_iter().any(|key| has(&builder, key))
@@ -57,6 +60,7 @@ pub(super) fn configured(
         Err(_) if is_settled => return Ok(builder),
         profiles => profiles.map_err(|e| with_causes(&e))?,
     };
+
     // Fail if the named profile does not exist. With no profiles at all, `aws-config` would silently fall back to the
     // machine's credentials.
     if let Ok(name) = env.get("AWS_PROFILE")
@@ -64,14 +68,17 @@ pub(super) fn configured(
     {
         return Err(format!("AWS_PROFILE names the profile '{name}', which is not in ~/.aws").into());
     }
+
     for (key, name) in [(Key::Region, "region"), (Key::Endpoint, "endpoint_url")] {
         if let Some(value) = profiles.get(name).filter(|_| !has(&builder, key)) {
             builder = builder.with_config(key, value);
         }
     }
+
     if is_settled {
         return Ok(builder);
     }
+
     let chain = Chain {
         // The credential endpoints of machines and containers use plain HTTP.
         http: silence::client(&options.clone().with_allow_http(true))?,
@@ -95,7 +102,8 @@ struct Chain {
 
 impl Chain {
     async fn look_up(&self) -> Result<Credentials, CredentialsError> {
-        let (client, region) = (self.http.clone(), Region::new(self.region.clone()));
+        let client = self.http.clone();
+        let region = Region::new(self.region.clone());
         let http = http_client_fn(move |settings, _| {
             let within = settings.connect_timeout().zip(settings.read_timeout()).map(|(connect, read)| connect + read);
             SharedHttpConnector::new(Http { client: client.clone(), within })
@@ -135,10 +143,12 @@ impl CredentialProvider for Chain {
                     }
                     (Err(e), None) => return Err(failed(with_causes(&e).into())),
                 };
+
                 let renewal = new.expiry().and_then(|end| end.checked_sub(RENEWAL)).unwrap_or(now + RENEWAL);
                 found.insert((new, renewal.max(now + PAUSE))).0.clone()
             }
         };
+
         Ok(Arc::new(AwsCredential {
             key_id: credentials.access_key_id().into(),
             secret_key: credentials.secret_access_key().into(),

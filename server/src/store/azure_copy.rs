@@ -21,7 +21,8 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_
 
 /// Waits until the copy at `key` has all `size` bytes of its source. Deletes a copy that failed.
 pub(super) async fn wait(client: &MicrosoftAzure, key: &Path, size: u64, tries: usize) -> Result<(), Error> {
-    let (begun, mut failures) = (Instant::now(), 0);
+    let begun = Instant::now();
+    let mut failures = 0;
     let (mut pause, longest) = PAUSES;
     while begun.elapsed() < WITHIN {
         let found = client.get_opts(key, GetOptions { head: true, ..Default::default() }).await;
@@ -39,6 +40,7 @@ pub(super) async fn wait(client: &MicrosoftAzure, key: &Path, size: u64, tries: 
                 e => return Err(e),
             },
         };
+
         match (status.as_deref(), whole) {
             (None | Some("success"), true) => return Ok(()),
             (None | Some("pending"), _) => {}
@@ -50,9 +52,11 @@ pub(super) async fn wait(client: &MicrosoftAzure, key: &Path, size: u64, tries: 
                 ));
             }
         }
+
         sleep(pause).await;
         pause = longest.min(pause * 2);
     }
+
     Err(Error::new(
         Kind::Retryable,
         format!("cannot copy to {key}: the store did not finish the copy within {WITHIN:?}"),

@@ -50,6 +50,7 @@ pub(super) fn of(action: &str, what: impl std::fmt::Display, e: &object_store::E
     if let Some((kind, advice)) = coded(&message) {
         return of_kind(kind, action, what, &message, advice);
     }
+
     let (kind, advice) = match e {
         Theirs::NotFound { .. } => (Kind::NotFound, ""),
         // The library returns this error for every 409.

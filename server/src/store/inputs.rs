@@ -77,13 +77,15 @@ fn invalid(url: &str, e: Error) -> input::Error {
 
 /// Finds all objects, and reads their first bytes.
 async fn find_all(urls: &[String], hidden: Hidden) -> Result<(Vec<Object>, Vec<Bytes>), input::Error> {
-    let (mut stores, mut places) = (BTreeMap::<String, Objects>::new(), Vec::new());
+    let mut stores = BTreeMap::<String, Objects>::new();
+    let mut places = Vec::new();
     for url in urls {
         let invalid = |e| invalid(url, e);
         let (location, name) = divided(url).map_err(invalid)?;
         if Name::new(name.trim_end_matches('/')).is_err() {
             Pattern::new(name).map_err(invalid)?;
         }
+
         let store = match stores.entry(location.to_string()) {
             Entry::Occupied(store) => store.get().clone(),
             Entry::Vacant(place) => {
@@ -93,6 +95,7 @@ async fn find_all(urls: &[String], hidden: Hidden) -> Result<(Vec<Object>, Vec<B
         };
         places.push((url.clone(), store, location, name.to_string(), hidden));
     }
+
     let mut objects = each(places, find).await?.concat();
     // Sort in the order in which jobs read their inputs, because read-ahead downloads the objects that follow the
     // current one.
@@ -109,7 +112,8 @@ where
     F: Future<Output = Result<T, E>> + Send + 'static,
 {
     let mut results: Vec<Option<T>> = items.iter().map(|_| None).collect();
-    let (mut items, mut running) = (items.into_iter().enumerate(), JoinSet::new());
+    let mut items = items.into_iter().enumerate();
+    let mut running = JoinSet::new();
     loop {
         while running.len() < ABREAST
             && let Some((number, item)) = items.next()
@@ -117,6 +121,7 @@ where
             let done = work(item);
             running.spawn(async move { (number, done.await) });
         }
+
         match running.join_next().await {
             None => return Ok(results.into_iter().flatten().collect()),
             Some(Ok((number, done))) => results[number] = Some(done?),
@@ -139,6 +144,7 @@ async fn find(
     if found.is_empty() {
         return Err(input::Error::NoObjects { url });
     }
+
     let object = |(name, meta)| Object { url: format!("{location}/{name}"), store: store.clone(), name, meta };
     Ok(found.into_iter().map(object).collect())
 }
@@ -210,6 +216,7 @@ impl ReadRemote for Content {
                 self.all.peek_at(self.number, buf, offset)
             };
         }
+
         let n = head.len().min(buf.len());
         buf[..n].copy_from_slice(&head[..n]);
         Ok(n)

@@ -116,6 +116,7 @@ impl FromStr for Location {
                 false => Err(format!("'{text}' names another machine; write an absolute path, as in file:///path")),
             };
         }
+
         let Some(cloud) = Cloud::ALL.into_iter().find(|cloud| cloud.scheme() == scheme) else {
             return Err(format!("{scheme}:// is not supported for stores; use a path, file://, s3://, az:// or gs://"));
         };
@@ -209,7 +210,8 @@ where
     T: Send + 'static,
     F: Future<Output = Result<T, Error>>,
 {
-    let (folder, here) = (folder.clone(), Handle::current());
+    let folder = folder.clone();
+    let here = Handle::current();
     let done = spawn_blocking(move || here.block_on(call(folder))).await;
     done.unwrap_or_else(|e| Err(Error::new(Kind::Retryable, format!("a call to the store was aborted: {e}"))))
 }
@@ -237,7 +239,8 @@ impl Store for Backend {
     async fn get_version(&self, name: &Name, version: &Version, range: Range<u64>) -> Result<Vec<u8>, Error> {
         match self {
             Self::Folder(folder) => {
-                let (name, version) = (name.clone(), version.clone());
+                let name = name.clone();
+                let version = version.clone();
                 aside(folder, |folder| async move { folder.get_version(&name, &version, range).await }).await
             }
             #[cfg(feature = "objects")]
@@ -259,7 +262,8 @@ impl Store for Backend {
     async fn replace(&self, name: &Name, version: &Version, bytes: Arc<dyn Mapping>) -> Result<(), Error> {
         match self {
             Self::Folder(folder) => {
-                let (name, version) = (name.clone(), version.clone());
+                let name = name.clone();
+                let version = version.clone();
                 aside(folder, |folder| async move { folder.replace(&name, &version, bytes).await }).await
             }
             #[cfg(feature = "objects")]
@@ -270,7 +274,8 @@ impl Store for Backend {
     async fn copy(&self, from: &Name, to: &Name) -> Result<(), Error> {
         match self {
             Self::Folder(folder) => {
-                let (from, to) = (from.clone(), to.clone());
+                let from = from.clone();
+                let to = to.clone();
                 aside(folder, |folder| async move { folder.copy(&from, &to).await }).await
             }
             #[cfg(feature = "objects")]
@@ -281,7 +286,8 @@ impl Store for Backend {
     async fn list(&self, prefix: &str, after: Option<&Name>) -> Result<Page, Error> {
         match self {
             Self::Folder(folder) => {
-                let (prefix, after) = (prefix.to_string(), after.cloned());
+                let prefix = prefix.to_string();
+                let after = after.cloned();
                 aside(folder, |folder| async move { folder.list(&prefix, after.as_ref()).await }).await
             }
             #[cfg(feature = "objects")]
@@ -292,7 +298,8 @@ impl Store for Backend {
     async fn delete(&self, name: &Name, version: Option<&Version>) -> Result<(), Error> {
         match self {
             Self::Folder(folder) => {
-                let (name, version) = (name.clone(), version.cloned());
+                let name = name.clone();
+                let version = version.cloned();
                 aside(folder, |folder| async move { folder.delete(&name, version.as_ref()).await }).await
             }
             #[cfg(feature = "objects")]
@@ -311,7 +318,8 @@ impl Store for Backend {
     async fn rename(&self, from: &Name, to: &Name, exchange: bool) -> Result<(), Error> {
         match self {
             Self::Folder(folder) => {
-                let (from, to) = (from.clone(), to.clone());
+                let from = from.clone();
+                let to = to.clone();
                 aside(folder, move |folder| async move { folder.rename(&from, &to, exchange).await }).await
             }
             #[cfg(feature = "objects")]

@@ -183,6 +183,7 @@ impl Objects {
         if put().await.is_err() {
             return Ok(());
         }
+
         let again = put().await;
         let _ = self.remove(&probe).await;
         match again {
@@ -252,6 +253,7 @@ impl Objects {
         if range.is_empty() {
             return Ok(Bytes::new());
         }
+
         match self.read(name, range.clone()).await {
             Ok((meta, bytes)) if version(&meta) == *listed && bytes.len() as u64 == range.end - range.start => {
                 return Ok(bytes);
@@ -261,6 +263,7 @@ impl Objects {
             Err(e) if e.kind != Kind::Denied || !self.has_changed(name, listed).await => return Err(e),
             _ => {}
         }
+
         let text = format!("{name} has changed since it was listed; stop writing to it, then run the job again");
         Err(Error::new(Kind::Changed, text))
     }
@@ -294,6 +297,7 @@ impl Store for Objects {
         if range.is_empty() {
             return Ok(Vec::new());
         }
+
         let begin = range.start;
         match self.read(name, range).await {
             Ok((_, bytes)) => Ok(bytes.into()),
@@ -322,6 +326,7 @@ impl Store for Objects {
         if self::version(&now) != *version {
             return Err(changed());
         }
+
         let mode = PutMode::Update(UpdateVersion { e_tag: now.e_tag, version: now.version });
         self.put_whole(name, shared(bytes), mode)
             .await
@@ -330,7 +335,8 @@ impl Store for Objects {
 
     async fn copy(&self, from: &Name, to: &Name) -> Result<(), Error> {
         let meta = self.look_up(from).await?;
-        let (source, target) = (self.key(from)?, self.key(to)?);
+        let source = self.key(from)?;
+        let target = self.key(to)?;
         if let Client::S3(_, signer) = &self.0.client {
             if meta.size <= self.0.limits.whole_copy {
                 return self.copy_by_reading(from, to, &meta).await;
@@ -343,6 +349,7 @@ impl Store for Objects {
     async fn list(&self, prefix: &str, after: Option<&Name>) -> Result<Page, Error> {
         let full = format!("{}{prefix}", self.0.prefix);
         let behind = after.filter(|after| after.as_str() >= prefix).map(|after| format!("{}{after}", self.0.prefix));
+
         // Azure and its emulator escape queries differently. To work with both, send the prefix only up to its first
         // special character, and filter the results below.
         let plain = |c: char| c.is_ascii_alphanumeric() || "/-_.".contains(c);
@@ -351,7 +358,9 @@ impl Store for Objects {
             // MinIO refuses a prefix whose last component is `.` or `..`.
             _ => full.trim_end_matches('.'),
         };
-        let (mut token, mut left_out) = (None, Vec::new());
+
+        let mut token = None;
+        let mut left_out = Vec::new();
         loop {
             let options = PaginatedListOptions {
                 offset: behind.clone(),
@@ -367,9 +376,11 @@ impl Store for Objects {
             let nameless =
                 nameless.chain(odd.into_iter().flatten().map(String::as_str)).filter_map(|key| self.nameless(key));
             left_out.extend(nameless.filter(|key| key.starts_with(prefix)));
+
             // Filter the page here too: not every store supports an offset, and the prefix that was sent may be
             // shorter.
             objects.retain(|(name, _)| after.is_none_or(|after| name > after) && name.as_str().starts_with(prefix));
+
             // Azure's emulator omits the object whose name is the prefix itself.
             if let (Client::Azure(_), None, Ok(name)) = (&self.0.client, after, Name::new(prefix))
                 && !objects.iter().any(|(listed, _)| *listed == name)
@@ -380,6 +391,7 @@ impl Store for Objects {
                     Err(e) => return Err(e),
                 }
             }
+
             objects.sort_by(|a, b| a.0.cmp(&b.0));
             let more = listed.page_token.is_some();
             if !objects.is_empty() || !more {
@@ -444,6 +456,7 @@ impl Objects {
             }
             e => e,
         })?;
+
         if let Client::Azure(client) = &self.0.client {
             return azure_copy::wait(client, target, size, self.0.limits.tries).await;
         }

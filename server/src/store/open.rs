@@ -49,6 +49,7 @@ pub(super) fn client(location: &Location, variables: &[(String, String)], limits
             Cloud::Google => Client::Google(google(bucket, variables, limits).with_http_connector(answers).build()?),
         })
     };
+
     open().map_err(|e| {
         let text = format!("cannot use {location}: {e}; see docs/guides/stores.md for the variables that configure it");
         Error::new(Kind::Denied, text)
@@ -152,9 +153,11 @@ fn azure(container: &str, variables: &[(String, String)], limits: &Limits) -> Mi
     for (key, time) in times(limits) {
         builder = builder.with_config(AzureConfigKey::Client(key), in_ms(time));
     }
+
     for (key, value) in settings(variables, "AZURE_") {
         builder = builder.with_config(key, value);
     }
+
     // Names that Azure's own tools use.
     let aliases = [
         ("AZURE_STORAGE_ACCOUNT", AzureConfigKey::AccountName),
@@ -166,6 +169,7 @@ fn azure(container: &str, variables: &[(String, String)], limits: &Limits) -> Mi
             builder = builder.with_config(key, value);
         }
     }
+
     let fields = value(variables, "AZURE_STORAGE_CONNECTION_STRING").unwrap_or_default();
     for (key, value) in connection(fields) {
         builder = builder.with_config(key, value);
@@ -178,6 +182,7 @@ fn azure(container: &str, variables: &[(String, String)], limits: &Limits) -> Mi
 fn connection(fields: &str) -> Vec<(AzureConfigKey, String)> {
     let fields: Vec<_> = fields.split(';').filter_map(|field| field.trim().split_once('=')).collect();
     let value = |name: &str| fields.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_string());
+
     // Connection strings select Azure's sovereign clouds by the suffix of their addresses.
     let of_suffix = || {
         let protocol = value("DefaultEndpointsProtocol").unwrap_or_else(|| "https".into());
@@ -200,9 +205,11 @@ fn google(bucket: &str, variables: &[(String, String)], limits: &Limits) -> Goog
     for (key, time) in times(limits) {
         builder = builder.with_config(GoogleConfigKey::Client(key), in_ms(time));
     }
+
     for (key, value) in settings(variables, "GOOGLE_") {
         builder = builder.with_config(key, value);
     }
+
     if let Some(host) = value(variables, "STORAGE_EMULATOR_HOST") {
         let url = if host.contains("://") { host.to_string() } else { format!("http://{host}") };
         builder = builder.with_config(GoogleConfigKey::BaseUrl, url.trim_end_matches('/'));

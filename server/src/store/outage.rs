@@ -31,7 +31,8 @@ pub(super) async fn persistently<T, F>(stop: &AtomicBool, mut call: impl FnMut()
 where
     F: Future<Output = Result<T, Error>>,
 {
-    let (begun, (mut pause, longest)) = (Instant::now(), PAUSES);
+    let begun = Instant::now();
+    let (mut pause, longest) = PAUSES;
     loop {
         match call().await {
             Err(e) if e.kind == Kind::Retryable && begun.elapsed() < WITHIN => tell(&e),

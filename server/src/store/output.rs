@@ -108,6 +108,7 @@ impl<S: Store> Output<S> {
         let store = Arc::new(store);
         let output = Self { store, url: url.into(), name, overwrite, job, folder, runtime: runtime.clone() };
         runtime.block_on(output.check())?;
+
         // Write an object now, so that missing permissions are reported before the job runs, not after.
         runtime.block_on(output.claim()).map_err(|e| unwritable(url, e))?;
         Ok(output)
@@ -193,21 +194,28 @@ impl<S: Store> Output<S> {
             fs::write(self.folder().join(&part.name), "").map_err(unreadable)?;
             manifest.parts.push(part);
         }
-        let (mut parts, mut uploading) = (Vec::new(), JoinSet::new());
+
+        let mut parts = Vec::new();
+        let mut uploading = JoinSet::new();
         for (number, part) in manifest.parts.iter().enumerate() {
             let bytes = map_file(&self.folder().join(&part.name)).map_err(unreadable)?;
             let key = publish::attempt_key(CLUSTER, &self.job, number as u32, "0")?;
-            let (len, digest) = (bytes.bytes().len() as u64, Digest::of(bytes.bytes()));
+            let len = bytes.bytes().len() as u64;
+            let digest = Digest::of(bytes.bytes());
             parts.push(Source { key: key.clone(), len, digest });
             if uploading.len() == ABREAST {
                 uploaded(&mut uploading).await?;
             }
             uploading.spawn(put(self.store.clone(), key, bytes));
         }
+
         while !uploading.is_empty() {
             uploaded(&mut uploading).await?;
         }
-        let (cluster, job, output) = (CLUSTER.into(), self.job.clone(), self.name.clone());
+
+        let cluster = CLUSTER.into();
+        let job = self.job.clone();
+        let output = self.name.clone();
         Ok(Decision { cluster, job, output, overwrite: self.overwrite, parts, files, copies: Vec::new(), manifest })
     }
 }

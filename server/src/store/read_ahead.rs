@@ -146,7 +146,8 @@ impl Blocks {
 
 impl<D: Download> ReadAhead<D> {
     pub(super) fn new(objects: D, readers: Readers, runtime: Handle) -> Arc<Self> {
-        let (mut lengths, limit) = ((0..).map_while(|object| objects.length(object)), readers.limit());
+        let mut lengths = (0..).map_while(|object| objects.length(object));
+        let limit = readers.limit();
         let small = lengths.try_fold(0, |sum, len| Some(sum + len).filter(|sum| *sum <= limit)).is_some();
         Arc::new(Self { objects, readers, small, runtime, blocks: Mutex::default(), arrived: Condvar::new() })
     }
@@ -156,14 +157,18 @@ impl<D: Download> ReadAhead<D> {
         if buf.is_empty() || self.objects.length(object).is_none_or(|len| offset >= len) {
             return Ok(0);
         }
-        let (key, at) = ((object, offset / BLOCK), offset % BLOCK);
+
+        let key = (object, offset / BLOCK);
+        let at = offset % BLOCK;
         let end = BLOCK.min(at + buf.len() as u64);
         let is_gone = |blocks: &Blocks| blocks.finished.contains(&key) && !blocks.all.contains_key(&key);
+
         // Adjacent chunks of different threads overlap by a few bytes, so a small read at the edge of a block may come
         // after that block was finished and evicted. Download just these bytes instead of the whole block.
         if (end <= SLICE / 2 || at >= BLOCK - SLICE / 2) && is_gone(&lock(&self.blocks)) {
             return self.download_at(object, &mut buf[..(end - at) as usize], offset);
         }
+
         let block = self.block(key)?;
         let rest = &block[at as usize..];
         let n = buf.len().min(rest.len());
@@ -204,28 +209,34 @@ impl<D: Download> ReadAhead<D> {
     /// in memory.
     fn request(self: &Arc<Self>, blocks: &mut Blocks, wanted: Key) {
         blocks.clock += 1;
-        let (now, limit) = (blocks.clock, self.readers.limit());
+        let now = blocks.clock;
+        let limit = self.readers.limit();
+
         // If a finished and evicted block is needed again, the reader has begun a second pass. Forget that this block
         // and the later ones were finished, so that prefetching resumes.
         let is_again = !blocks.all.contains_key(&wanted) && blocks.finished.contains(&wanted);
         if is_again {
             blocks.finished.split_off(&wanted);
         }
+
         let mut ahead = (limit / self.readers.threads as u64).saturating_sub(BLOCK);
         for (n, (key, range)) in self.following(wanted).take(ABREAST).enumerate() {
             let weight = (range.end - range.start).max(SMALLEST);
             if n > 0 && (ahead < weight || blocks.finished.contains(&key)) {
                 return;
             }
+
             ahead = ahead.saturating_sub(weight);
             if let Some(block) = blocks.all.get_mut(&key) {
                 block.used = now;
                 block.waits += usize::from(n == 0);
                 continue;
             }
+
             if !blocks.make_room(weight, limit, now) && n > 0 {
                 return;
             }
+
             blocks.weight += weight;
             blocks
                 .all

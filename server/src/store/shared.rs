@@ -48,11 +48,13 @@ impl Place<'_> {
         if self.url.is_empty() {
             return self.backend.list(self.rest, after).await;
         }
+
         let after = after.and_then(|after| Name::new(within(self.url, after.as_str())?).ok());
         let listed = self.backend.list(self.rest, after.as_ref()).await?;
         let whole = |name: &str| format!("{}/{name}", self.url);
         let left_out = listed.left_out.iter().map(|key| whole(key)).collect();
         let mut page = Page { objects: Vec::new(), more: listed.more, left_out };
+
         for (name, meta) in listed.objects {
             match Name::new(whole(name.as_str())) {
                 Ok(name) => page.objects.push((name, meta)),
@@ -100,7 +102,8 @@ impl Shared {
     /// A bucket's configuration is invalid, the bucket is given twice, or it overlaps with the store. An overlap would
     /// bypass the store's access rights.
     pub async fn attach(self, buckets: &[Attach]) -> Result<Self, Error> {
-        let (mut attached, mut clients) = (Vec::<Attached>::new(), Vec::new());
+        let mut attached = Vec::<Attached>::new();
+        let mut clients = Vec::new();
         for bucket in buckets {
             let url = &bucket.attached.url;
             let refused = |why: &str| Err(Error::new(Kind::Denied, format!("cannot attach {url}: {why}")));
@@ -110,6 +113,7 @@ impl Shared {
             if attached.iter().any(|other| other.url == *url) {
                 return refused("it is given twice");
             }
+
             attached.push(bucket.attached.clone());
             clients.push(Backend::attach(bucket).await?);
         }

@@ -99,6 +99,7 @@ impl<'s> Signed<'s> {
         if object_store::ObjectStoreExt::head(self.s3, to).await.is_ok() {
             return Err(Error::new(Kind::AlreadyExists, format!("cannot copy {from} to {to}: it already exists")));
         }
+
         let id = self.s3.create_multipart(to).await.map_err(|e| failure::of(self.action, &self.what, &e))?;
         let done = match self.copy_parts(from, to, &id, meta).await {
             Ok(parts) => self.complete(to, &id, &parts).await,
@@ -139,6 +140,7 @@ impl<'s> Signed<'s> {
             })?);
             at = end;
         }
+
         // Compare the entity tags afterwards instead of sending `x-amz-copy-source-if-match`, to which SeaweedFS 4.18
         // answers 412 even if the tag matches.
         let now = object_store::ObjectStoreExt::head(self.s3, from).await;
@@ -186,6 +188,7 @@ impl<'s> Signed<'s> {
                         && begun.elapsed() < self.limits.within => {}
                 done => return done,
             }
+
             sleep(pause).await;
             pause = longest.min(pause * 2);
         }
@@ -202,7 +205,8 @@ impl<'s> Signed<'s> {
         body: &str,
     ) -> Result<String, Error> {
         let mut options = SignedUrlOptions::new();
-        (options.extra_query, options.signed_headers) = (query.to_vec(), signed.clone());
+        options.extra_query = query.to_vec();
+        options.signed_headers = signed.clone();
         let url = self.s3.signed_url_opts(method.clone(), key, URL_LIFETIME, &options).await;
         let url = url.map_err(|e| failure::of(self.action, &self.what, &e))?;
         let failed =
@@ -211,11 +215,13 @@ impl<'s> Signed<'s> {
         let mut request = request.body(body.to_string().into()).map_err(|e| failed(Kind::Denied, &e))?;
         request.headers_mut().extend(signed.clone());
         request.headers_mut().extend(unsigned.clone());
+
         // Errors must not include the URL, because it contains the signature.
         let answer = self.http.execute(request).await.map_err(|e| failed(Kind::Retryable, &e))?;
         let status = answer.status().as_u16();
         let text = answer.into_body().bytes().await.map_err(|e| failed(Kind::Retryable, &e))?;
         let text = String::from_utf8_lossy(&text).into_owned();
+
         // S3 may report an error after it has started a response with status 200.
         let failed_late = status == 200 && text.contains("<Error>");
         match status {

@@ -62,13 +62,16 @@ impl HttpService for Client {
         };
         let uploads = self.uploads.get_or_try_init(async || ReqwestConnector::default().connect(&self.options)).await;
         let uploads = uploads.map_err(|e| HttpError::new(HttpErrorKind::Unknown, e))?;
-        let ((mut head, mut body), (unsent, sent)) = (request.into_parts(), oneshot::channel());
+        let (mut head, mut body) = request.into_parts();
+        let (unsent, sent) = oneshot::channel();
         head.headers.entry(reqwest::header::CONTENT_LENGTH).or_insert(body.content_length().into());
-        let (unsent, mut pieces) = (Arc::new(unsent), Vec::new());
+        let unsent = Arc::new(unsent);
+        let mut pieces = Vec::new();
         while let Some(frame) = body.frame().await {
             let piece = |bytes| Bytes::from_owner(Piece { bytes, _unsent: unsent.clone() });
             pieces.extend(frame?.into_data().map(piece));
         }
+
         drop(unsent);
         let unanswered = async {
             let begun = Instant::now();
@@ -80,6 +83,7 @@ impl HttpService for Client {
             response = uploads.execute(HttpRequest::from_parts(head, PutPayload::from_iter(pieces).into())) => response?,
             () = unanswered => return Err(timed_out()),
         };
+
         let body = std::mem::replace(response.body_mut(), Bytes::new().into());
         *response.body_mut() = tokio::time::timeout(silence, body.bytes()).await.map_err(|_| timed_out())??.into();
         Ok(response)

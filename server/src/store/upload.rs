@@ -84,6 +84,7 @@ impl Objects {
             };
             return self.upload(&key, name, source, complete).await;
         }
+
         let staged = self.raw_key(&format!("{STAGED}{:032x}", rand::random::<u128>()))?;
         let complete = async |id: &MultipartId, parts| {
             let done = self.0.client.parts().complete_multipart(&staged, id, parts).await;
@@ -96,10 +97,12 @@ impl Objects {
                 false => Err(failure::of("put", name, &e)),
             }
         };
+
         let mut done = self.upload(&staged, name, source, complete).await;
         if done.is_ok() {
             done = self.copy_within(&staged, &key, source.len()).await;
         }
+
         // Delete the staging object, unless the copy's outcome is unknown: the store may then still be reading it.
         // Leaving it behind is harmless.
         if !matches!(&done, Err(e) if e.kind == Kind::Retryable) {
@@ -136,18 +139,23 @@ impl Objects {
         let mut ranges = (0..len.div_ceil(size) as usize).map(range);
         let mut sent: Vec<Option<PartId>> = vec![None; ranges.len()];
         let mut sending = JoinSet::new();
+
         loop {
             while sending.len() < MAX_CONCURRENT
                 && let Some((n, range)) = ranges.next()
             {
-                let (store, key, name, id, source) =
-                    (self.clone(), key.clone(), name.clone(), id.clone(), source.clone());
+                let store = self.clone();
+                let key = key.clone();
+                let name = name.clone();
+                let id = id.clone();
+                let source = source.clone();
                 sending.spawn(async move {
                     let part = PutPayload::from(source.read(range).await?);
                     let sent = store.0.client.parts().put_part(&key, &id, n, part).await;
                     sent.map(|part| (n, part)).map_err(|e| failure::of("put", name, &e))
                 });
             }
+
             let Some(done) = sending.join_next().await else { break };
             let (n, part) = done.map_err(|e| failure::of("put", name, &e.into()))??;
             sent[n] = Some(part);

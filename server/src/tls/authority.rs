@@ -102,6 +102,7 @@ impl Authority {
         for role in roles.names() {
             params.subject_alt_names.push(SanType::URI(role.try_into()?));
         }
+
         params.distinguished_name.push(DnType::CommonName, format!("gristmill {roles}"));
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];

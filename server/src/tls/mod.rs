@@ -180,11 +180,13 @@ impl Sides {
             client.alpn_protocols = vec![b"h2".to_vec()];
             return Ok(Self { client: Arc::new(client), server: None, ends_at: None });
         };
+
         let chain = certificates(cert)?;
         let roles = chain.first().map_or(Roles::NONE, Roles::of).lacks(files.roles);
         if roles != Roles::NONE {
             return Err(Error::Role { cert: cert.clone(), roles });
         }
+
         let ends_at = chain.iter().filter_map(|one| Certificate::read(one)).map(|one| one.ends_at).min();
         let unread = |source| Error::Read { what: "a private key", path: key.clone(), source };
         let secret = PrivateKeyDer::from_pem_file(key).map_err(unread)?;

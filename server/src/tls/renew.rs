@@ -38,6 +38,7 @@ async fn renew_for_ever(tls: Tls, mut hangup: Signal, every: Duration, note: imp
             _ = turns.tick() => {}
             Some(()) = hangup.recv() => {}
         }
+
         let handle = tls.clone();
         let what = match spawn_blocking(move || handle.renew()).await {
             Ok(Some(Ok(()))) => loaded(&tls),

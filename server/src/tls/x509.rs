@@ -54,7 +54,8 @@ fn name(name: &GeneralName<'_>) -> Option<String> {
     match *name {
         GeneralName::DNSName(name) | GeneralName::URI(name) => Some(name.into()),
         GeneralName::IPAddress(octets) => {
-            let (v4, v6) = (<[u8; 4]>::try_from(octets), <[u8; 16]>::try_from(octets));
+            let v4 = <[u8; 4]>::try_from(octets);
+            let v6 = <[u8; 16]>::try_from(octets);
             v4.map(IpAddr::from).or(v6.map(IpAddr::from)).ok().map(|address| address.to_string())
         }
         _ => None,

@@ -123,6 +123,7 @@ impl Trace {
             if event.kind() == Kind::Gone {
                 self.note(event);
             }
+
             self.latest_ms = self.latest_ms.max(event.time_ms);
             let outcome = match event.kind() {
                 Kind::Given => Outcome::Running,
@@ -142,6 +143,7 @@ impl Trace {
             };
             changed.extend(self.attempt(event, outcome));
         }
+
         changed.sort_unstable();
         changed.dedup();
         changed
@@ -167,6 +169,7 @@ impl Trace {
             // This event is known already.
             return None;
         }
+
         let name: Box<str> = event.attempt.as_str().into();
         let attempt = Attempt {
             stage,
@@ -184,6 +187,7 @@ impl Trace {
             detail: event.detail.as_str().into(),
             name: name.clone(),
         };
+
         let at = found.unwrap_or(self.attempts.len() as u32);
         match self.attempts.get_mut(at as usize) {
             Some(before) => *before = attempt,

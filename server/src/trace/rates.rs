@@ -26,12 +26,15 @@ impl Rates {
         if span == 0 {
             return Self { from_ms, ..Self::default() };
         }
+
         let step_ms = span as f64 / STEPS as f64;
         let empty = || vec![0.0; STEPS];
         let mut rates = Self { from_ms, step_ms, input: empty(), shuffle: empty(), output: empty() };
         let done = |attempt: &&Attempt| attempt.outcome == Outcome::Done && attempt.given_ms > 0;
+
         for attempt in trace.attempts().iter().filter(done) {
-            let (begun, ended) = (attempt.given_ms, attempt.ended_ms);
+            let begun = attempt.given_ms;
+            let ended = attempt.ended_ms;
             let spread = |curve: &mut [f64], bytes, (from, to)| add(curve, bytes, (from, to), from_ms, step_ms);
             match attempt.stage {
                 Stage::Survey => {}
@@ -58,7 +61,8 @@ fn add(curve: &mut [f64], bytes: u64, (from, to): (u64, u64), from_ms: u64, step
     // Treat an attempt without a measurable duration as one millisecond long.
     let to = to.max(from + 1);
     let at = |ms: u64| (ms.saturating_sub(from_ms) as f64 / step_ms).min(curve.len() as f64);
-    let (begin, end) = (at(from), at(to));
+    let begin = at(from);
+    let end = at(to);
     let rate = bytes as f64 * 1000.0 / (to - from) as f64;
     let steps = (begin as usize)..(end.ceil() as usize).min(curve.len());
     for step in steps {

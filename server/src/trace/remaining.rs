@@ -29,7 +29,8 @@ pub fn remaining(job: &api::JobStatus, trace: &Trace, now_ms: u64) -> Option<(u6
         let begun = trace.attempts().iter().filter(|attempt| attempt.stage == stage && attempt.given_ms > 0);
         begun.map(|attempt| attempt.given_ms).min().map(|begun| now_ms.saturating_sub(begun))
     };
-    let (maps, reduces) = (job.maps.unwrap_or_default(), job.reduces.unwrap_or_default());
+    let maps = job.maps.unwrap_or_default();
+    let reduces = job.reduces.unwrap_or_default();
     let (least, most) = match job.state() {
         api::JobState::Mapping => {
             let elapsed = since(Stage::Map)?;
@@ -51,7 +52,8 @@ pub fn remaining(job: &api::JobStatus, trace: &Trace, now_ms: u64) -> Option<(u6
 pub fn range_text((least_ms, most_ms): (u64, u64)) -> String {
     let units = [("h", 3_600_000.0), ("min", 60_000.0), ("s", 1_000.0)];
     let (unit, size) = units.into_iter().find(|(_, size)| most_ms as f64 >= 2.0 * size).unwrap_or(("s", 1_000.0));
-    let (least, most) = ((least_ms as f64 / size).floor() as u64, (most_ms as f64 / size).ceil() as u64);
+    let least = (least_ms as f64 / size).floor() as u64;
+    let most = (most_ms as f64 / size).ceil() as u64;
     match least {
         0 => format!("less than {most} {unit}"),
         least if least == most => format!("about {most} {unit}"),

@@ -205,7 +205,8 @@ fn spread(mut values: Vec<u64>) -> Option<Spread> {
 }
 
 fn skew(shares: &[u64]) -> Option<f64> {
-    let (sum, largest) = (shares.iter().sum::<u64>(), shares.iter().max()?);
+    let sum = shares.iter().sum::<u64>();
+    let largest = shares.iter().max()?;
     (sum > 0).then(|| *largest as f64 * shares.len() as f64 / sum as f64)
 }
 
@@ -224,13 +225,15 @@ fn slowest(trace: &Trace) -> Vec<SlowAttempt> {
 fn workers(trace: &Trace) -> BTreeMap<String, WorkerReport> {
     let mut all: Vec<WorkerReport> = trace.workers.iter().map(|_| WorkerReport::default()).collect();
     for attempt in &trace.attempts {
-        let (done, failed) = (attempt.outcome == Outcome::Done, attempt.outcome == Outcome::Failed);
+        let done = attempt.outcome == Outcome::Done;
+        let failed = attempt.outcome == Outcome::Failed;
         if let Some(worker) = all.get_mut(attempt.worker as usize).filter(|_| done || failed) {
             worker.done += usize::from(done);
             worker.failed += usize::from(failed);
             worker.busy_ms += attempt.took_ms().unwrap_or(0);
         }
     }
+
     let worked = trace.workers.iter().cloned().zip(all).filter(|(_, worker)| worker.done + worker.failed > 0);
     worked.collect()
 }

@@ -62,6 +62,7 @@ pub(crate) fn users(users: &[api::User], roles: &[api::Role], visitor: &Visitor)
             tbody { @for user in users { (row(user, roles, manages)) } }
         } }
     };
+
     let add = html! { @if manages {
         h2 { "Add a user" }
         form.filter method="post" action="/ui/users" {

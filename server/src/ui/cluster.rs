@@ -20,6 +20,7 @@ pub(crate) fn cluster(status: &api::ClusterStatus) -> Sections {
         h1 { "Cluster" }
         dl.facts.card { @for (name, value) in facts { div { dt { (name) } dd { (value) } } } }
     };
+
     let masters = html! {
         h2 { "Masters" }
         div.scrolls { table {
@@ -45,6 +46,7 @@ fn master(master: &api::MasterStatus, applied: u64) -> Markup {
         0 => "unknown".into(),
         matched => entries(applied.saturating_sub(matched)),
     };
+
     // The sizes of a master that did not respond are all 0.
     let is_silent = master.log_bytes == 0;
     let known = |bytes: u64| match bytes {
@@ -63,7 +65,8 @@ fn master(master: &api::MasterStatus, applied: u64) -> Markup {
 
 pub(crate) fn workers(workers: &[api::Worker], pools: &[api::Pool], visitor: &Visitor) -> Sections {
     let sum = |of: fn(&api::Worker) -> u32| workers.iter().map(|worker| u64::from(of(worker))).sum::<u64>();
-    let (busy, slots) = (sum(|worker| worker.busy_slots), sum(|worker| worker.slots));
+    let busy = sum(|worker| worker.busy_slots);
+    let slots = sum(|worker| worker.slots);
     let list = html! {
         div.title {
             h1 { "Workers" }
@@ -79,6 +82,7 @@ pub(crate) fn workers(workers: &[api::Worker], pools: &[api::Pool], visitor: &Vi
             } }
         }
     };
+
     let pools = html! { @if !pools.is_empty() { (self::pools(pools, visitor)) } };
     vec![("workers", list), ("pools", pools)]
 }

@@ -25,7 +25,8 @@ impl<'f> Listing<'f> {
             match rest.split_once('/') {
                 Some((name, _)) => {
                     let (files, bytes, modified_ms) = below.folders.entry(name).or_default();
-                    (*files, *bytes) = (*files + 1, *bytes + file.bytes);
+                    *files = *files + 1;
+                    *bytes = *bytes + file.bytes;
                     *modified_ms = file.modified_ms.max(*modified_ms);
                 }
                 None => below.files.push((rest, file)),

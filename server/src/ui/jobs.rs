@@ -138,6 +138,7 @@ fn filter(wanted: &JobFilter) -> Markup {
 fn row(job: &api::JobStatus, now_ms: u64) -> Markup {
     let ended = if job.ended_ms > 0 { job.ended_ms } else { now_ms };
     let output = job.spec.as_ref().map_or("", |spec| &spec.output);
+
     // Masters of earlier releases list archived jobs without their output name and record count, so `output` may be
     // empty.
     let has_result = job.state() == api::JobState::Completed && !output.is_empty();

@@ -48,9 +48,11 @@ pub(super) async fn login(web: &Web, request: Request) -> Result<Response, Statu
     if request.method() != Method::POST {
         return Ok(page(&query(&request)?, None));
     }
+
     let call = Call::of(&request);
     let form: Login = fields(request).await?;
-    let (user, password) = (form.user.clone(), form.password.clone());
+    let user = form.user.clone();
+    let password = form.password.clone();
     let request = call.request(api::LoginRequest { user, password, label: "browser".into() });
     match AccessClient::new(web.services()).login(request).await {
         Ok(tokens) => {
@@ -127,7 +129,8 @@ pub(super) async fn post(visit: Visit, parts: &[&str], request: Request) -> Resu
         }
         ["data", "remove"] => {
             let Fields { name, .. } = fields(request).await?;
-            let (parent, recursive) = (data::address(data::parent(&name)), name.ends_with('/'));
+            let parent = data::address(data::parent(&name));
+            let recursive = name.ends_with('/');
             visit.data().remove(call.request(api::RemoveDataRequest { name, recursive })).await?;
             Ok(to(&parent))
         }
@@ -156,7 +159,8 @@ pub(super) async fn post(visit: Visit, parts: &[&str], request: Request) -> Resu
 }
 
 async fn users(visit: &Visit, parts: &[&str], form: Fields) -> Result<Response, Status> {
-    let (mut users, call) = (visit.users(), &visit.call);
+    let mut users = visit.users();
+    let call = &visit.call;
     let changed = |name: &str| api::ChangeUserRequest { name: name.into(), ..Default::default() };
     match parts {
         [] => {
@@ -219,9 +223,12 @@ pub(super) async fn put(visit: Visit, parts: &[&str], request: Request) -> Resul
 /// Reads an uploaded file of an app into memory. Times out if no data arrives for a while, because other uploads are
 /// waiting for their turn.
 async fn all_of(name: &str, body: Body) -> Result<Bytes, Status> {
-    let (mut pieces, mut bytes) = (body.into_data_stream(), BytesMut::new());
-    let (max_bytes, silence) = (submit::FILE_BYTES, bounds().silence);
+    let mut pieces = body.into_data_stream();
+    let mut bytes = BytesMut::new();
+    let max_bytes = submit::FILE_BYTES;
+    let silence = bounds().silence;
     let late = |_| Status::cancelled(format!("no data of {name} arrived within {silence:?}; send it again"));
+
     while let Some(piece) = timeout(silence, pieces.next()).await.map_err(late)? {
         let piece = piece
             .map_err(|e| Status::cancelled(format!("the upload of {name} was interrupted: {e}; send it again")))?;

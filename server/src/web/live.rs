@@ -70,6 +70,7 @@ pub(super) fn followed(mut subject: Box<dyn Subject>) -> Response {
                 // Other errors are usually temporary, such as a missing leader. Send nothing, and try again.
                 Err(_) => Vec::new(),
             };
+
             let over = events.last().is_some_and(|last| last.starts_with(b"event: end"));
             let quiet = events.is_empty() && sent_at.elapsed() >= KEEPALIVE_INTERVAL;
             for event in events.into_iter().chain(quiet.then(|| Bytes::from_static(b":\n\n"))) {
@@ -78,12 +79,14 @@ pub(super) fn followed(mut subject: Box<dyn Subject>) -> Response {
                     return;
                 }
             }
+
             if over || send.is_closed() {
                 return;
             }
             sleep(subject.pause()).await;
         }
     });
+
     let body = Body::from_stream(ReceiverStream::new(receive).map(Ok::<_, Infallible>));
     ([(CONTENT_TYPE, "text/event-stream")], body).into_response()
 }
@@ -98,6 +101,7 @@ fn news(shown: &mut BTreeMap<&'static str, String>, seen: Snapshot) -> Vec<Bytes
             shown.insert(id, html);
         }
     }
+
     let sections = (!changed.is_empty()).then(|| event("sections", &json!(changed).to_string()));
     let tasks = seen.tasks.map(|tasks| event("tasks", &tasks));
     let end = seen.over.then(|| event("end", "{}"));

@@ -46,7 +46,9 @@ impl<J: Job> Local<J> {
         self.seen += events.len();
         let changed = self.trace.learn(&events);
         let command = Some(self.job.command());
-        let (job, trace, now_ms) = (&status, &self.trace, now_ms());
+        let job = &status;
+        let trace = &self.trace;
+        let now_ms = now_ms();
         let view = job::View { job, trace, now_ms, visitor: None, preview: None, profile: None, command };
         let tasks = job::tasks(job, trace, (known, now_ms), changed.into_iter());
         let over = status.state() >= api::JobState::Completed;
@@ -87,6 +89,7 @@ pub async fn serve<J: Job>(job: Arc<J>, listener: Listener) {
             std::future::ready(here(&request, page))
         }
     };
+
     let live = move |request: Request| {
         let follow = || followed(Box::new(Local::new(&job)));
         std::future::ready(here(&request, follow))
@@ -95,6 +98,7 @@ pub async fn serve<J: Job>(job: Arc<J>, listener: Listener) {
         let name = path.iter().last().map(|(_, name)| name.to_string()).unwrap_or_default();
         async move { guarded(asset(&name)) }
     };
+
     // Also serve the page at "/ui/", which the program's name in the page header links to.
     let router = Router::new().route("/", get(page.clone())).route("/ui/", get(page)).route("/live", get(live));
     let router = router.route("/ui/assets/{version}/{name}", get(assets));

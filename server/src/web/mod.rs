@@ -54,6 +54,7 @@ pub(super) fn beside(services: Routes, cluster: Option<u64>, login: bool) -> Rou
             guarded(answered(web, &path, request).await)
         }
     };
+
     let pages = Router::new().route("/ui/", any(answer.clone())).route("/ui/{*path}", any(answer));
     // Redirect GET requests to the pages, and answer other methods with 404.
     let lead = get(|| async { to("/ui/") }).fallback(|| async { StatusCode::NOT_FOUND });
@@ -71,6 +72,7 @@ fn guarded(mut response: Response) -> Response {
     ] {
         headers.insert(name, HeaderValue::from_static(value));
     }
+
     headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
     response
 }
@@ -108,8 +110,10 @@ async fn answered(web: Web, path: &str, request: Request) -> Response {
     if let ["assets", _, name] = parts[..] {
         return asset(name);
     }
+
     let wants_page = request.method() != Method::PUT && parts.first() != Some(&"live");
     let changes = !matches!(*request.method(), Method::GET | Method::HEAD);
+
     // The page to return to after a login, still URL-encoded. For a form submission, this is the page that contains the
     // form.
     let page = match changes {
@@ -121,15 +125,18 @@ async fn answered(web: Web, path: &str, request: Request) -> Response {
         true => refused(&status, &page_name, visitor),
         false => http::refusal(&status),
     };
+
     let authority = request.uri().authority().map(|authority| authority.as_str().to_string());
     if changes && !is_from_here(request.headers(), authority.as_deref()) {
         let what = "this request came from a page of another site; open the cluster's own pages and try again";
         return failed(Status::permission_denied(what), &Visitor::default());
     }
+
     if let ["login"] = parts[..] {
         let done = actions::login(&web, request).await;
         return done.unwrap_or_else(|status| failed(status, &Visitor::default()));
     }
+
     let visit = match Visit::begin(&web, &request).await {
         Ok(visit) => visit,
         Err(status) => return failed(status, &Visitor::default()),
@@ -140,6 +147,7 @@ async fn answered(web: Web, path: &str, request: Request) -> Response {
         (false, _) | (true, ["password" | "logout"]) => dispatched(visit, &parts, request).await,
         (true, _) => Ok(to("/ui/password")),
     };
+
     let mut response = done.unwrap_or_else(|status| failed(status, &visitor));
     if let Some(cookie) = cookie.filter(|_| !response.headers().contains_key(SET_COOKIE)) {
         response.headers_mut().insert(SET_COOKIE, cookie);
@@ -169,6 +177,7 @@ fn refused(status: &Status, page_name: &str, visitor: &Visitor) -> Response {
     if status.code() == Code::Unauthenticated {
         return to(&format!("/ui/login?next={}", encoded(page_name)));
     }
+
     let (message, next_step) = crate::net::grpc_status::message_and_next_step(status);
     let title = match status.code() {
         Code::NotFound => "Not found",

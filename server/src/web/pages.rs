@@ -66,11 +66,13 @@ pub(super) async fn get(visit: Visit, parts: &[&str], request: Request) -> Resul
         let (_, subject) = subject(visit, parts, &request)?;
         return Ok(followed(subject));
     }
+
     if let ["jobs", id] = parts
         && let Ok(number) = id.parse()
     {
         return Ok(to(&format!("/ui/jobs/{}", visit.web.job_id(number))));
     }
+
     let visitor = visit.visitor.clone();
     let still = |title: &str, tab, sections| Ok(document(&Page::still(title, tab, sections), &visitor));
     match parts {
@@ -193,8 +195,10 @@ impl OneJob {
         if ended {
             // A finished job's history omits attempts whose results were not used, so discard the trace and read the
             // history from the start.
-            (self.trace, self.workers) = (Trace::default(), 0);
+            self.trace = Trace::default();
+            self.workers = 0;
         }
+
         let from_ms = self.trace.latest_ms().saturating_sub(OVERLAP_MS);
         let request = self.visit.call.request(api::HistoryRequest { job: self.id.clone(), from_ms });
         let mut events = self.visit.jobs().history(request).await?.into_inner();
@@ -215,8 +219,11 @@ impl Subject for OneJob {
             let preview =
                 if status.state() == api::JobState::Completed { preview(&self.visit, &status).await } else { None };
             let profile = if over { profile(&self.visit, &status).await } else { None };
-            let (visitor, now_ms) = (Some(&self.visit.visitor), now_ms());
-            let (job, trace, preview) = (&status, &self.trace, preview.as_ref());
+            let visitor = Some(&self.visit.visitor);
+            let now_ms = now_ms();
+            let job = &status;
+            let trace = &self.trace;
+            let preview = preview.as_ref();
             let view = job::View { job, trace, now_ms, visitor, preview, profile: profile.as_ref(), command: None };
             let known = std::mem::replace(&mut self.workers, self.trace.workers().len());
             let tasks = job::tasks(&status, &self.trace, (known, now_ms), changed.into_iter());
@@ -235,7 +242,8 @@ async fn profile(visit: &Visit, job: &api::JobStatus) -> Option<Profile> {
     job.spec.as_ref()?.app.as_ref()?.arguments.iter().find(|flag| flag.starts_with("--plan="))?;
     let read = async {
         let request = visit.call.request(api::LogsRequest { job: job.id.clone(), ..Default::default() });
-        let (mut lines, mut profile) = (visit.jobs().logs(request).await.ok()?.into_inner(), Profile::default());
+        let mut lines = visit.jobs().logs(request).await.ok()?.into_inner();
+        let mut profile = Profile::default();
         while let Some(line) = lines.message().await.ok()? {
             profile.add(&line);
         }
@@ -249,7 +257,9 @@ async fn preview(visit: &Visit, job: &api::JobStatus) -> Option<Preview> {
     let spec = job.spec.as_ref()?;
     let is_parquet = job.steps.last().and_then(|last| conversion_of(&last.name)) == Some(OutputFormat::Parquet);
     let is_text = !is_parquet && spec.compress() == api::Compression::Unspecified && spec.phase() != api::Phase::Map;
-    let ((lines, bytes), mut text) = (PREVIEW, Vec::<u8>::new());
+    let (lines, bytes) = PREVIEW;
+    let mut text = Vec::<u8>::new();
+
     for part in 0..PREVIEW_PARTS {
         let request = visit.call.request(api::ResultRequest { job: job.id.clone(), part: Some(part) });
         let answer = visit.jobs().result(request).await;
@@ -262,15 +272,18 @@ async fn preview(visit: &Visit, job: &api::JobStatus) -> Option<Preview> {
             }
             _ => break,
         };
+
         while text.len() < bytes
             && let Some(chunk) = chunks.message().await.ok()?
         {
             text.extend(chunk.content.iter().take(bytes - text.len()));
         }
+
         if text.len() == bytes || text.iter().filter(|byte| **byte == b'\n').count() >= lines {
             break;
         }
     }
+
     // Stop at the end of a line, unless the first line is longer than the preview.
     let whole = text.iter().rposition(|byte| *byte == b'\n').map_or(&text[..], |end| &text[..=end]);
     let shown: String = String::from_utf8_lossy(whole).split_inclusive('\n').take(lines).collect();
@@ -288,7 +301,9 @@ impl Subject for Log {
         Box::pin(async {
             let request = api::LogsRequest { job: self.job.clone(), task: self.task.clone(), follow: false };
             let mut lines = self.visit.jobs().logs(self.visit.call.request(request)).await?.into_inner();
-            let (mut last, mut left_out) = (std::collections::VecDeque::new(), 0);
+            let mut last = std::collections::VecDeque::new();
+            let mut left_out = 0;
+
             while let Some(line) = lines.message().await? {
                 last.push_back(line);
                 if last.len() > LINES {
@@ -296,6 +311,7 @@ impl Subject for Log {
                     left_out += 1;
                 }
             }
+
             let last: Vec<api::LogLine> = last.into();
             let job = status(&self.visit, &self.job).await?;
             Ok(Snapshot::of(data::log(&job, &self.task, &last, left_out, &self.visit.visitor)))
@@ -346,7 +362,8 @@ pub(super) fn all_below(folder: &str) -> String {
 }
 
 async fn folder(visit: &Visit, below: &str) -> Result<Response, Status> {
-    let (mut files, mut page_token) = (Vec::new(), String::new());
+    let mut files = Vec::new();
+    let mut page_token = String::new();
     loop {
         let request = api::ListDataRequest { pattern: all_below(below), page_size: FILES, page_token };
         let page = visit.data().list(visit.call.request(request)).await?.into_inner();
@@ -356,6 +373,7 @@ async fn folder(visit: &Visit, below: &str) -> Result<Response, Status> {
             break;
         }
     }
+
     let sections = data::sections(below, &files, !page_token.is_empty(), &visit.visitor);
     Ok(document(&Page::still("Data", "/ui/data", sections), &visit.visitor))
 }
@@ -368,6 +386,7 @@ async fn file(visit: &Visit, name: &str) -> Result<Response, Status> {
     while let Some(piece) = pieces.next().await {
         bytes.extend_from_slice(&piece?.content);
     }
+
     let whole = bytes.len() as u64 <= MAX_PREVIEW_BYTES;
     bytes.truncate(MAX_PREVIEW_BYTES as usize);
     let sections = data::view(name, &String::from_utf8_lossy(&bytes), whole);

@@ -104,11 +104,13 @@ impl Web {
         if let Some((.., tokens)) = renewed.iter().find(|(token, ..)| *token == refresh_token) {
             return Ok(tokens.clone());
         }
+
         let request = call.request(api::RefreshRequest { refresh_token: refresh_token.clone() });
         let tokens = AccessClient::new(self.services()).refresh(request).await?.into_inner();
         if renewed.len() == MAX_SHARED {
             renewed.pop_front();
         }
+
         renewed.push_back((refresh_token, Instant::now(), tokens.clone()));
         Ok(tokens)
     }
@@ -171,7 +173,8 @@ impl Visit {
     /// # Errors
     /// [`Code::Unauthenticated`] if the user has to log in first.
     pub(super) fn begin(web: &Web, request: &Request) -> impl Future<Output = Result<Self, Status>> + Send + use<> {
-        let (call, kept) = (Call::of(request), web.tokens_in_cookie(request.headers()).filter(|_| web.0.login));
+        let call = Call::of(request);
+        let kept = web.tokens_in_cookie(request.headers()).filter(|_| web.0.login);
         let refused = (!web.0.login && !http::is_named_here(request)).then(http::not_named_here);
         let visitor = Visitor::default();
         let visit = Self { web: web.clone(), call, visitor, must_change: false, renewed: None };
@@ -197,6 +200,7 @@ impl Visit {
                 result => return result.map(|()| self),
             }
         }
+
         let tokens = self.web.renew(&self.call, refresh).await?;
         self.call.token = Some(tokens.access_token.clone());
         self.renewed = Some(tokens);
@@ -207,7 +211,9 @@ impl Visit {
     async fn ask(&mut self) -> Result<(), Status> {
         let who = self.access().who_am_i(self.call.request(api::WhoAmIRequest {})).await?.into_inner();
         self.must_change = who.must_change;
-        let (name, rights, prefix) = (who.user, who.rights, who.prefix);
+        let name = who.user;
+        let rights = who.rights;
+        let prefix = who.prefix;
         self.visitor = Visitor { name, rights, prefix, session: !who.session.is_empty() };
         Ok(())
     }
@@ -237,9 +243,12 @@ impl Visit {
         if let Ok(request) = &mut request {
             let token = self.call.token.as_ref().and_then(|t| HeaderValue::try_from(format!("Bearer {t}")).ok());
             let headers = [(AUTHORIZATION, token), (HOST, self.call.host.clone())];
-            headers.into_iter().for_each(|(name, value)| {
-                value.into_iter().for_each(|value| drop(request.headers_mut().insert(name.clone(), value)));
-            });
+            for (name, value) in headers {
+                for value in value {
+                    drop(request.headers_mut().insert(name.clone(), value));
+                }
+            }
+
             if let Some(shown) = self.call.shown {
                 request.extensions_mut().insert(shown);
             }

@@ -45,6 +45,7 @@ pub(super) async fn form(visit: &Visit, form: &Form, wrong: Option<&Status>) -> 
         Err(status) if status.code() == Code::PermissionDenied => Vec::new(),
         Err(status) => return Err(status),
     };
+
     let mut filled = form.clone();
     // Replace an invalid key from the browser, because the key becomes part of folder names.
     if filled.key.len() != 32 || !filled.key.bytes().all(|b| b.is_ascii_hexdigit()) {
@@ -53,10 +54,12 @@ pub(super) async fn form(visit: &Visit, form: &Form, wrong: Option<&Status>) -> 
     if filled.app.is_empty() {
         filled.app = "wordcount".into();
     }
+
     if filled.output.is_empty() {
         // Suggest an unused name, in a folder that the user can write to.
         filled.output = format!("{}out/{}", visit.visitor.prefix, &filled.key[..8]);
     }
+
     let sections = sections(&filled, &apps, &pushed, &visit.visitor, wrong.map(Status::message));
     let mut response = document(&Page::still("Submit", "/ui/submit", sections), &visit.visitor);
     if let Some(wrong) = wrong {
@@ -95,6 +98,7 @@ async fn submit(visit: &Visit, form: &Form) -> Result<String, Status> {
         overwrite: form.overwrite.is_some(),
         ..Default::default()
     };
+
     let request = api::SubmitRequest { key: form.key.clone(), spec: Some(spec) };
     Ok(visit.jobs().submit(visit.call.request(request)).await?.into_inner().job)
 }
@@ -114,6 +118,7 @@ async fn app(visit: &Visit, form: &Form) -> Result<api::App, Status> {
         let found = visit.apps().list(visit.call.request(request)).await?.into_inner().apps;
         let app =
             found.into_iter().next().and_then(|pushed| pushed.app).ok_or_else(|| wrong("this app does not exist"))?;
+
         // Order the arguments: the pushed app's own flags, then the flags from the form, then `--` and the app's
         // positional values.
         let mut arguments = app.arguments.clone();
@@ -122,6 +127,7 @@ async fn app(visit: &Visit, form: &Form) -> Result<api::App, Status> {
         arguments.extend(values.unwrap_or_default());
         return Ok(api::App { arguments, pushed: form.app.clone(), flags, ..app });
     }
+
     let files: Vec<StoredFile> = match form.files.as_str() {
         "" => Vec::new(),
         files => serde_json::from_str(files)
@@ -133,6 +139,7 @@ async fn app(visit: &Visit, form: &Form) -> Result<api::App, Status> {
         let digest = bytes_of(&file.digest)?;
         Some(api::AppFile { path: file.path.clone(), digest: digest.into(), bytes: file.bytes })
     };
+
     let files = files
         .iter()
         .map(file)
@@ -171,7 +178,8 @@ fn bytes_of(hex: &str) -> Option<Vec<u8>> {
 
 /// Stores a file of an app in the cluster.
 pub(super) async fn keep(visit: &Visit, path: String, content: Bytes) -> Result<StoredFile, Status> {
-    let (digest, bytes) = (hex(&Sha256::digest(&content)), content.len() as u64);
+    let digest = hex(&Sha256::digest(&content));
+    let bytes = content.len() as u64;
     let address = format!("/v1/app-files/{}", encoded(&digest));
     let answer = forwarded(visit, Method::PUT, &address, whole(content)).await?;
     match answer.status() {

@@ -45,6 +45,7 @@ impl Cores {
             usage.busy += 1;
             settle(usage);
         });
+
         let _ended = OnDrop(|| {
             self.change(|usage| {
                 usage.busy -= 1;
@@ -71,6 +72,7 @@ impl Cores {
                 false => self.changed.wait(usage).unwrap_or_else(PoisonError::into_inner),
             };
         }
+
         usage.busy += 1;
         drop(usage);
         let _returned = OnDrop(|| self.change(|usage| usage.busy -= 1));
@@ -86,11 +88,13 @@ impl Exec for Cores {
     }
 
     fn run(&self, n: usize, slice: &(dyn Fn(usize) + Sync)) {
-        let (next, is_over) = (AtomicUsize::new(0), AtomicBool::new(false));
+        let next = AtomicUsize::new(0);
+        let is_over = AtomicBool::new(false);
         let work = || std::iter::repeat_with(|| next.fetch_add(1, Relaxed)).take_while(|i| *i < n).for_each(slice);
         if n.min(self.threads()) < 2 {
             return work();
         }
+
         thread::scope(|scope| {
             // If the helper cannot be spawned, the calling thread runs all slices.
             let helper = thread::Builder::new().name("gristmill-help".into());

@@ -36,7 +36,8 @@ impl Budget {
     fn take(&self, wanted: u64) -> Option<u64> {
         let (used, measured) = &mut *lock(&self.used);
         if *used + wanted > self.limit || measured.elapsed() > FRESH {
-            (*used, *measured) = (size_of(&self.root) + self.unnamed.load(Relaxed), Instant::now());
+            *used = size_of(&self.root) + self.unnamed.load(Relaxed);
+            *measured = Instant::now();
         }
         self.limit.checked_sub(*used + wanted).inspect(|_| *used += wanted)
     }
@@ -44,7 +45,8 @@ impl Budget {
 
 /// Disk usage of all files below a folder, in bytes. Errors are ignored, because files may be deleted during the scan.
 fn size_of(root: &Path) -> u64 {
-    let (mut folders, mut bytes) = (vec![root.to_path_buf()], 0);
+    let mut folders = vec![root.to_path_buf()];
+    let mut bytes = 0;
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
             let Ok(meta) = entry.metadata() else { continue };
@@ -82,6 +84,7 @@ impl<W: Write> Write for Counted<W> {
             let text = format!("the worker's scratch is full: it may have {} (--scratch)", Size(budget.limit));
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, text));
         }
+
         let written = self.file.write(bytes)?;
         if !self.is_named {
             *charged += written as u64;

@@ -63,7 +63,9 @@ impl World {
         notes: impl Fn(Note) + Send + Sync + 'static,
     ) -> Self {
         keep_freed_memory();
-        let (pools, cores, notes) = (Mutex::default(), Cores::new(slots), Box::new(notes));
+        let pools = Mutex::default();
+        let cores = Cores::new(slots);
+        let notes = Box::new(notes);
         Self(Arc::new(Inner {
             net: Grpcs { channels, store: store.clone() },
             store,
@@ -222,7 +224,8 @@ impl Net for Grpcs {
         request: Bytes,
         within: Duration,
     ) -> impl Future<Output = Result<Bytes, CallError>> + Send + 'static + use<> {
-        let (client, Self { channels, store }) = (self.client(to, Lane::Calls), self.clone());
+        let client = self.client(to, Lane::Calls);
+        let Self { channels, store } = self.clone();
         async move {
             let mut client = client?;
             let call = async {
@@ -235,6 +238,7 @@ impl Net for Grpcs {
                 let answer = channels.routed(request, |request| client.unary(request, path, Raw)).await;
                 answer.map(tonic::Response::into_inner).map_err(|status| failed(&status))
             };
+
             let late = |_| CallError::Unknown(format!("no answer within {within:?}"));
             timeout(within, call).await.map_err(late)?
         }
@@ -255,6 +259,7 @@ impl Net for Grpcs {
             let answers = client.server_streaming(Request::new(request), path, Raw).await;
             answers.map(tonic::Response::into_inner).map_err(|status| failed(&status))
         };
+
         let late = move || CallError::Unknown(format!("no data within {stall:?}"));
         let begun = async move { timeout(stall, begin).await.map_err(|_| late())? };
         Box::pin(async_stream(begun, stall))
@@ -275,6 +280,7 @@ fn async_stream(
                 return;
             }
         };
+
         loop {
             let next = match timeout(stall, answers.next()).await {
                 Ok(None) => return,
@@ -282,6 +288,7 @@ fn async_stream(
                 Err(_) => Err(CallError::Unknown(format!("no data within {stall:?}"))),
             };
             let over = next.is_err();
+
             // Stop if the receiver is gone or the stream has failed.
             if send.send(next).await.is_err() || over {
                 return;

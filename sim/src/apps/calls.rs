@@ -50,6 +50,7 @@ pub(super) fn test(random: &mut Pcg64Mcg) -> Test {
         excuse: lines(files).any(|line| line.contains(FLAKY)).then_some(OUTAGE),
         ..lines(files).map(|line| result_of(line) + "\t").collect()
     });
+
     for file in 0..1 + below(random, 2) {
         let line = |n| match below(random, 60) {
             0 => format!("1 {FLAKY} {file}.{n}\n"),
@@ -72,9 +73,9 @@ pub(crate) fn result_of(line: &str) -> String {
 
 impl Call {
     fn report(&self, event: CallEvent) {
-        Cluster::current()
-            .iter()
-            .for_each(|cluster| cluster.network.observe(|| Observation::Call(self.clone(), event)));
+        for cluster in Cluster::current().iter() {
+            cluster.network.observe(|| Observation::Call(self.clone(), event));
+        }
     }
 
     /// Makes the call. Returns `None` if it is stopped or fails.
@@ -121,7 +122,8 @@ impl Runner for Calls {
 
     fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError> {
         let (input, tickets, offered, results) = Default::default();
-        let (journal, attempt) = (attempt.observer.journal(), *attempt);
+        let journal = attempt.observer.journal();
+        let attempt = *attempt;
         Ok(Box::new(Mapper { offers: &self.0, attempt, journal, input, tickets, offered, results }))
     }
 
@@ -160,7 +162,9 @@ impl Mapper<'_> {
             self.results.insert(result_of(line) + "\n");
             return;
         }
-        let (job, Attempt { task: map, id: attempt, .. }) = (number_of(self.attempt.job).unwrap_or(0), self.attempt);
+
+        let job = number_of(self.attempt.job).unwrap_or(0);
+        let Attempt { task: map, id: attempt, .. } = self.attempt;
         self.offers
             .offer(serde_json::json!([job, map, attempt, line]).to_string().as_bytes().into(), &mut self.tickets);
         self.offered.push_back(Call { job, map, attempt, line: line.into() });
@@ -180,6 +184,7 @@ impl Mapper<'_> {
                 (self.offered.pop_front()?, String::from_utf8(result).ok().filter(|result| !result.is_empty()))
             }
         };
+
         let result = result.or_else(|| call.make(false, &AtomicBool::new(false)))? + "\n";
         self.journal.iter().try_for_each(|journal| journal.append(result.as_bytes())).ok()?;
         call.report(CallEvent::IsKept);
@@ -195,7 +200,9 @@ impl Session for Mapper<'_> {
     }
 
     fn finish(&mut self, out: &mut Vec<u8>) -> Result<Option<Counters>, Failed> {
-        std::mem::take(&mut self.input).lines().for_each(|line| self.offer(line));
+        for line in std::mem::take(&mut self.input).lines() {
+            self.offer(line);
+        }
         if self.tickets.is_empty() {
             out.extend(self.results.iter().flat_map(|result| result.bytes()));
             return Ok(Some(Counters::new()));

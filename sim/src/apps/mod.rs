@@ -47,6 +47,7 @@ pub(crate) fn text(random: &mut Pcg64Mcg, bytes: usize, kinds: u64) -> String {
         }
         text.push('\n');
     }
+
     text.replace_range(bytes - 1.., "\n");
     text
 }

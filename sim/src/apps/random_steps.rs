@@ -59,7 +59,8 @@ enum Step {
 impl Step {
     /// Draws a random step to follow `before` earlier steps.
     fn draw(random: &mut Pcg64Mcg, before: usize) -> Self {
-        let (other, variant) = (below(random, before.max(2) as u64 - 1) as usize, below(random, 8));
+        let other = below(random, before.max(2) as u64 - 1) as usize;
+        let variant = below(random, 8);
         match below(random, 13) {
             0 if before > 1 => Self::InnerJoin(other),
             1 if before > 1 => Self::LeftJoin(other),
@@ -158,7 +159,9 @@ fn is_bad(n: u64) -> bool {
 
 fn added(pairs: impl Iterator<Item = (String, u64)>) -> Numbers {
     let mut sums = Numbers::new();
-    pairs.for_each(|(word, n)| *sums.entry(word).or_default() += n);
+    for (word, n) in pairs {
+        *sums.entry(word).or_default() += n;
+    }
     sums
 }
 
@@ -174,7 +177,9 @@ fn shrink(chain: &mut Chain, name: &str, start: Dataset, rounds: Rounds<u64>, co
     let round = move |word: &[u8], n, out: &mut Out<'_>| {
         sometimes("a step repeats until it converges");
         if shrunk(n) != n {
-            counters.iter().map(String::as_str).chain([SHRUNK]).for_each(|counter| out.count(counter, 1));
+            for counter in counters.iter().map(String::as_str).chain([SHRUNK]) {
+                out.count(counter, 1);
+            }
         }
         out.emit(word, shrunk(n));
     };
@@ -194,6 +199,7 @@ fn salt(chain: &mut Chain, name: &str, numbers: Dataset, shuffles: bool) -> Data
         salted
             .map(move |key, n, out: &mut Out<'_>| key.strip_prefix(sign).into_iter().for_each(|word| out.emit(word, n)))
     });
+
     let plus = chain.map(&format!("{name}-plus"), plus);
     chain.join(name, plus, minus, |word, plus, minus, out: &mut Out<'_>| {
         out.emit(word, plus.iter().sum::<u64>().wrapping_sub(minus.iter().sum()) % (1 << 32));
@@ -205,13 +211,15 @@ fn name_of(step: usize) -> String {
 }
 
 fn reference(steps: &[Step], files: &Files) -> Expected {
-    let (mut results, mut bad_records) = (vec![added(lines(files).flat_map(words).map(|word| (word.into(), 1)))], 0);
+    let mut results = vec![added(lines(files).flat_map(words).map(|word| (word.into(), 1)))];
+    let mut bad_records = 0;
     for step in steps {
         results.push(step.reference(&results));
         if let (Step::Reject, [.., before, after]) = (step, &results[..]) {
             bad_records += (before.len() - after.len()) as u64;
         }
     }
+
     let as_lines = |numbers: &Numbers| Expected::from_iter(numbers.iter().map(|(word, n)| format!("{word}\t{n}")));
     let kept = results[..steps.len()].iter().enumerate().filter_map(|(n, of)| Some((name_of(n), as_lines(of).lines?)));
     let excuse = steps.iter().any(|step| matches!(step, Step::Fail(_))).then_some(OUTAGE);
@@ -220,11 +228,14 @@ fn reference(steps: &[Step], files: &Files) -> Expected {
 
 pub(super) fn test(random: &mut Pcg64Mcg) -> Test {
     let steps: Arc<[Step]> = (1..3 + below(random, 3) as usize).map(|before| Step::draw(random, before)).collect();
-    let (built, described) = (steps.clone(), format!("{steps:?}"));
+    let built = steps.clone();
+    let described = format!("{steps:?}");
     let build = move |_: Flags, chain: &mut Chain| {
         let input = chain.input(CHANGING);
         let mut results = vec![sum(chain, &name_of(0), ones(input))];
-        built.iter().for_each(|step| results.push(step.add(chain, &name_of(results.len()), input, &results)));
+        for step in built.iter() {
+            results.push(step.add(chain, &name_of(results.len()), input, &results));
+        }
     };
     Test::new(Entry::chain("random-steps", build)).args([described]).reference(move |files| reference(&steps, files))
 }

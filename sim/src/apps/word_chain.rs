@@ -24,16 +24,20 @@ struct Flags {}
 fn neighbours(chunk: &Chunk<'_>, out: &mut Pairs<'_, Bytes>) {
     for line in chunk.records() {
         let words = || line.split(|byte| *byte == b' ').filter(|word| !word.is_empty());
-        words().zip(words().skip(1)).for_each(|(word, next)| out.emit(word, next));
+        for (word, next) in words().zip(words().skip(1)) {
+            out.emit(word, next);
+        }
     }
 }
 
 fn build(_: Flags, chain: &mut Chain) {
-    let (counted, linked) = (chain.input(COUNTED), chain.input("linked"));
+    let counted = chain.input(COUNTED);
+    let linked = chain.input("linked");
     let add = |sum: &mut u64, n| *sum += n;
     let keep = |word: &[u8], sum, out: &mut Pairs<'_, u64>| out.emit(word, sum);
     let words = counted.map(|chunk, out: &mut Pairs<'_, u64>| chunk.words(|word| out.emit(word, 1)));
     let counts = chain.fold("counts", words, add, keep);
+
     // Depending on the run's inputs, either side of this join may be the smaller one.
     let links =
         chain.inner_join("links", linked.map(neighbours), counts, |word, next, n, out: &mut Pairs<'_, Bytes>| {
@@ -47,6 +51,7 @@ fn build(_: Flags, chain: &mut Chain) {
         });
         chain.fold("scores", passed, add, keep)
     });
+
     // This loop converges in its second round. The mark includes the length of a word's first neighbour, so the result
     // is wrong if values arrive out of order.
     chain.repeat(scores, Rounds::until(|before: u64, after: u64| before == after, 5), |chain, scores| {
@@ -61,14 +66,23 @@ fn reference(files: &Files) -> Expected {
     let (counted, linked): (Files, Files) = files.clone().into_iter().partition(|(name, _)| name.contains(COUNTED));
     let links: Vec<(&str, &str)> = lines(&linked).flat_map(|line| words(line).zip(words(line).skip(1))).collect();
     let mut scores = BTreeMap::<&str, u64>::new();
-    lines(&counted).flat_map(words).for_each(|word| *scores.entry(word).or_default() += 1);
+    for word in lines(&counted).flat_map(words) {
+        *scores.entry(word).or_default() += 1;
+    }
+
     let passing = Vec::from_iter(links.iter().filter(|(word, _)| scores.get(word).is_some_and(|n| n % 4 != 0)));
     for _ in 0..ROUNDS {
         let before = std::mem::take(&mut scores);
-        passing.iter().for_each(|(word, next)| *scores.entry(next).or_default() += before.get(word).unwrap_or(&1));
+        for (word, next) in passing.iter() {
+            *scores.entry(next).or_default() += before.get(word).unwrap_or(&1);
+        }
     }
+
     let mut marks = BTreeMap::<&str, u64>::new();
-    links.iter().for_each(|(word, next)| *marks.entry(word).or_insert(next.len() as u64) += 1);
+    for (word, next) in links.iter() {
+        *marks.entry(word).or_insert(next.len() as u64) += 1;
+    }
+
     let all: BTreeSet<&&str> = scores.keys().chain(marks.keys()).collect();
     let marked = |word: &str| scores.get(word).unwrap_or(&0) / 16 * 16 + marks.get(word).unwrap_or(&0) % 16;
     in_order(all.into_iter().map(|word| format!("{word}\t{}", marked(word))))

@@ -20,13 +20,17 @@ const JOBS: usize = 12;
 pub(crate) fn workload(seed: u64, plan: &Plan) -> Workload {
     let random = &mut stream(seed, Stream::Workload, 0);
     let mut file = |bytes, kinds| Arc::new(text(random, bytes, kinds).into_bytes());
-    let (large, skewed, small) = (file(150 << 10, 400), file(70 << 10, 2), file(1 << 10, 40));
+    let large = file(150 << 10, 400);
+    let skewed = file(70 << 10, 2);
+    let small = file(1 << 10, 40);
     let changing = Vec::from_iter((0..6).map(|_| file(4 << 10, 200)));
-    let (tiny, void) = (Arc::new(b"the end\n".to_vec()), Arc::<Vec<u8>>::default());
+    let tiny = Arc::new(b"the end\n".to_vec());
+    let void = Arc::<Vec<u8>>::default();
     let reading = |mut test: Test, name: &str, files: &[&Arc<Vec<u8>>]| {
         test.inputs.insert(name.into(), files.iter().copied().cloned().collect());
         test
     };
+
     let changing = &Vec::from_iter(&changing);
     let with_steps = plan.steps.then(|| match below(random, 4) {
         0 => {
@@ -35,6 +39,7 @@ pub(crate) fn workload(seed: u64, plan: &Plan) -> Workload {
         }
         _ => reading(random_steps::test(random), CHANGING, changing),
     });
+
     // The folder or bucket that holds the inputs. Runs that start on an earlier release use neither, because those
     // clusters have no attached buckets.
     let root = ["shared/", "s3://lake/"].get(below(random, 6) as usize).filter(|_| plan.level.is_none()).unwrap_or(&"");
@@ -54,6 +59,7 @@ pub(crate) fn workload(seed: u64, plan: &Plan) -> Workload {
             12..=14 => return slow.clone(),
             _ => reference::word_count(),
         };
+
         match below(random, 10) {
             6..=8 if test.entry.name() == "wordcount" => encoded(&skewed, below(random, 3)),
             4 if test.entry.brings_code() => reading(test.args(["--lines", "150"]), CHANGING, changing),
@@ -67,6 +73,7 @@ pub(crate) fn workload(seed: u64, plan: &Plan) -> Workload {
             _ => reading(test, "all", &[&large, &skewed, &small, &tiny, &void]),
         }
     };
+
     let mut tests = Vec::from_iter((0..JOBS).map(|_| job()));
     if below(random, 10) == 0 {
         tests[..JOBS / 4].fill(reading(killer::test(), "deadly", &[&small]));
@@ -74,6 +81,7 @@ pub(crate) fn workload(seed: u64, plan: &Plan) -> Workload {
         // is suspected of killing workers.
         tests[JOBS / 2..].fill(slow);
     }
+
     let followers = [reference::sort(), reference::word_count(), reference::distinct(), reference::grep("w1")];
     Workload::varied(tests, with_steps, followers.into(), root)
 }

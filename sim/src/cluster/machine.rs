@@ -69,7 +69,8 @@ impl Machine {
 
     pub(super) fn worker(n: u32) -> Self {
         let (is_full, cached): (Arc<AtomicBool>, Arc<Mutex<BTreeSet<String>>>) = Default::default();
-        let (full, mapped) = (is_full.clone(), cached.clone());
+        let full = is_full.clone();
+        let mapped = cached.clone();
         let scratch = scratch::Memory::failing(move |op, name| {
             match op {
                 scratch::Op::Map if name.starts_with("inputs/") => _ = lock(&mapped).insert(name.to_string()),
@@ -79,6 +80,7 @@ impl Machine {
             let writes = matches!(op, scratch::Op::Create | scratch::Op::Write(_));
             (writes && full.load(Relaxed)).then(|| std::io::ErrorKind::StorageFull.into())
         });
+
         Self::new(
             FIRST_WORKER + n,
             format!("w{}", n + 1),
@@ -143,6 +145,7 @@ impl Machine {
         if finished.is_empty() {
             return false;
         }
+
         self.intact.store(0, Relaxed);
         for name in finished {
             match rots {

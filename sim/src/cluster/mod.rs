@@ -119,12 +119,21 @@ impl Cluster {
             .or(workload.workers)
             .unwrap_or(plan.workers.max(1).into());
         let machines: Vec<Machine> = masters.chain((0..workers).map(Machine::worker)).collect();
-        machines.iter().for_each(|machine| network.place(&machine.address, machine.node));
-        machines.iter().for_each(|machine| machine.is_old.store(plan.level.is_some(), Relaxed));
+        for machine in machines.iter() {
+            network.place(&machine.address, machine.node);
+        }
+
+        for machine in machines.iter() {
+            machine.is_old.store(plan.level.is_some(), Relaxed);
+        }
+
         if plan.pool {
             causes.add(Cause::Pool);
-            machines[usize::from(plan.masters)..].iter().for_each(|worker| causes.allow_exit(worker.node));
+            for worker in machines[usize::from(plan.masters)..].iter() {
+                causes.allow_exit(worker.node);
+            }
         }
+
         let apps = |build, runs_programs| {
             let entries = workload.tests().map(|test| test.entry.clone());
             let apps = Apps::new(entries.filter(|entry| runs_programs || entry.name() != calls::NAME), build);
@@ -152,6 +161,7 @@ impl Cluster {
             surprises: Mutex::default(),
             restarts: AtomicU32::new(0),
         });
+
         CURRENT.set(Arc::downgrade(&cluster));
         cluster
     }
@@ -176,7 +186,8 @@ impl Cluster {
 
     /// Resolves the target of a fault to a node. Returns `None` if the target is the leader and there is none.
     pub(crate) fn find(&self, who: Target) -> Option<NodeId> {
-        let (masters, workers) = (self.masters().count(), self.workers().count());
+        let masters = self.masters().count();
+        let workers = self.workers().count();
         match who {
             Target::M(n) => self.masters().nth(usize::from(n) % masters).map(|m| m.node),
             Target::W(n) => self.workers().nth(usize::from(n) % workers).map(|m| m.node),
@@ -250,11 +261,14 @@ impl Cluster {
         if !self.machine(node).is_old.swap(false, Relaxed) {
             return;
         }
+
         record(format!("{} is upgraded", self.machine(node).address));
         self.causes.add(self.machine(node).death());
         self.causes.allow_exit(node);
         if let Some(kubernetes) = self.kubernetes_of(node) {
-            self.workers().for_each(|worker| worker.is_old.store(false, Relaxed));
+            for worker in self.workers() {
+                worker.is_old.store(false, Relaxed);
+            }
             kubernetes.change_pools();
         } else if let Some(master) = self.handle(node) {
             drop(spawn_on(node, async move { master.stop().await }));
@@ -268,13 +282,15 @@ impl Cluster {
     fn boot(self: &Arc<Self>, node: NodeId) {
         let machine = self.machine(node);
         machine.is_wanted.store(true, Relaxed);
+
         // A process that was killed at a fault point is still registered with the network. Drop its handle, or an
         // upgrade would stop the dead process instead of the new one.
         let stale = self.network.withdraw(node);
         in_node(node, || drop(stale));
         revive(node);
         let scratch = Arc::new(Watched::new(machine.scratch().map_or_else(Memory::default, Clone::clone)));
-        let (cluster, world) = (self.clone(), self.world(machine, scratch.clone()));
+        let cluster = self.clone();
+        let world = self.world(machine, scratch.clone());
         drop(spawn_on(node, async move {
             let machine = cluster.machine(node);
             let why = match &machine.kind {
@@ -287,6 +303,7 @@ impl Cluster {
                     "has exited".into()
                 }
             };
+
             record(&why);
             cluster.network.observe(|| Observation::Exit(node, why));
             cluster.end(node, Death::Process);
@@ -304,6 +321,7 @@ impl Cluster {
             folder: u64::from(machine.node.0),
             ..settings::worker()
         };
+
         uses::settings("worker", &options);
         options
     }
@@ -312,7 +330,8 @@ impl Cluster {
     async fn run_master(&self, machine: &Machine, world: World) -> String {
         let Kind::Master { disk, member, refused, .. } = &machine.kind else { return String::new() };
         let (kv, files) = disk.boot();
-        let (pods, level) = (self.kubernetes.clone().map(|kubernetes| kubernetes as _), world.0.level);
+        let pods = self.kubernetes.clone().map(|kubernetes| kubernetes as _);
+        let level = world.0.level;
         let options = settings::master(level, pods);
         uses::settings("master", &options);
         let network = self.network.clone();
@@ -329,6 +348,7 @@ impl Cluster {
             Err(e) => {
                 let causes = std::iter::successors(std::error::Error::source(&e), |cause| cause.source());
                 let e = causes.fold(e.to_string(), |text, cause| format!("{text}: {cause}"));
+
                 // Other errors may be temporary: the operator restarts the process.
                 if FORGOT.iter().any(|part| e.contains(part)) {
                     sometimes("a master rejects its folder");
@@ -351,6 +371,7 @@ impl Cluster {
                 Death::Power => disk.crash(),
             }
         }
+
         self.machine(node).has_lost_power.store(death == Death::Power, Relaxed);
         // Drop the handle in the node's context, so that tasks spawned by destructors die with the node.
         let offer = self.network.withdraw(node);
@@ -370,11 +391,15 @@ impl Cluster {
     pub(crate) async fn operate(self: Arc<Self>) {
         loop {
             SimRuntime::sleep(POLL_INTERVAL).await;
-            self.kubernetes.iter().for_each(|kubernetes| kubernetes.run_pods(&self));
+            for kubernetes in self.kubernetes.iter() {
+                kubernetes.run_pods(&self);
+            }
+
             for machine in self.machines.iter().filter(|machine| self.kubernetes_of(machine.node).is_none()) {
                 if is_alive(machine.node) || !machine.is_wanted.load(Relaxed) {
                     continue;
                 }
+
                 let refused = match &machine.kind {
                     Kind::Master { refused, .. } => lock(refused).take(),
                     Kind::Worker { .. } => None,
@@ -408,10 +433,13 @@ impl Cluster {
         if is_first {
             self.forgetting(node);
         }
+
         self.causes.allow_exit(node);
         disk.wipe();
+
         // Upgrade the master too: the feature level may rise beyond its old release while it is not a member.
         machine.is_old.store(false, Relaxed);
+
         // Clear the recorded start error, which concerned the old folder.
         lock(refused).take();
         record(format!("{} gets an empty folder", machine.address));
@@ -420,6 +448,7 @@ impl Cluster {
             // An earlier call of `replace` for this node is still running, and will add the new member.
             return;
         }
+
         // Retry until a leader accepts the change. If the folder is replaced again in the meantime, also remove the
         // member id that it had.
         loop {
@@ -429,7 +458,8 @@ impl Cluster {
             let peer = Peer { id: new, address: machine.address.clone() };
             let removed = old.clone();
             let answer = self.network.ask(leader, Duration::from_secs(20), move |master| {
-                let (old, peer) = (old.clone(), peer.clone());
+                let old = old.clone();
+                let peer = peer.clone();
                 async move {
                     for old in old {
                         master.log().remove_member(old).await?;
@@ -437,6 +467,7 @@ impl Cluster {
                     master.log().add_member(&peer).await
                 }
             });
+
             match answer.await {
                 Some(Ok(())) => {
                     lock(gone).retain(|id| !removed.contains(id));
@@ -448,6 +479,7 @@ impl Cluster {
                 None => {}
             }
         }
+
         machine.is_replaced.store(false, Relaxed);
         sometimes("a master's folder is replaced");
         record(format!("{} is a member again", machine.address));
@@ -456,7 +488,10 @@ impl Cluster {
 
     /// Starts all machines and initializes the cluster.
     pub(crate) async fn begin(self: &Arc<Self>) {
-        self.machines.iter().for_each(|machine| self.start(machine.node));
+        for machine in self.machines.iter() {
+            self.start(machine.node);
+        }
+
         let members: Vec<Peer> = loop {
             let peer = |machine: &Machine| match &machine.kind {
                 Kind::Master { member, .. } => Some(Peer { id: (*lock(member))?, address: machine.address.clone() }),
@@ -468,12 +503,14 @@ impl Cluster {
             }
             SimRuntime::sleep(POLL_INTERVAL).await;
         };
+
         let first = self.machines[0].node;
         let made = self.network.ask(first, CALL_TIMEOUT, move |master| {
             let members = members.clone();
             async move { master.log().initialize(&members).await }
         });
         made.await.expect("the network has no faults yet").expect("the masters have no cluster yet");
+
         loop {
             SimRuntime::sleep(POLL_INTERVAL).await;
             let Some(leader) = self.leader() else { continue };
@@ -483,6 +520,7 @@ impl Cluster {
                 break;
             }
         }
+
         self.grow_old().await;
         drop(spawn_on(OUTSIDE, self.clone().operate()));
         *lock(&self.ready) = now();
@@ -534,10 +572,12 @@ impl Cluster {
                 break leader.log().metrics().committed;
             }
         };
+
         loop {
             SimRuntime::sleep(POLL_INTERVAL).await;
             let Some(master) = self.handle(node) else { continue };
-            let (metrics, id) = (master.log().metrics(), master.log().identity().node);
+            let metrics = master.log().metrics();
+            let id = master.log().identity().node;
             if metrics.applied >= committed && metrics.voters.iter().any(|voter| voter.id == id) {
                 break;
             }

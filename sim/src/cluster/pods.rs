@@ -74,12 +74,17 @@ impl Kubernetes {
             pools.push(Pool { capabilities, priority: roll(3) as i32 - 1, ..pool(SPECIAL, 1 + roll(2)) });
             pools[0].runs_programs = is_reserved || roll(2) == 0;
         }
+
         // Add the `SPOT` pool only if knobs shorten the timeouts. Otherwise the leader would wait minutes for its
         // workers.
         if is_varied && plan.knobs && plan.level.is_none() && roll(2) == 0 {
             pools.push(Pool { priority: 2, ..pool(SPOT, 100) });
         }
-        pools.iter().for_each(|pool| uses::settings("pool", pool));
+
+        for pool in pools.iter() {
+            uses::settings("pool", pool);
+        }
+
         let shortage = [Shortage::Nodes, Shortage::Quota, Shortage::Image][roll(3) as usize];
         Self { pools: pools.into(), shortage, pods: Mutex::default(), created: AtomicU64::new(0), points }
     }
@@ -126,19 +131,26 @@ impl Kubernetes {
                     let crash = if pod.created_ms.is_multiple_of(2) { OUT_OF_MEMORY } else { "Error" };
                     let word =
                         if cluster.machine(node).has_lost_power.swap(false, Relaxed) { "Terminated" } else { crash };
-                    (*on, pod.phase, pod.reason) = (None, Phase::Ended, Some(reason(word)));
+                    *on = None;
+                    pod.phase = Phase::Ended;
+                    pod.reason = Some(reason(word));
                 }
                 (Some(node), _) if pod.leaving => {
-                    cluster.worker(node).iter().for_each(|worker| in_node(node, || worker.drain()))
+                    for worker in cluster.worker(node).iter() {
+                        in_node(node, || worker.drain());
+                    }
                 }
                 (None, Phase::Pending) if pool == SPOT && self.shortage == Shortage::Image => {
-                    (pod.phase, pod.reason) = (Phase::Ended, Some(reason("Error")));
+                    pod.phase = Phase::Ended;
+                    pod.reason = Some(reason("Error"));
                 }
                 (None, Phase::Pending) if !pod.leaving => match free.extract_if(.., suits).next() {
                     Some(machine) => {
                         sometimes("a pod starts");
                         record(format!("pod {} starts on {}", pod.name, machine.address));
-                        (*on, pod.phase, pod.reason) = (Some(machine.node), Phase::Running, None);
+                        *on = Some(machine.node);
+                        pod.phase = Phase::Running;
+                        pod.reason = None;
                         cluster.boot(machine.node);
                     }
                     None => pod.reason = Some(reason("Unschedulable")),
@@ -179,13 +191,17 @@ impl Pods for Kubernetes {
                 }
                 _ => {}
             }
+
             if (seat.pool == SPOT && self.shortage == Shortage::Quota) || self.points.reached(POD_CREATED) {
                 return Err(Refusal::Later(reason("Forbidden"), None));
             }
+
             let (mut pods, name) = (lock(&self.pods), format!("{}-{}-{}", seat.pool, seat.generation, seat.index));
             if pods.iter().all(|(pod, _)| pod.name != name) {
-                let (uid, seat) = (format!("uid-{}", self.created.fetch_add(1, Relaxed)), Some(seat.clone()));
-                let (created_ms, phase) = (true_ms(), Phase::Pending);
+                let uid = format!("uid-{}", self.created.fetch_add(1, Relaxed));
+                let seat = Some(seat.clone());
+                let created_ms = true_ms();
+                let phase = Phase::Pending;
                 pods.push((Pod { name, uid, seat, term, created_ms, phase, leaving: false, reason: None }, None));
             }
             Ok(())
@@ -195,7 +211,9 @@ impl Pods for Kubernetes {
     fn delete<'s>(&'s self, _: &'s str, uid: &'s str) -> BoxFuture<'s, Result<(), Refusal>> {
         Box::pin(async move {
             SimRuntime::sleep(LATENCY).await;
-            lock(&self.pods).iter_mut().for_each(|(pod, _)| pod.leaving |= pod.uid == uid);
+            for (pod, _) in lock(&self.pods).iter_mut() {
+                pod.leaving |= pod.uid == uid;
+            }
             Ok(())
         })
     }

@@ -37,10 +37,12 @@ impl Cluster {
         if !self.points.reached(if is_vote { VOTE_GRANTED } else { ENTRIES_TAKEN }) {
             return;
         }
+
         match is_vote {
             true => sometimes("a master that voted loses power"),
             false => sometimes("a master that accepted entries loses power"),
         }
+
         let cluster = self.clone();
         drop(spawn_on(OUTSIDE, async move {
             record(format!("{} loses power right after an answer", cluster.machine(node).address));
@@ -53,10 +55,12 @@ impl Cluster {
         if self.points.reached(SHUFFLING) {
             drop(spawn_on(OUTSIDE, self.clone().deafen_leader()));
         }
+
         if self.points.reached(SEGMENTS_MOVED) {
             let cluster = self.clone();
             drop(spawn_on(OUTSIDE, async move { cluster.drain(worker) }));
         }
+
         if self.points.reached(SEGMENTS_GONE) {
             self.lose_segments(worker, None);
         }
@@ -89,6 +93,7 @@ impl Cluster {
             SimRuntime::sleep(UNHEARD).await;
             cut(false);
         }
+
         SimRuntime::sleep(UNHEARD).await;
         if term() == before && self.leader() == Some(leader) {
             sometimes("a master leads a term again in the middle of a shuffle");
@@ -126,6 +131,7 @@ impl Cluster {
         if !self.points.reached(SUBMITTING) {
             return;
         }
+
         let cluster = self.clone();
         drop(spawn_on(OUTSIDE, async move {
             SimRuntime::sleep(after).await;
@@ -138,6 +144,7 @@ impl Cluster {
                     cluster.network.cut(other.node, leader, is_cut);
                 }
             };
+
             cut(true);
             SimRuntime::sleep(CUT_OFF).await;
             cut(false);
@@ -151,6 +158,7 @@ impl Cluster {
         if !self.points.reached(NUMBERING) {
             return;
         }
+
         let Some(leader) = self.leader() else { return };
         let listed = self.network.ask(leader, CALL_TIMEOUT, |master| async move {
             let open =
@@ -166,6 +174,7 @@ impl Cluster {
         else {
             return;
         };
+
         sometimes("a job's number starts with that of another job");
         for _ in 0..MAX_EMPTY_ENTRIES {
             let Some(missing) = last().and_then(|last| wanted.checked_sub(last + 1)).filter(|missing| *missing > 0)

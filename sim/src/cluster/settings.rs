@@ -27,7 +27,8 @@ pub(super) const RETENTION: Duration = Duration::from_secs(5 * 24 * 60 * 60);
 
 /// The usual value of each setting, by names such as `master.leader.lease`.
 pub(crate) static USUAL: LazyLock<BTreeMap<String, String>> = LazyLock::new(|| {
-    let (log, (leader, accounts, pods)) = (gristmill_raft::Options::new(0), Default::default());
+    let log = gristmill_raft::Options::new(0);
+    let (leader, accounts, pods) = Default::default();
     let master = master::Options { log, leader, accounts, pods };
     knob::with(None, || [named("master", &master), named("worker", &worker()), named("pool", &pool())])
         .into_iter()
@@ -37,7 +38,9 @@ pub(crate) static USUAL: LazyLock<BTreeMap<String, String>> = LazyLock::new(|| {
 
 /// The name and the value of each field of a struct, and of the structs within it.
 pub(crate) fn named(of: &str, settings: &dyn Debug) -> Vec<(String, String)> {
-    let (text, mut path, mut all) = (format!("{settings:#?}"), vec![of], Vec::<(String, String)>::new());
+    let text = format!("{settings:#?}");
+    let mut path = vec![of];
+    let mut all = Vec::<(String, String)>::new();
     for line in text.lines().skip(1) {
         let depth = (line.len() - line.trim_start().len()) / 4;
         match line.trim_start().split_once(": ").filter(|_| depth == path.len()) {
@@ -51,7 +54,8 @@ pub(crate) fn named(of: &str, settings: &dyn Debug) -> Vec<(String, String)> {
 }
 
 pub(crate) fn leader() -> Config {
-    let (ms, usual) = (Duration::from_millis, Config::default());
+    let ms = Duration::from_millis;
+    let usual = Config::default();
     Config {
         // Leases take only seconds, so that some expire within a short run.
         lease: ms(2_000),
@@ -77,7 +81,8 @@ pub(crate) fn leader() -> Config {
 
 /// Options of a master whose release has this feature level.
 pub(super) fn master(level: u32, pods: Option<Arc<dyn Pods>>) -> master::Options {
-    let (ms, usual) = (Duration::from_millis, gristmill_raft::Options::new(CLUSTER));
+    let ms = Duration::from_millis;
+    let usual = gristmill_raft::Options::new(CLUSTER);
     let log = gristmill_raft::Options {
         heartbeat: ms(50),
         election_min: ms(200),
@@ -87,6 +92,7 @@ pub(super) fn master(level: u32, pods: Option<Arc<dyn Pods>>) -> master::Options
         rebuild_above_bytes: knob!(usual.rebuild_above_bytes, 1 << 10, 32 << 10),
         ..usual
     };
+
     // Cheap password hashes save time. Their cost rises with the release, so that logins rehash passwords after an
     // upgrade.
     let cost = Cost { memory_kib: 4 + 4 * level, passes: 1 };

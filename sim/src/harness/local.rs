@@ -58,6 +58,7 @@ impl Test {
         if let Some(finding) = self.find()? {
             return Err(self.explain(finding));
         }
+
         let names = Vec::from_iter(self.files().into_keys());
         let side_files = self.job()?.tasks().into_iter().flat_map(|tasks| tasks.extra_files(&names)).collect();
         let own = Expected { side_files, ..self.run(None)? };
@@ -81,6 +82,7 @@ impl Test {
         if let Some(certain) = suspects.pop_if(|last| last.is_certain) {
             return Ok(Some(Finding { results: certain.results.clone(), suspects: vec![certain] }));
         }
+
         let usual = text_of(&self.run(None)?);
         let mut others = (0..VARIED_RUNS).map(|seed| self.run(Some(seed)).map_or_else(|e| e, |other| text_of(&other)));
         let other = others.find(|other| !are_same(&usual, other));
@@ -91,12 +93,14 @@ impl Test {
     fn run(&self, knobs: Option<u64>) -> Result<Expected, String> {
         let output = Collected::default();
         let run = |job: &dyn Job, inputs: Vec<Vec<Input>>, options: &Options, context: &Context<'_>| {
-            let (app, target) = (self.entry.name(), Target::Writer(Box::new(output.clone())));
+            let app = self.entry.name();
+            let target = Target::Writer(Box::new(output.clone()));
             match &job.steps(options, context)? {
                 Some(steps) => LocalJob { app, steps, inputs, options, keep: None }.run(target, context),
                 None => job.run(app, inputs.concat(), options, target, context),
             }
         };
+
         let bad_records = knobs::with(knobs, self.bytes(), || self.with_job(run)).0?.bad_records;
         let text = String::from_utf8_lossy(&lock(&output.0)).into_owned();
         if !text.is_empty() && !text.ends_with('\n') {
@@ -111,13 +115,16 @@ impl Test {
         work: impl FnOnce(&dyn Job, Vec<Vec<Input>>, &Options, &Context<'_>) -> Result<R, Error>,
     ) -> Result<R, String> {
         let in_memory = |folder: &str, (n, content): (usize, &Arc<Vec<u8>>)| {
-            let (path, len) = (file_name(folder, n).into(), content.len() as u64);
+            let path = file_name(folder, n).into();
+            let len = content.len() as u64;
             Input { path, len, compression: None, source: Source::Memory(content.clone()) }
         };
         let named = self.inputs.iter().zip(self.folders()).map(|((name, files), folder)| {
             (name.clone(), files.iter().enumerate().map(|file| in_memory(&folder, file)).collect())
         });
-        let (job, named) = (self.job()?, BTreeMap::from_iter(named));
+
+        let job = self.job()?;
+        let named = BTreeMap::from_iter(named);
         let inputs = match job.graph() {
             Some(graph) => graph.assign(named, Vec::new())?,
             None => named.into_values().collect(),
@@ -141,6 +148,7 @@ impl Test {
             }
             test
         };
+
         let certain = |finding: &Finding| finding.suspects.first().filter(|first| first.is_certain).map(describe);
         let wanted = certain(&finding);
         let needed = smallest(lines.collect(), SHRINKING_RUNS, |lines| {
@@ -154,6 +162,7 @@ impl Test {
                 format!("{text}\n  {}", describe(one))
             }),
         };
+
         for (name, content) in with(&needed).files().iter().filter(|(_, content)| !content.is_empty()) {
             text += &quoted(&format!("with this as {name}"), String::from_utf8_lossy(content).lines());
         }

@@ -198,6 +198,7 @@ impl Test {
         if let Some((step, _)) = self.script.iter().find(|(step, _)| !(1..=steps).contains(step)) {
             return Err(Failure(format!("a fault waits for step {step}, but the job's steps are 1 to {steps}")));
         }
+
         let expected = self.check_locally().map_err(Failure)?;
         let lines = expected.lines.clone().unwrap_or_default();
         let workload = &Workload::of_test(self.clone().reference(move |_| expected.clone()));
@@ -213,7 +214,8 @@ impl Test {
 
     /// The lowest seed that `fails`.
     fn first_seed(&self, fails: impl Fn(u64) -> bool + Sync) -> Option<u64> {
-        let (seeds, has_failed) = (Mutex::new(self.seeds.clone()), AtomicBool::new(false));
+        let seeds = Mutex::new(self.seeds.clone());
+        let has_failed = AtomicBool::new(false);
         let next = || lock(&seeds).next().filter(|_| !has_failed.load(Relaxed));
         let search = || std::iter::from_fn(next).find(|seed| fails(*seed)).inspect(|_| has_failed.store(true, Relaxed));
         std::thread::scope(|scope| {
@@ -237,7 +239,10 @@ impl Test {
             false => (3, self.script.iter().cloned().map(|(step, fault)| timed(step, 0, fault)).collect()),
         };
         let (age, quota, cores, rivals, steps, level, writer, auditor) = Default::default();
-        let (users, jobs, time, knobs) = (1, 1, TIME_MS, true);
+        let users = 1;
+        let jobs = 1;
+        let time = TIME_MS;
+        let knobs = true;
         Plan {
             masters,
             faults,

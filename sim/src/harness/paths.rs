@@ -41,6 +41,7 @@ fn read(path: &Path) -> Result<Vec<Vec<u8>>, String> {
             MAX_BYTES >> 20
         ));
     }
+
     let read = |file: &input::Input| {
         std::fs::read(&file.path).map_err(|e| format!("cannot read {}: {e}", file.path.display()))
     };

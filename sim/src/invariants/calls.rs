@@ -110,7 +110,8 @@ impl Watch {
         timeline: &Timeline,
         cluster: &Cluster,
     ) -> Option<String> {
-        let (limit, causes) = (attempt.spec.max_running_tasks, &cluster.causes);
+        let limit = attempt.spec.max_running_tasks;
+        let causes = &cluster.causes;
         let is_repeated = !call.line.contains(FLAKY) && self.helped.contains(call);
         if is_repeated {
             sometimes("a piece returns from a silent helper");
@@ -118,6 +119,7 @@ impl Watch {
         if is_helper && limit > 0 {
             sometimes("a job with a limit gets helpers");
         }
+
         let exceeds = |most: u32, shares: &dyn Fn(&Attempt) -> bool| {
             let running = self.running.iter().filter_map(|(call, ..)| attempt_of(call, timeline));
             most > 0 && running.filter(|one| one.ran_until() == NEVER && shares(one)).count() > most as usize
@@ -171,6 +173,7 @@ fn runs_suspect(timeline: &Timeline, cluster: &Cluster) -> bool {
         let mut later = timeline.notes.iter().rev().take_while(|(at, ..)| *at >= since);
         later.any(|(_, node, note)| *node == here() && matches!(note, Note::AttemptEnded { .. }))
     };
+
     let mut suspects = running.filter(|attempt| attempt.assignment.alone && attempt.ran_until() == NEVER);
     suspects.any(|attempt| !has_ended_any(attempt.assigned))
 }

@@ -48,11 +48,16 @@ impl Watch {
                 for (attempt, assigned) in maps.filter(|(_, assigned)| assigned.stage == Stage::Map) {
                     self.counted.insert((assigned.job, assigned.partition), (attempt, assigned.incarnation));
                 }
+
                 if answer.drained {
                     sometimes("a worker has drained");
                     self.record_lost(*incarnation, store);
                 }
-                answer.assignments.iter().for_each(|assignment| self.forget_earlier_build(assignment));
+
+                for assignment in answer.assignments.iter() {
+                    self.forget_earlier_build(assignment);
+                }
+
                 let tasks = answer.assignments.iter().filter_map(|assignment| assignment.task);
                 tasks.filter(|task| task.stage() == Stage::Map).find_map(|task| self.runs_again(&task))
             }

@@ -22,6 +22,7 @@ fn judge(ledger: &Ledger, histories: &BTreeMap<u64, Duration>) -> Vec<Violation>
         let until = [stored.map_or(open, |at| open.max(*at))].into_iter().chain(std::iter::repeat(open));
         held.extend(accepted.submission.claims().zip(until).map(|(name, until)| (name, number, until)));
     }
+
     let taken = |(name, number, until): &(&str, u64, Duration)| {
         let wants = |(id, _): &(&String, &AcceptedJob)| number_of(id).is_some_and(|other| other > *number);
         let later = ledger.jobs.iter().filter(wants).find(|(_, other)| {

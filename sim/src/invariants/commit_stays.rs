@@ -47,6 +47,7 @@ impl Watch {
             return newest
                 .map(|job| violation(10, format!("output {output} of job {job} disappeared after {change:?}")));
         };
+
         let part = |name: String| Some((name.clone(), there.get(&format!("{output}/{name}"))?.clone()));
         let parts: BTreeMap<String, Vec<u8>> =
             manifest.parts.iter().map(|part| part.name.clone()).filter_map(part).collect();
@@ -56,12 +57,15 @@ impl Watch {
             return (!same)
                 .then(|| violation(10, format!("output {output} of job {} changed after {change:?}", manifest.job)));
         }
+
         if !published.jobs.is_empty() {
             sometimes("an output replaces another");
         }
+
         let again = published.jobs.contains(&manifest.job);
         let job = manifest.job;
-        (published.jobs, published.parts) = (published.jobs.drain(..).chain([job.clone()]).collect(), parts);
+        published.jobs = published.jobs.drain(..).chain([job.clone()]).collect();
+        published.parts = parts;
         again.then(|| violation(8, format!("output {output} is again that of the earlier job {job} after {change:?}")))
     }
 }

@@ -27,6 +27,7 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
             found.extend(was_read.err().map(|why| violation(2, format!("job {id} ({}): {why}", job.submission))));
             continue;
         }
+
         let output = objects(run.store(), &format!("{}/", job.submission.output));
         let manifest =
             output.get(&format!("{}/{SUCCESS}", job.submission.output)).map(|bytes| serde_json::from_slice(bytes));
@@ -44,6 +45,7 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
                 continue;
             }
         };
+
         // Another job may have replaced this output.
         if manifest.job != *id {
             let may_replace = match ledger.jobs.get(&manifest.job) {
@@ -59,12 +61,14 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
             }
             continue;
         }
+
         // A late write of an earlier leader may leave the `_PUBLISHING` marker behind. Readers ignore it.
         if output.contains_key(&format!("{}/{PUBLISHING}", job.submission.output))
             && !run.cluster.causes.any(&[Cause::Master, Cause::Silence, Cause::Store])
         {
             found.push(violation(2, format!("job {id} completed, but its output still has {PUBLISHING}")));
         }
+
         let is_right = |expected: &Expected| {
             describes(&manifest, &job.status, job.submission.extension())?;
             holds(&job.submission.output, &output, &manifest, expected)?;
@@ -93,6 +97,7 @@ fn describes(manifest: &Manifest, status: &JobStatus, extension: String) -> Resu
     if status.steps.is_empty() {
         same!(manifest.counters, status.all_counters());
     }
+
     let is_misnamed = |(n, part): &(usize, &ManifestPart)| {
         let is_named = part.name.starts_with(&format!("part-{n:05}")) && part.name.ends_with(&extension);
         !manifest.segments && !is_named
@@ -121,10 +126,12 @@ fn holds(
     if let Some((name, _)) = expected.side_files.iter().find(|(name, bytes)| output.remove(&***name) != Some(bytes)) {
         return Err(format!("side file {name} is missing or wrong"));
     }
+
     // Readers skip names that start with '_', and would mistake all others for parts.
     if let Some(stray) = output.keys().find(|name| !name.starts_with('_')) {
         return Err(format!("{stray} exists, but {SUCCESS} does not list it"));
     }
+
     let Some(lines) = &expected.lines else { return Ok(()) };
     let parts =
         manifest.parts.iter().zip(parts).map(|(part, bytes)| bytes.map(|bytes| lines_of(part, bytes)).transpose());
@@ -150,7 +157,9 @@ fn compare(order: Order, want: &[String], parts: &[Option<&Vec<u8>>]) -> Result<
     let text = |(n, part): (usize, &Option<&Vec<u8>>)| {
         part.map(|bytes| String::from_utf8_lossy(bytes).into_owned()).ok_or_else(|| format!("part {n} is missing"))
     };
-    let (parts, mut lines) = (parts.iter().enumerate().map(text).collect::<Result<Vec<_>, _>>()?, Vec::new());
+    let parts = parts.iter().enumerate().map(text).collect::<Result<Vec<_>, _>>()?;
+    let mut lines = Vec::new();
+
     for (n, part) in parts.iter().enumerate() {
         let from = lines.len();
         lines.extend(part.split_terminator('\n'));
@@ -158,17 +167,21 @@ fn compare(order: Order, want: &[String], parts: &[Option<&Vec<u8>>]) -> Result<
             return Err(format!("part {n} is not sorted"));
         }
     }
+
     if order == Order::Whole && !lines.is_sorted() {
         return Err("the parts are not sorted as a whole".into());
     }
     if lines.len() != want.len() {
         return Err(format!("{} lines instead of {}", lines.len(), want.len()));
     }
+
     lines.sort_unstable();
     if lines == want {
         return Ok(());
     }
-    let (lines, want) = (lines.join("\n") + "\n", want.join("\n") + "\n");
+
+    let lines = lines.join("\n") + "\n";
+    let want = want.join("\n") + "\n";
     match only_in(&lines, &want).zip(only_in(&want, &lines)).next() {
         Some((line, want)) => Err(format!("line '{line}' instead of '{want}'")),
         None => Ok(()),

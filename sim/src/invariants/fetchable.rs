@@ -34,6 +34,7 @@ impl Watch {
             if !self.healed || self.reported {
                 continue;
             }
+
             let since = *self.missed.entry(key).or_insert(now);
             if now > since + LONG {
                 self.reported = true;

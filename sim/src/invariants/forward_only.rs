@@ -11,6 +11,7 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
     let mut found: Vec<Violation> =
         ledger.contradictions.iter().map(|(invariant, what)| violation(*invariant, what.clone())).collect();
     let mut ends = BTreeMap::<&str, JobState>::new();
+
     for read in &ledger.status_reads {
         let Some(state) = read.state.filter(|state| *state >= JobState::Completed) else { continue };
         let first = *ends.entry(&read.job).or_insert(state);

@@ -41,10 +41,12 @@ impl Watch {
         {
             self.histories.entry(job).or_insert_with(now);
         }
+
         // Treat a rename as a deletion: in stores that publish by renaming, a job's folder is renamed before it is
         // deleted.
         let (Change::Deleted(name) | Change::Renamed { to: name, .. }) = change else { return None };
         let job = commit::job_of(CLUSTER, &format!("{name}/"))?;
+
         // Datasets are exempt, because they are deleted as soon as no pass needs them. Other invariants catch an early
         // deletion, which fails the job or changes its output.
         if name.as_str().starts_with(commit::datasets(CLUSTER, job, 0).trim_end_matches('0')) {
@@ -53,6 +55,7 @@ impl Watch {
         if self.streams.contains(&job) && name.as_str().starts_with(&(commit::scratch(CLUSTER, job) + "part-")) {
             return None;
         }
+
         let what = || format!("an object of job {job} was deleted before the job's history was stored: {change:?}");
         (!self.histories.contains_key(&job)).then(|| violation(21, what()))
     }
@@ -95,7 +98,9 @@ impl Watch {
         if may_go || self.histories.contains_key(&job) {
             return None;
         }
-        let (wire::Attempt { term, counter }, at) = (attempt, timeline.intact(incarnation, cluster));
+
+        let wire::Attempt { term, counter } = attempt;
+        let at = timeline.intact(incarnation, cluster);
         let (is_there, place) = match at {
             Some(worker) => {
                 let file = format!("jobs/{job}/map-{map}.{term}-{counter}/segments");
@@ -107,6 +112,7 @@ impl Watch {
             }
             None => return None,
         };
+
         let what = || format!("{place} lacks the segments of map {map} of job {job}, attempt {attempt:?}");
         (!is_there).then(|| violation(21, what()))
     }

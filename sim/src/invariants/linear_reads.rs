@@ -12,7 +12,9 @@ use crate::workload::StatusRead;
 pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
     let ledger = run.users.ledger();
     let mut by_job = BTreeMap::<&str, Vec<&StatusRead>>::new();
-    ledger.status_reads.iter().for_each(|read| by_job.entry(&read.job).or_default().push(read));
+    for read in ledger.status_reads.iter() {
+        by_job.entry(&read.job).or_default().push(read);
+    }
     by_job.into_iter().filter_map(|(job, status_reads)| of_one(job, status_reads)).collect()
 }
 
@@ -20,17 +22,21 @@ fn of_one(job: &str, mut status_reads: Vec<&StatusRead>) -> Option<Violation> {
     if let Some(read) = status_reads.iter().find(|read| read.state.is_none()) {
         return Some(violation(12, format!("job {job} was accepted, but was not found at {:?}", read.asked)));
     }
+
     // Go through the reads in the order in which they began. `newest` is the most advanced state among the reads that
     // were answered before the current one began.
     let mut answered: Vec<(Duration, JobState)> =
         status_reads.iter().filter_map(|l| Some((l.answered, l.state?))).collect();
     answered.sort_unstable();
     status_reads.sort_by_key(|read| read.asked);
-    let (mut newest, mut before) = (JobState::Unspecified, answered.into_iter().peekable());
+    let mut newest = JobState::Unspecified;
+    let mut before = answered.into_iter().peekable();
+
     for read in status_reads {
         while let Some((_, state)) = before.next_if(|(at, _)| *at < read.asked) {
             newest = newest.max(state);
         }
+
         let state = read.state.unwrap_or_default();
         if state < newest {
             return Some(violation(

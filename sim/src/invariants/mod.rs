@@ -117,9 +117,11 @@ impl Watches {
             let bytes = happened.then(|| store.head(to).now_or_never()?.ok()).flatten().map(|meta| meta.len);
             self.found.extend(self.attempts.copied(from.as_str(), bytes));
         }
+
         if !happened {
             return;
         }
+
         self.calls.changed(change, store);
         self.quiet.changed();
         let found =

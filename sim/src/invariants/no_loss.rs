@@ -28,8 +28,10 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
     if ledger.busy > 0 {
         found.push(violation(1, format!("{} users still wait for their jobs at the end of the run", ledger.busy)));
     }
+
     for (id, job) in &ledger.jobs {
-        let (submission, expected) = (&job.submission, run.users.inputs.expected(&job.submission));
+        let submission = &job.submission;
+        let expected = run.users.inputs.expected(&job.submission);
         let must_fail = |expected: &Arc<Expected>| submission.lacks_input() || expected.bad_records > submission.skip;
         let is_hopeless = expected.iter().all(must_fail);
         let may_be_taken = !keys_last || submission.is_obstructed || is_taken(&ledger, id, job);
@@ -60,6 +62,7 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
                 ));
             }
         }
+
         if is_hopeless && job.state == JobState::Completed {
             found.push(violation(
                 1,

@@ -16,9 +16,11 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Option<Violation> {
     if ledger.busy > 0 || !run.users.keys_last() {
         return None;
     }
+
     // Attribute the history of a pass to its parent job.
     let histories = objects(run.store(), &format!("{ROOT}/")).into_iter().filter_map(|(name, bytes)| {
-        let (job, status) = (job_of_history(&name)?, HistoryFile::decode(&bytes[..]).ok()?.status?);
+        let job = job_of_history(&name)?;
+        let status = HistoryFile::decode(&bytes[..]).ok()?.status?;
         Some(if status.parent.is_empty() { job } else { status.parent })
     });
     let known: BTreeSet<&str> = ledger.jobs.keys().map(String::as_str).collect();

@@ -67,7 +67,8 @@ impl Watch {
         let mut found = Vec::new();
         for machine in cluster.masters() {
             let Some(master) = cluster.handle(machine.node) else { continue };
-            let (id, leadership) = (master.log().identity().node, master.log().leadership());
+            let id = master.log().identity().node;
+            let leadership = master.log().leadership();
             let leads = leadership.here && master.log().has_quorum();
             found.extend(self.is_in(id, leadership.term, leads));
         }
@@ -81,9 +82,11 @@ impl Watch {
             let what = format!("member {member:016x} led term {led}, but is now in term {term}");
             return Some(violation(14, what));
         }
+
         if !leads {
             return None;
         }
+
         *led = term;
         let first = *self.leaders.entry(term).or_insert(member);
         let what = || format!("term {term} has two leaders, {first:016x} and {member:016x}");

@@ -15,6 +15,7 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
     let done = ledger.jobs.iter().filter(|(_, job)| job.state == JobState::Completed);
     let run_ids =
         done.filter(|(_, job)| job.submission.test.entry.name() == NAME && job.submission.phases != Phases::Map);
+
     for (id, AcceptedJob { submission: job, parts: read, .. }) in run_ids {
         let output = objects(run.store(), &format!("{}/", job.output));
         let success = output.get(&format!("{}/{SUCCESS}", job.output));
@@ -40,11 +41,13 @@ fn agree(text: &str, inputs: &[String]) -> Result<(), String> {
             line.split_once(':').ok_or_else(|| format!("line '{line}' is not in the format of the app 'run-ids'"))?;
         runs.entry(stretch).or_default().push(run.split_once('\t').map_or("", |(_, run)| run));
     }
+
     for (stretch, of) in &runs {
         if of.len() != KEYS as usize || of.iter().any(|run| *run != of[0]) {
             return Err(format!("the keys of chunk {stretch} come from several runs of its map: {of:?}"));
         }
     }
+
     let missing = inputs.iter().find(|input| !runs.contains_key(format!("{input}@0").as_str()));
     missing.map_or(Ok(()), |input| Err(format!("the output has no keys of {input}")))
 }

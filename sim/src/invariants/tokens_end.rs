@@ -34,6 +34,7 @@ fn is_late(access: &AcceptedAccess, revocation: &Revocation) -> bool {
     if access.asked <= from || user.as_ref().is_some_and(|user| *user != access.user) {
         return false;
     }
+
     // Credentials issued after the revocation began may belong to a new session, which the revocation does not affect.
     let is_before = access.since < *begun;
     let is_away = undone.is_none_or(|undone| access.answered < undone);

@@ -30,6 +30,7 @@ impl Watch {
             Ok(manifest) => manifest,
             Err(e) => return Some(violation(9, format!("{output}/{SUCCESS} cannot be parsed: {e}"))),
         };
+
         let partial = manifest.parts.iter().find(|part| {
             let content =
                 there.get(&format!("{output}/{}", part.name)).and_then(|bytes| unpacked(&part.name, bytes).ok());

@@ -33,9 +33,14 @@ fn command_of(pool: &DescriptorPool) -> MessageDescriptor {
 }
 
 fn items(pool: &DescriptorPool) -> BTreeSet<String> {
-    let (calls, mut of_requests, mut of_commands) = (calls(pool), BTreeMap::new(), BTreeMap::new());
+    let calls = calls(pool);
+    let mut of_requests = BTreeMap::new();
+    let mut of_commands = BTreeMap::new();
     let simulated = calls.iter().filter(|(name, _)| !exceptions::contain(name));
-    simulated.for_each(|(_, call)| add_fields(&call.input(), &mut of_requests));
+    for (_, call) in simulated {
+        add_fields(&call.input(), &mut of_requests);
+    }
+
     add_fields(&command_of(pool), &mut of_commands);
     of_commands.retain(|_, field| is_kind_of_command(field));
     let settings = settings::USUAL.keys().cloned();
@@ -55,13 +60,17 @@ fn is_kind_of_command(field: &FieldDescriptor) -> bool {
 fn add_fields(message: &MessageDescriptor, all: &mut BTreeMap<String, FieldDescriptor>) {
     for field in message.fields() {
         if all.insert(name_of(&field), field.clone()).is_none() && !field.is_map() {
-            field.kind().as_message().into_iter().for_each(|inner| add_fields(inner, all));
+            for inner in field.kind().as_message() {
+                add_fields(inner, all);
+            }
         }
     }
 }
 
 fn mark(item: &str) {
-    ITEMS.get(item).into_iter().for_each(|item| sometimes(item));
+    for item in ITEMS.get(item) {
+        sometimes(item);
+    }
 }
 
 /// Marks the fields that `chosen` selects and that have a non-default value, at any depth.
@@ -71,7 +80,9 @@ fn mark_fields(message: &DynamicMessage, chosen: fn(&FieldDescriptor) -> bool) {
             mark(&name_of(&field));
         }
         let values = value.as_list().unwrap_or(std::slice::from_ref(value));
-        values.iter().filter_map(Value::as_message).for_each(|inner| mark_fields(inner, chosen));
+        for inner in values.iter().filter_map(Value::as_message) {
+            mark_fields(inner, chosen);
+        }
     }
 }
 
@@ -90,7 +101,9 @@ pub(crate) fn command(command: &[u8]) {
 /// Marks the settings of a master, a worker or a pool that differ from the usual ones.
 pub(crate) fn settings(of: &str, all: &dyn Debug) {
     let differs = |(name, value): &(String, String)| settings::USUAL.get(name) != Some(value);
-    settings::named(of, all).into_iter().filter(differs).for_each(|(name, _)| mark(&name));
+    for (name, _) in settings::named(of, all).into_iter().filter(differs) {
+        mark(&name);
+    }
 }
 
 #[cfg(test)]

@@ -94,6 +94,7 @@ pub fn estimate(job: &PlannedJob) -> Result<(), String> {
     if result.total == 0.0 {
         return Err("the job would take longer than a day; choose more workers or less input".into());
     }
+
     let killed = |at: f64| run(&machines, &work, Some(Kill { at, workers: 1 }), 1).total;
     // Losing a worker costs most when the last map is done: it then holds the most output that is still needed.
     let worst = [result.mapped, (result.mapped + result.fetched) / 2.0].into_iter().map(killed).fold(0.0, f64::max);
@@ -123,7 +124,9 @@ fn answer(job: &PlannedJob, work: &Work, result: &RunResult, worst: f64, notes: 
         time(more),
         more / result.total * 100.0
     );
-    notes.iter().for_each(|note| text += &format!("{note}\n"));
+    for note in notes.iter() {
+        text += &format!("{note}\n");
+    }
     text
 }
 
@@ -149,6 +152,7 @@ fn model(job: &PlannedJob) -> Result<(Machines, Work, Vec<String>), String> {
     if let Some((flag, is, low, high)) = bounds.into_iter().find(|(_, is, low, high)| !(*low..=*high).contains(is)) {
         return Err(format!("{flag} must be between {low} and {high}, not {is}"));
     }
+
     let slots = job.workers.saturating_mul(job.slots);
     let reduces = if job.reducers == 0 { slots.min(MAX_REDUCES) } else { job.reducers };
     let input = job.input as f64 / 1e6;
@@ -167,6 +171,7 @@ fn model(job: &PlannedJob) -> Result<(Machines, Work, Vec<String>), String> {
     if maps < wanted {
         notes.push(format!("simulated with {maps:.0} larger maps instead of {wanted:.0}"));
     }
+
     let nic = job.nic_gbps * 125.0;
     let machines = Machines {
         count: job.workers,
@@ -188,6 +193,7 @@ fn model(job: &PlannedJob) -> Result<(Machines, Work, Vec<String>), String> {
         bad: 0.0,
         badness: 1.0,
     };
+
     let work = Work { input, maps: maps as u32, reduces, shuffled: app.shuffled, written: app.written, backups: true };
     Ok((machines, work, notes))
 }

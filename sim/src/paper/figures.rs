@@ -60,7 +60,8 @@ fn round(least: f64) -> f64 {
 pub(super) fn svg(experiment: Experiment, result: &RunResult) -> String {
     let panels = panels(experiment);
     let seconds = (result.total.max(experiment.published()) / 100.0).ceil() * 100.0;
-    let (width, height) = (LEFT + WIDTH + 30.0, TOP + panels.len() as f64 * (HEIGHT + GAP));
+    let width = LEFT + WIDTH + 30.0;
+    let height = TOP + panels.len() as f64 * (HEIGHT + GAP);
     let mut text = format!(
         r##"<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" viewBox="0 0 {width} {height}" font-family="sans-serif" font-size="11">
 <rect width="{width}" height="{height}" fill="white"/>
@@ -100,10 +101,12 @@ fn draw_panel(text: &mut String, panel: &Panel, result: &RunResult, seconds: f64
         let rate = max_rate * part;
         put(format!(r#"<text x="{}" y="{:.0}" text-anchor="end">{rate:.0}</text>"#, LEFT - 5.0, y(rate) + 4.0));
     }
+
     for mark in (0..=seconds as u32).step_by(if seconds > 300.0 { 100 } else { 20 }) {
         let at = x(f64::from(mark));
         put(format!(r#"<text x="{at:.0}" y="{:.0}" text-anchor="middle">{mark}</text>"#, bottom + 14.0));
     }
+
     let points: Vec<String> =
         rates().enumerate().map(|(second, rate)| format!("{:.1},{:.1}", x(second as f64 + 1.0), y(rate))).collect();
     put(format!(r##"<polyline fill="none" stroke="#1f5fa8" points="{}"/>"##, points.join(" ")));

@@ -79,6 +79,7 @@ impl Leader {
                 None => {}
             }
         }
+
         self.now = now;
         if now >= self.next_tick {
             self.next_tick = now + self.tick;
@@ -99,6 +100,7 @@ impl Leader {
             // A restarted worker has the same folder, so its earlier incarnation is removed at once.
             folder: 1 + machine as u64,
         };
+
         match self.commit(Action::RegisterWorker(register)) {
             Some(Outcome::Registered(registered)) if registered.incarnation > 0 => Some(registered.incarnation),
             _ => None,

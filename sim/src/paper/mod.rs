@@ -172,6 +172,7 @@ pub fn reproduce(request: &Request<'_>) -> Result<(), String> {
     );
     println!("|---|---|---|---|---|---|---|---|---|");
     let mut overhead = 0.0;
+
     for experiment in Experiment::ALL {
         let begun = Instant::now();
         let result = experiment.run(&request.machines, request.killed_at, request.seed);
@@ -198,6 +199,7 @@ pub fn reproduce(request: &Request<'_>) -> Result<(), String> {
             overhead = overhead_share(&request.machines, &experiment.work(), result.total);
         }
     }
+
     println!("\nTasks, segments and requests take {:.2} % of the time of all slots in the sort.", overhead * 100.0);
     if request.sweep {
         sweep(request);
@@ -226,15 +228,20 @@ fn sweep(request: &Request<'_>) {
             });
             totals.into_iter().fold((f64::MAX, 0.0_f64), |(low, high), total| (low.min(total), high.max(total)))
         });
+
         let cells = ranges.map(|(low, high)| format!("{low:.0} to {high:.0}"));
         println!("| {what} | {by} | {} |", cells.join(" | "));
-        all.iter_mut().zip(ranges).for_each(|(all, one)| *all = (all.0.min(one.0), all.1.max(one.1)));
+        for (all, one) in all.iter_mut().zip(ranges) {
+            *all = (all.0.min(one.0), all.1.max(one.1));
+        }
     };
+
     let Request { machines, killed_at, seed, .. } = request;
     let seeds: Vec<_> = (1..5).map(|more| (*machines, *killed_at, seed + more)).collect();
     row("seed", "four others".into(), &seeds);
     let times = [0.7, 1.3].map(|times| (*machines, killed_at * times, *seed));
     row("time of the kill", "0.7, 1.3 times".into(), &times);
+
     for (name, of, factors) in OPEN {
         let variants = factors.map(|factor| {
             let mut machines = *machines;
@@ -243,6 +250,7 @@ fn sweep(request: &Request<'_>) {
         });
         row(name, format!("{}, {} times", factors[0], factors[1]), &variants);
     }
+
     let cells = all.map(|(low, high)| format!("{low:.0} to {high:.0}"));
     println!("| all | | {} |", cells.join(" | "));
 }

@@ -213,26 +213,31 @@ pub fn run(machines: &Machines, work: &Work, kill: Option<Kill>, seed: u64) -> R
     let mut model = Model::new(machines, work, seed);
     let mut now = Duration::ZERO;
     let mut kill = kill;
+
     while now < MAX_TIME {
         now += STEP;
         if let Some(of) = kill.filter(|kill| Duration::from_secs_f64(kill.at) <= now) {
             model.kill(of.workers, now, seed);
             kill = None;
         }
+
         model.send_polls(&mut leader, now);
         if !is_submitted && !model.by_incarnation.is_empty() {
             // Submit the job only now, because a worker that offers its app must have registered.
             leader.submit();
             is_submitted = true;
         }
+
         leader.turn(now);
         for (incarnation, answer) in std::mem::take(&mut leader.answers) {
             model.take_answer(incarnation, answer);
         }
+
         model.flow(now);
         if model.result.mapped == 0.0 && leader.maps_done() == work.maps {
             model.result.mapped = now.as_secs_f64();
         }
+
         if is_submitted && leader.is_done() {
             model.result.total = now.as_secs_f64();
             break;
@@ -251,6 +256,7 @@ impl<'m> Model<'m> {
             let speed = (machines.spread * normal(&mut random)).exp() / bad;
             Machine::new(speed, begins, work.maps)
         };
+
         let all = (0..machines.count).map(machine).collect();
         let (by_incarnation, load, sum, result) = Default::default();
         Self { machines, work, all, by_incarnation, load, sum, result }
@@ -258,7 +264,8 @@ impl<'m> Model<'m> {
 
     /// Megabytes that a task processes in this phase.
     fn work_of(&self, phase: Phase) -> f64 {
-        let (maps, reduces) = (f64::from(self.work.maps), f64::from(self.work.reduces));
+        let maps = f64::from(self.work.maps);
+        let reduces = f64::from(self.work.reduces);
         let of_a_reduce = |share: f64| (self.work.input * share / reduces).max(NOTHING);
         match phase {
             Phase::Begins(_) => 0.0,
@@ -276,6 +283,7 @@ impl<'m> Model<'m> {
         for _ in 0..workers.min(lives.len() as u32) {
             killed[lives.swap_remove(below(&mut random, lives.len() as u64) as usize)] = true;
         }
+
         let work = self.work_of(Phase::Fetches);
         for (n, machine) in self.all.iter_mut().enumerate() {
             if killed[n] {
@@ -283,10 +291,12 @@ impl<'m> Model<'m> {
                 *machine = Machine::new(machine.speed, now + RESTART, self.work.maps);
                 continue;
             }
+
             let lost =
                 machine.places.iter_mut().filter(|place| killed.get(usize::from(**place)).copied() == Some(true));
             let lost = lost.map(|place| *place = DEAD).count();
             let known = f64::from(machine.known.max(1));
+
             for task in machine.tasks.values_mut().filter(|task| task.phase == Phase::Fetches) {
                 // Assume that if the task has fetched x% of the known segments, it has also fetched x% of the lost
                 // ones.
@@ -305,6 +315,7 @@ impl<'m> Model<'m> {
                 machine.incarnation = leader.register(n, self.machines.slots);
                 self.by_incarnation.extend(machine.incarnation.map(|incarnation| (incarnation, n)));
             }
+
             let machine = &self.all[n];
             if machine.incarnation.is_some() && (!machine.waits || machine.has_news) {
                 let poll = self.poll(n);
@@ -322,10 +333,12 @@ impl<'m> Model<'m> {
             given_ms: task.given_ms,
             counters: Vec::new(),
         };
+
         let running = self.all[n].tasks.values().map(running).collect();
         let machine = &mut self.all[n];
         machine.sequence += 1;
-        (machine.waits, machine.has_news) = (true, false);
+        machine.waits = true;
+        machine.has_news = false;
         wire::Poll {
             incarnation: machine.incarnation.unwrap_or_default(),
             sequence: machine.sequence,
@@ -355,26 +368,33 @@ impl<'m> Model<'m> {
         if answer.sequence != machine.sequence {
             return;
         }
+
         machine.waits = false;
         if !answer.fenced.is_empty() {
             *machine = Machine::new(machine.speed, machine.begins, self.work.maps);
             self.by_incarnation.remove(&incarnation);
             return;
         }
+
         let id = |attempt: &wire::Attempt| (attempt.term, attempt.counter);
         for attempt in &answer.cancel {
             machine.tasks.remove(&id(attempt));
         }
+
         let of = |report: &wire::TaskReport| report.task.and_then(|task| task.attempt);
         machine.reports.retain(|report| of(report).is_none_or(|attempt| !answer.settled.contains(&attempt)));
         for update in answer.segments {
-            let (job, epoch, list, position) = (update.job, update.epoch, update.list, update.position);
+            let job = update.job;
+            let epoch = update.epoch;
+            let list = update.list;
+            let position = update.position;
             machine.segments_known = Some(wire::SegmentsKnown { job, epoch, list, position });
             for place in update.places {
                 let of = self.by_incarnation.get(&place.incarnation).map_or(DEAD, |n| *n as u16);
                 machine.learn(place.map, of);
             }
         }
+
         let mut begun = Vec::new();
         for assignment in answer.assignments {
             let Some((task, attempt)) = assignment.task.and_then(|task| Some((task, task.attempt?))) else { continue };
@@ -399,25 +419,30 @@ impl<'m> Model<'m> {
     fn flow(&mut self, now: Duration) {
         let seconds = STEP.as_secs_f64();
         let others = if self.machines.local { self.machines.copies.saturating_sub(1) } else { self.machines.copies };
+
         // The extra replicas of the output are spread evenly over all machines.
         let copies_in = self.load.output * f64::from(others);
         let copies_here = if self.machines.local { copies_in / f64::from(self.machines.count) } else { 0.0 };
         let over_root = self.load.shuffle + copies_in + if self.machines.local { 0.0 } else { self.load.input };
         let root = (self.machines.core / over_root.max(NOTHING)).min(1.0);
+
         // `root` is the factor by which the network's core slows down transfers. It comes from the previous step's
         // load, which was already throttled, so the square root dampens the correction. Rates then converge within a
         // few steps.
         let root = root.sqrt();
         let mut step = Rates::default();
+
         for n in 0..self.all.len() {
             let flowed = self.flow_of(n, copies_here, root, seconds);
             step.input += flowed.input;
             step.shuffle += flowed.shuffle;
             step.output += flowed.output;
         }
+
         if step.shuffle > 0.0 {
             self.result.fetched = now.as_secs_f64();
         }
+
         self.result.network += step.shuffle + step.output * f64::from(others);
         self.result.network += if self.machines.local { 0.0 } else { step.input };
         let per_second = |mb: f64| mb / seconds;
@@ -433,9 +458,11 @@ impl<'m> Model<'m> {
     fn flow_of(&mut self, n: usize, copies_here: f64, root: f64, seconds: f64) -> Rates {
         let m = self.machines;
         let machine = &self.all[n];
-        let (maps, fetches, writes) =
-            (machine.count(Phase::Maps), machine.count(Phase::Fetches), machine.count(Phase::Writes));
+        let maps = machine.count(Phase::Maps);
+        let fetches = machine.count(Phase::Fetches);
+        let writes = machine.count(Phase::Writes);
         let (own, far) = if m.local { (1.0, 0.0) } else { (0.0, 1.0) };
+
         // A map uses the disk to read its input and to write its segments.
         let of_a_map = own + self.work.shuffled * m.spill;
         let disk = m.disk * machine.speed;
@@ -447,16 +474,20 @@ impl<'m> Model<'m> {
         let by_root = |remote: bool| if remote { root.min(by_link) } else { 1.0 };
         let map_rate = map_wants * by_disk.min(by_root(!m.local));
         let fetch_rate = m.fetch * root.min(by_link);
+
         // A local write is as slow as its slowest replica. Writes to a store do not use the machines' disks.
         let write_rate = m.write * if m.local { by_disk * machine.speed.min(1.0) } else { 1.0 } * root;
         let sort_rate = m.sort * machine.speed;
         let work = |phase| self.work_of(phase);
-        let (map, fetch, write) = (work(Phase::Maps), work(Phase::Fetches), work(Phase::Writes));
+        let map = work(Phase::Maps);
+        let fetch = work(Phase::Fetches);
+        let write = work(Phase::Writes);
         let segment = fetch / f64::from(self.work.maps);
         let machine = &mut self.all[n];
         let known = f64::from(machine.known);
         let mut flowed = Rates::default();
         let mut ended = Vec::new();
+
         for (id, task) in &mut machine.tasks {
             let mut go = |rate: f64, upto: f64| {
                 let more = (rate * seconds).min((upto - task.done).max(0.0));
@@ -491,11 +522,14 @@ impl<'m> Model<'m> {
                     None
                 }
             };
+
             if let Some(next) = next {
                 machine.has_news |= next == Phase::Sorts;
-                (task.phase, task.done) = (next, 0.0);
+                task.phase = next;
+                task.done = 0.0;
             }
         }
+
         for id in ended {
             machine.end(id);
         }
@@ -543,7 +577,9 @@ impl Machine {
             (DEAD, _) => {
                 let before = f64::from(self.dead.max(1));
                 self.dead = self.dead.saturating_sub(1);
-                self.tasks.values_mut().for_each(|task| task.blocked -= task.blocked / before);
+                for task in self.tasks.values_mut() {
+                    task.blocked -= task.blocked / before;
+                }
             }
             _ => {}
         }

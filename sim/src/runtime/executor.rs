@@ -155,6 +155,7 @@ impl Executor {
             marks: BTreeSet::new(),
             polls: 0,
         };
+
         executor.revive(OUTSIDE);
         executor
     }
@@ -211,6 +212,7 @@ impl Executor {
             boots,
             random: stream(self.seed, Stream::Nodes, number),
         };
+
         self.trace.mix(number);
         self.processes.insert(node, process);
     }
@@ -254,6 +256,7 @@ pub(super) fn spawn(node: NodeId, work: Work) {
         if !e.is_alive(node) {
             return Some(work);
         }
+
         e.next_task += 1;
         let id = e.next_task;
         let waker = Waker::from(Arc::new(TaskWaker { simulation: e.number, task: id }));
@@ -262,6 +265,7 @@ pub(super) fn spawn(node: NodeId, work: Work) {
         e.enqueue(id);
         None
     });
+
     // Drop the rejected work outside of `with`, because its destructor may use the executor.
     drop(refused);
 }
@@ -348,15 +352,18 @@ pub(crate) fn is_alive(node: NodeId) -> bool {
 pub(crate) fn kill(node: NodeId) {
     let (gone, polled) = with(|e| {
         if let Some(process) = e.processes.get_mut(&node) {
-            (process.is_alive, process.is_paused) = (false, false);
+            process.is_alive = false;
+            process.is_paused = false;
             process.held.clear();
         }
+
         let ids: Vec<TaskId> = e.tasks.iter().filter(|(_, task)| task.node == node).map(|(id, _)| *id).collect();
         e.ready.retain(|id| ids.binary_search(id).is_err());
         let gone: Vec<Task> = ids.iter().filter_map(|id| e.tasks.remove(id)).collect();
         let polled = gone.iter().any(|task| task.work.is_none());
         (gone, polled)
     });
+
     // Destructors run in the context of the dead node, so that tasks which they spawn are dropped.
     in_node(node, || drop(gone));
     if polled && here() == node {
@@ -441,6 +448,7 @@ impl Simulation {
                 self.0.store(true, Relaxed);
             }
         }
+
         let woken = Arc::new(MainWaker(AtomicBool::new(true)));
         let waker = Waker::from(woken.clone());
         let mut main = pin!(main);
@@ -473,7 +481,9 @@ impl Drop for Simulation {
         // Loop until no task is left, because the destructors of tasks may wake or spawn other tasks.
         loop {
             let tasks = with(|e| {
-                e.processes.values_mut().for_each(|process| process.is_alive = false);
+                for process in e.processes.values_mut() {
+                    process.is_alive = false;
+                }
                 std::mem::take(&mut e.tasks)
             });
             if tasks.is_empty() {
@@ -481,6 +491,7 @@ impl Drop for Simulation {
             }
             drop(tasks);
         }
+
         let executor = EXECUTOR.with(|executor| executor.borrow_mut().take());
         drop(executor);
     }

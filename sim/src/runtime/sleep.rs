@@ -27,7 +27,8 @@ impl Future for Sleep {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let (until, before) = (self.until.since_start(), self.timer.take());
+        let until = self.until.since_start();
+        let before = self.timer.take();
         before.into_iter().for_each(forget);
         self.timer = with(|e| e.wake_at(until, cx.waker()));
         if self.timer.is_some() { Poll::Pending } else { Poll::Ready(()) }

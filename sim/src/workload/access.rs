@@ -62,7 +62,8 @@ pub(crate) struct Revocation {
 impl Ledger {
     /// Records a revocation that was just acknowledged.
     pub(super) fn record_revocation(&mut self, user: Option<&str>, revoked: Revoked, begun: Duration) {
-        let (user, acknowledged) = (user.map(String::from), now());
+        let user = user.map(String::from);
+        let acknowledged = now();
         self.revocations.push(Revocation { user, revoked, begun, acknowledged, undone: None });
     }
 

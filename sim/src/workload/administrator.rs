@@ -61,6 +61,7 @@ pub(super) async fn work(users: Users, count: u8, until: Duration) {
     if users.workload.is_calm {
         return;
     }
+
     loop {
         administrator.me.pause(MAX_PAUSE_MS).await;
         if std::mem::take(&mut administrator.lingers) {
@@ -68,11 +69,13 @@ pub(super) async fn work(users: Users, count: u8, until: Duration) {
             // revocation.
             SimRuntime::sleep(MAX_LATE_EFFECT.min(until.saturating_sub(now()))).await;
         }
+
         if now() >= until {
             break;
         }
         administrator.take_something(until).await;
     }
+
     while users.ledger().busy > 0 {
         administrator.restore().await;
         SimRuntime::sleep(INTERVAL).await;
@@ -98,10 +101,13 @@ impl Administrator {
     /// Replaces the initial password of `admin`, which masters require before they allow other requests.
     async fn take_over(&mut self) {
         let new = password_of(NAME);
-        (self.me.password, self.me.other) = (FIRST_PASSWORD.into(), Some(new.clone()));
+        self.me.password = FIRST_PASSWORD.into();
+        self.me.other = Some(new.clone());
+
         // The login's `must_change` shows whether an earlier attempt has already changed the password.
         while self.me.pass().await.must_change {
-            let (old_password, new_password) = (FIRST_PASSWORD.into(), new.clone());
+            let old_password = FIRST_PASSWORD.into();
+            let new_password = new.clone();
             let request = api::ChangePasswordRequest { old_password, new_password };
             match self.me.call(request).await {
                 Ok(_) => self.me.password.clone_from(&new),
@@ -109,6 +115,7 @@ impl Administrator {
             }
             self.me.pass = None;
         }
+
         self.me.other = None;
         self.me.expect_audit("Access/ChangePassword", NAME);
     }
@@ -153,6 +160,7 @@ impl Administrator {
         self.me.users.ledger().record_restored(name);
         let is_sure = self.change(name, Some(ROLE), None).await;
         record(format!("{name} is promoted"));
+
         // Every change of role ends the user's sessions.
         self.record_revocation(Some(name), Revoked::Sessions, begun);
         is_sure
@@ -206,9 +214,15 @@ impl Administrator {
         record(format!("role {ROLE} loses rights"));
         self.me.expect_audit("Users/PutRole", ROLE);
         let left = Rights::of(LESS).unwrap_or_default();
-        self.names.iter().for_each(|name| self.record_revocation(Some(name), Revoked::RightsBut(left), begun));
+        for name in self.names.iter() {
+            self.record_revocation(Some(name), Revoked::RightsBut(left), begun);
+        }
+
         self.wait(until).await;
-        self.names.iter().for_each(|name| self.me.users.ledger().record_restored(name));
+        for name in self.names.iter() {
+            self.me.users.ledger().record_restored(name);
+        }
+
         let is_sure = self.put_role(self.rights()).await;
         record(format!("role {ROLE} has all its rights again"));
         is_sure
@@ -266,7 +280,8 @@ impl Administrator {
 
     async fn add(&mut self, name: &str) -> bool {
         let (name, password) = (name.to_string(), password_of(name));
-        let (keep_password, jobs) = (true, self.me.users.ledger().quota as u32);
+        let keep_password = true;
+        let jobs = self.me.users.ledger().quota as u32;
         let cores = self.me.users.cluster.cores;
         let submissions_a_minute = self.me.users.ledger().rate as u32;
         let quota = Some(api::Quota { jobs, cores, submissions_a_minute, stored_bytes: 0 })
@@ -278,7 +293,8 @@ impl Administrator {
 
     /// Changes a user. The user may be missing, because an earlier request to remove it may take effect late.
     async fn change(&mut self, name: &str, role: Option<&str>, disabled: Option<bool>) -> bool {
-        let (name, role) = (name.to_string(), role.map(String::from));
+        let name = name.to_string();
+        let role = role.map(String::from);
         let request = api::ChangeUserRequest { name, role, disabled, ..Default::default() };
         self.until_done(Some(Code::NotFound), request).await
     }

@@ -42,6 +42,7 @@ impl Users {
         {
             return Err(format!("an audit event is incomplete: {event:?}"));
         }
+
         let has = |wanted: &&Audited| {
             let is_it =
                 |event: &&api::AuditEvent| event.action == wanted.action && event.target.contains(&wanted.target);
@@ -50,6 +51,7 @@ impl Users {
             let may_be_lost = wanted.is_refusal && self.cluster.causes.any(&OF_THE_LEADER);
             may_be_lost || found.any(|event| wanted.user.is_empty() || event.user == wanted.user)
         };
+
         self.ledger()
             .audited
             .iter()

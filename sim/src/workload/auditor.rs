@@ -49,6 +49,7 @@ pub(super) async fn work(users: Users, until: Duration) {
             14 => auditor.me.trespass(name).boxed(),
             _ => auditor.me.send_nonsense(name).boxed(),
         };
+
         let _ = action.await;
         auditor.me.pause(MAX_PAUSE_MS).await;
     }
@@ -95,6 +96,7 @@ impl Auditor {
             &lines,
         )?;
         let needed = self.me.ask(|master, _| async move { master.app_files().await }).await?;
+
         // The job's number alone also works as its id.
         let later = self.me.granted(&Me, api::GetJobRequest { job: job.rsplit('-').take(1).collect() }).await?;
         if later == status && status.state() < JobState::Completed && self.me.is_undisturbed() {
@@ -133,6 +135,7 @@ impl Auditor {
             Err((Code::Conflict, _)) if self.me.users.cluster.causes.any(&[Cause::Store]) => return Ok(()),
             taken => taken.map_err(|refusal| self.me.unexpected("a backup", &request, refusal))?,
         };
+
         self.me.users.ledger().has_backup = true;
         let is_described = taken.applied > 0 && taken.bytes > 0 && taken.time_ms > 0 && taken.feature_level > 0;
         let is_named =
@@ -143,6 +146,7 @@ impl Auditor {
             let named = all.iter().filter(|one| one.name.contains("guest")).count();
             (named, all.len() - named)
         };
+
         // A knob may cap the list at 8 backups, so only shorter lists are known to be complete.
         if listed.len() < 8 && self.me.is_undisturbed() && !self.me.users.cluster.causes.any(&[Cause::Store]) {
             let (named, timed) = counts(&before);

@@ -28,11 +28,13 @@ impl Users {
     pub(crate) async fn take_census(&self) -> bool {
         let Some(leader) = self.cluster.leader() else { return false };
         let answer = self.cluster.network.ask(leader, PATIENCE, |master: MasterNode<World>| async move {
-            let (status, workers) = (master.status().await?, master.workers().await?.workers);
+            let status = master.status().await?;
+            let workers = master.workers().await?.workers;
             let pools = master.pools().await.unwrap_or_default();
             let audit = requests::audit(&master, 0).await?;
             Ok::<_, ApiError>((Census { status, workers, pools, audit }, master.metrics().map(|(metrics, _)| metrics)))
         });
+
         let answer = answer.await;
         let wrong = (|| {
             let (census, metrics) = answer.ok_or("the leader does not answer")?.map_err(|e| e.to_string())?;
@@ -64,6 +66,7 @@ impl Census {
         let own = status.masters.iter().find(|master| master.leader).cloned().unwrap_or_default();
         same!((own.log_bytes > 0, own.log_entries < status.applied), (true, own.snapshot_bytes > 0));
         same!(workers.len(), alive.len());
+
         for (worker, machine) in workers.iter().zip(&alive) {
             same!((&worker.name, &worker.address), (&machine.address, &machine.address));
             same!((worker.slots, worker.busy_slots, worker.apps.is_empty()), (cluster.slots, 0, false));
@@ -74,6 +77,7 @@ impl Census {
             same!(worker.capabilities, cluster.capabilities(machine.node));
             same!(worker.state != "draining" && worker.silent_ms < 2_000, true);
         }
+
         let Some(kubernetes) = &cluster.kubernetes else { return Ok(()) };
         same!(pools.iter().map(|pool| pool.ready as usize).sum::<usize>(), alive.len());
         for pool in pools {

@@ -60,7 +60,8 @@ impl User {
     ) -> Checked<Result<R::Answer, (Code, String)>> {
         let caller = caller.clone();
         let call = move |master: Master, me| {
-            let (caller, request) = (caller.clone(), request.clone());
+            let caller = caller.clone();
+            let request = request.clone();
             async move {
                 match async { request.serve(master.clone(), caller.principal(&master, me).await?).await }.await {
                     Err(e @ ApiError::Refused { code: Code::Unavailable | Code::Unknown, .. }) => Err(e),
@@ -69,6 +70,7 @@ impl User {
                 }
             }
         };
+
         for _ in 0..TRIES {
             match self.ask(call.clone()).await {
                 Err(Failed::Again) => {}
@@ -102,6 +104,7 @@ impl User {
             Code::Limit => !self.is_undisturbed(),
             _ => why.contains(NEEDS_UPGRADE),
         };
+
         let _ = self.expect(has_cause, &format!("{call} is rejected as {code:?} ({why})"), request);
         Failed::Never(code, why)
     }

@@ -103,6 +103,7 @@ impl Users {
         if lost.contains(&old_job()[1]) {
             sometimes("an old history expires");
         }
+
         lost.retain(|name| !old_job().contains(name));
         // The files in `living/` are a day from expiring, so they may be deleted if a master's clock has jumped by a
         // day.

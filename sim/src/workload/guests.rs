@@ -54,6 +54,7 @@ impl User {
             4 => self.delegate(name).boxed(),
             _ => self.use_account(name).boxed(),
         };
+
         visit.await?;
         self.granted(&Me, api::RemoveUserRequest { name: name.into() }).await?;
         expect_same!(self, self.find(name).await?, None);
@@ -85,12 +86,13 @@ impl User {
         for registration in [false, true] {
             self.granted(&Me, api::AccessPolicy { registration }).await?;
             self.expect_audit("Users/SetPolicy", &format!("registration={registration}"));
-            let (policy, answer) =
-                (self.granted(&Me, api::PolicyRequest {}).await?, self.attempt(&Me, request.clone()).await?);
+            let policy = self.granted(&Me, api::PolicyRequest {}).await?;
+            let answer = self.attempt(&Me, request.clone()).await?;
             if self.is_undisturbed() {
                 expect_same!(self, (policy.registration, answer.is_ok()), (registration, registration));
             }
         }
+
         let token = self.granted(&Me, login(name, &request.password)).await?.access_token;
         let guest = self
             .ask(move |master, _| {
@@ -115,8 +117,9 @@ impl User {
             .granted(&Me, api::AddUserRequest { password: String::new(), ..new_user(name, "user") })
             .await?
             .password;
-        let (guest, other, second) =
-            (self.log_in_as(name, &first).await?, self.log_in_as(name, &first).await?, password_of(name));
+        let guest = self.log_in_as(name, &first).await?;
+        let other = self.log_in_as(name, &first).await?;
+        let second = password_of(name);
         self.refused(&guest, Denied, api::StatusRequest {}).await?;
         let change =
             |old: &str, new: &str| api::ChangePasswordRequest { old_password: old.into(), new_password: new.into() };
@@ -131,6 +134,7 @@ impl User {
         self.expect_ended(&guest).await?;
         expect_same!(self, self.granted(&Me, login(name, &first)).await?.must_change, true);
         let mut times = vec![now()];
+
         for _ in 0..GUESSES {
             match self.attempt(&Me, login(name, &second)).await? {
                 Err((Limit, _)) => return Ok(()),
@@ -139,15 +143,17 @@ impl User {
             }
             times.push(now());
         }
+
         // Guesses that are this far apart obey the limit, so the master is right to check them all.
         let has_waited = times.windows(3).any(|at| at[2] - at[0] >= MIN_WAIT);
         self.expect(has_waited || !self.is_undisturbed(), "passwords can be guessed without a limit", (name, times))
     }
 
     async fn use_sessions(&mut self, name: &str) -> Checked {
-        let (guest, first) =
-            (self.invite(name, "user").await?, self.granted(&Me, login(name, &password_of(name))).await?);
+        let guest = self.invite(name, "user").await?;
+        let first = self.granted(&Me, login(name, &password_of(name))).await?;
         let refresh = |of: &api::TokenResponse| api::RefreshRequest { refresh_token: of.refresh_token.clone() };
+
         // A refresh token can be used twice in a row, because the answer to its first use may have been lost.
         self.granted(&Me, refresh(&first)).await?;
         let second = self.granted(&Me, refresh(&first)).await?;
@@ -184,7 +190,8 @@ impl User {
         let (role, rights) = self.choose(&[("", 9), ("reader", 1)]);
         let request = api::CreateTokenRequest { role: role.into(), label: "nightly".into(), ttl_s };
         let made = self.granted(&guest, request.clone()).await?;
-        let (machine, validate) = (Token(made.token.clone()), api::ValidateRequest { token: made.token });
+        let machine = Token(made.token.clone());
+        let validate = api::ValidateRequest { token: made.token };
         let valid = self.granted(&Me, validate.clone()).await?;
         expect_same!(
             self,
@@ -201,6 +208,7 @@ impl User {
         if self.is_undisturbed() && !self.users.cluster.causes.any(&[Cause::Clock]) {
             expect_same!(self, (token.expires_ms - token.created_ms).div_ceil(1000), lasts_s);
         }
+
         let change = api::ChangePasswordRequest { old_password: password_of(name), new_password: password_of("thief") };
         self.refused(&machine, Denied, change).await?;
         self.refused(&machine, Denied, request).await?;
@@ -216,7 +224,9 @@ impl User {
     async fn delegate(&mut self, name: &str) -> Checked {
         let own = role(name, &["users.manage", "roles.manage"]);
         self.granted(&Me, own.clone()).await?;
-        let (guest, admin) = (self.invite(name, name).await?, || change_of(administrator::NAME));
+        let guest = self.invite(name, name).await?;
+        let admin = || change_of(administrator::NAME);
+
         for change in [
             api::ChangeUserRequest { role: Some("admin".into()), ..change_of(name) },
             api::ChangeUserRequest { prefix: Some("elsewhere/".into()), ..change_of(name) },
@@ -227,6 +237,7 @@ impl User {
         ] {
             self.refused(&guest, Denied, change).await?;
         }
+
         self.refused(&guest, Denied, new_user("thief", "user")).await?;
         self.refused(&guest, Denied, role(name, &["audit.read"])).await?;
         self.refused(&guest, Denied, api::RemoveUserRequest { name: admin().name }).await?;
@@ -255,7 +266,8 @@ impl User {
         };
         let (quota, prefix, service_account) = settings(1);
         self.granted(&Me, api::AddUserRequest { quota, prefix, service_account, ..new_user(name, "user") }).await?;
-        let (old, new) = (ServiceAccount(settings(1).2), ServiceAccount(settings(2).2));
+        let old = ServiceAccount(settings(1).2);
+        let new = ServiceAccount(settings(2).2);
         let who = self.granted(&old, api::WhoAmIRequest {}).await?;
         expect_same!(
             self,
@@ -265,7 +277,8 @@ impl User {
         self.refused(&old, Denied, api::CreateTokenRequest::default()).await?;
         self.refused(&Me, Conflict, api::AddUserRequest { service_account: settings(1).2, ..new_user("thief", "") })
             .await?;
-        let (guest, (quota, prefix, account)) = (self.log_in_as(name, &password_of(name)).await?, settings(2));
+        let guest = self.log_in_as(name, &password_of(name)).await?;
+        let (quota, prefix, account) = settings(2);
         let change =
             api::ChangeUserRequest { quota, prefix: Some(prefix), service_account: Some(account), ..change_of(name) };
         let changed = self.granted(&Me, change).await?;
@@ -281,13 +294,16 @@ impl User {
         self.granted(&new, api::StatusRequest {}).await?;
         self.granted(&Me, api::ChangeUserRequest { disabled: Some(true), ..change_of(name) }).await?;
         self.expect_ended(&new).await?;
-        let (mut request, mut names) = (api::ListUsersRequest { page_size: 1, ..Default::default() }, Vec::new());
+        let mut request = api::ListUsersRequest { page_size: 1, ..Default::default() };
+        let mut names = Vec::new();
+
         while names.is_empty() || !request.page_token.is_empty() {
             let page = self.granted(&Me, request.clone()).await?;
             self.expect(page.users.len() <= 1, "a page of users is too long", &page)?;
             names.extend(page.users.into_iter().map(|user| user.name));
             request.page_token = page.next_page_token;
         }
+
         self.expect(
             names.is_sorted_by(|a, b| a < b) && names.contains(&changed.name),
             "the users are listed wrongly",

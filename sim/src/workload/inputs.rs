@@ -62,7 +62,8 @@ impl Inputs {
     /// Adds or replaces a file of [`CHANGING`] now and then, until the time `until`. A replacement has the same length
     /// as the old file.
     pub(super) async fn change(&self, store: &Memory, seed: u64, until: Duration) {
-        let (random, folder) = (&mut stream(seed, Stream::Writer, 0), format!("in/{CHANGING}/"));
+        let random = &mut stream(seed, Stream::Writer, 0);
+        let folder = format!("in/{CHANGING}/");
         while now() < until {
             SimRuntime::sleep(Duration::from_millis(below(random, MAX_PAUSE_MS))).await;
             let mut files = lock(&self.versions).last().map(|version| version.files.clone()).unwrap_or_default();

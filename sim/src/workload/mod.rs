@@ -168,7 +168,8 @@ impl Users {
         let has_large = cluster.workers().any(|worker| !cluster.capabilities(worker.node).is_empty());
         let offers =
             Offers { has_large, is_new: plan.level.is_none(), keeps_builds: cluster.old_level >= RESTART_LEVEL };
-        let (inputs, workload) = (Arc::new(Inputs::new(workload)), Arc::new(workload.clone()));
+        let inputs = Arc::new(Inputs::new(workload));
+        let workload = Arc::new(workload.clone());
         Self { cluster, seed, rivals: plan.rivals, offers, workload, inputs, ledger: Arc::new(Mutex::new(ledger)) }
     }
 
@@ -192,19 +193,23 @@ impl Users {
     pub(crate) fn begin(&self, plan: &Plan) {
         let &Plan { users, jobs, time, .. } = plan;
         self.ledger().busy = usize::from(users);
-        let (all, until) = (self.clone(), now() + Duration::from_millis(time.into()));
+        let all = self.clone();
+        let until = now() + Duration::from_millis(time.into());
         drop(spawn_on(OUTSIDE, administrator::work(self.clone(), users, until)));
         if plan.auditor {
             drop(spawn_on(OUTSIDE, auditor::work(self.clone(), until)));
         }
+
         if plan.writer {
             drop(spawn_on(
                 OUTSIDE,
                 async move { all.inputs.change(all.cluster.store.memory(), all.seed, until).await },
             ));
         }
+
         for user in 0..users {
-            let (users, adds_to_tables) = (self.clone(), user == 0);
+            let users = self.clone();
+            let adds_to_tables = user == 0;
             drop(spawn_on(OUTSIDE, async move {
                 let random = stream(users.seed, Stream::Workload, 1 + u64::from(user));
                 let mut user = User::new(&users, user_name(user), random);
@@ -219,6 +224,7 @@ impl Users {
                     }
                     user.job(n).await;
                 }
+
                 if adds_to_tables {
                     user.night(jobs).await;
                 }

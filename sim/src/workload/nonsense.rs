@@ -26,8 +26,11 @@ fn add_file(spec: &mut api::JobSpec, path: &str, digest_bytes: usize, bytes: u64
 fn describe_steps(spec: &mut api::JobSpec, more: &str) {
     let step =
         |name: &str, source: &str| json!({"name": name, "sources": [{"name": source, "maps": true}], "reduces": true});
-    let (mut last, more) = (step("b", "a"), serde_json::from_str::<Map<_, _>>(more).unwrap_or_default());
-    more.into_iter().for_each(|(field, value)| last[field] = value);
+    let mut last = step("b", "a");
+    let more = serde_json::from_str::<Map<_, _>>(more).unwrap_or_default();
+    for (field, value) in more {
+        last[field] = value;
+    }
     app(spec).steps = json!({"inputs": [{"name": "in"}], "steps": [step("a", "in"), last]}).to_string();
 }
 
@@ -50,9 +53,9 @@ const INVALID_JOBS: &[Spoil] = &[
     |spec| spec.inputs = vec!["in/[".into()],
     |spec| spec.phase = 3,
     |spec| {
-        (0..16).for_each(|n| {
+        for n in 0..16 {
             *spec = api::JobSpec { output: format!("out/{n}"), then: Some(spec.clone().into()), ..spec.clone() }
-        })
+        }
     },
     |spec| spec.requires = (0..17).map(|n| n.to_string()).collect(),
     |spec| app(spec).pushed = "n".repeat(76),
@@ -132,14 +135,16 @@ impl User {
         let valid = Submission::new(self.users.workload.plain(), "out/nonsense".into())
             .reading(self.users.workload.root)
             .spec();
-        let (mut spec, mut user) = (valid.clone(), new_user("new", ""));
+        let mut spec = valid.clone();
+        let mut user = new_user("new", "");
         let submit = |key: &str, spec| api::SubmitRequest { key: key.into(), spec: Some(spec) };
         self.choose(INVALID_JOBS)(&mut spec);
         self.refused(&Me, Invalid, submit(key, spec)).await?;
         let (code, spoil) = self.choose(INVALID_USERS);
         spoil(&mut user);
         self.refused(&Me, code, user).await?;
-        let (me, nonsense) = (change_of(administrator::NAME), "nonsense".to_string());
+        let me = change_of(administrator::NAME);
+        let nonsense = "nonsense".to_string();
         let name = self.choose(&["latest", ".hidden", "a/b", "20260213T101500.123Z-7", &"n".repeat(65)]).into();
         let key = self.choose(&["", &"n".repeat(129)]).to_string();
         match self.roll(24) {
@@ -175,6 +180,7 @@ impl User {
         if has_faults(self) {
             return Ok(());
         }
+
         let output = self.choose(&[NOTES, FOREIGN_FOLDER]).into();
         let spec = Some(api::JobSpec { output, overwrite: true, ..valid });
         let answer = self.attempt(&Me, api::SubmitRequest { key: "foreign".into(), spec }).await;
@@ -182,6 +188,7 @@ impl User {
             self.users.ledger().unsure += 1;
             return Ok(());
         }
+
         let answer = answer?;
         self.expect(matches!(answer, Err((Code::Output, _))), "a job may overwrite other files", answer)
     }

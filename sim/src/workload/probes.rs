@@ -16,7 +16,8 @@ use crate::invariants::number_of;
 impl User {
     /// Makes one random probe. `key` is the job's submission key.
     pub(super) async fn probe(&mut self, job: &str, key: &str, submission: &Submission) -> Checked {
-        let (job, key) = (job.to_string(), key.to_string());
+        let job = job.to_string();
+        let key = key.to_string();
         let state = self.users.ledger().jobs[&job].state;
         match self.roll(6) {
             _ if submission.test.entry.name() == script::NAME && state == JobState::Completed => {
@@ -55,7 +56,8 @@ impl User {
     /// Sends a request. Also returns whether the user had the right to see all jobs, as demoted users do.
     async fn read<R: Request>(&mut self, request: R) -> Checked<(R::Answer, bool)> {
         self.ask(move |master, who| {
-            let (sees_all, answer) = (who.rights.has(Right::JobsReadAny), request.clone().serve(master, who));
+            let sees_all = who.rights.has(Right::JobsReadAny);
+            let answer = request.clone().serve(master, who);
             async move { Ok((answer.await?, sees_all)) }
         })
         .await
@@ -71,6 +73,7 @@ impl User {
             2 => return self.refused(&Me, Code::NotFound, api::RetryJobRequest { job, key: "pry".into() }).await,
             _ => return self.refused(&Me, Code::NotFound, api::CancelJobRequest { job, reason: String::new() }).await,
         };
+
         let is_hidden = if let Err(Failed::Never(code, _)) = sees_all { code == Code::NotFound } else { sees_all? };
         self.expect(is_hidden, "the job of another user is not hidden from", &self.name)
     }

@@ -67,7 +67,8 @@ impl Users {
     pub(crate) async fn list(&self) -> bool {
         let (Some(leader), asked) = (self.cluster.leader(), now()) else { return false };
         let listed = self.cluster.network.ask(leader, PATIENCE, |master: MasterNode<World>| async move {
-            let (mut request, mut jobs) = (api::ListJobsRequest::default(), Vec::new());
+            let mut request = api::ListJobsRequest::default();
+            let mut jobs = Vec::new();
             loop {
                 let page = request.clone().serve(master.clone(), Principal::system()).await.ok()?;
                 jobs.extend(page.jobs);
@@ -77,13 +78,16 @@ impl Users {
                 request.page_token = page.next_page_token;
             }
         });
+
         let Some(Some(listed)) = listed.await else { return false };
-        let (mut ledger, answered) = (self.ledger(), now());
+        let mut ledger = self.ledger();
+        let answered = now();
         let ids = Vec::from_iter(listed.iter().map(|job| number_of(&job.id)));
         let accepted = ledger.jobs.len().min(knob!(limits::ARCHIVE, 1, 4));
         if ids.len() < accepted || !ids.is_sorted_by(|a, b| a > b) {
             ledger.contradictions.push((22, format!("the list of at least {accepted} jobs is {ids:?}")));
         }
+
         ledger.listed = listed.into_iter().map(|job| (job.id.clone(), job.state())).collect();
         let accepted = ledger.listed.iter().filter(|(job, _)| ledger.jobs.contains_key(*job));
         let read =

@@ -107,7 +107,8 @@ async fn watch(master: &Master, who: &Principal, job: &str) -> Result<(bool, Job
 
 /// Reads a job's log to its end. Returns one batch of lines for each read.
 async fn logs(master: &Master, who: &Principal, request: LogsRequest) -> Result<Vec<Vec<LogLine>>, ApiError> {
-    let (mut reader, mut all) = (master.logs(&master.job(who, &request.job).await?.id, &request.task)?, Vec::new());
+    let mut reader = master.logs(&master.job(who, &request.job).await?.id, &request.task)?;
+    let mut all = Vec::new();
     loop {
         match reader.next().await? {
             lines if lines.is_empty() => return Ok(all),

@@ -49,7 +49,9 @@ impl From<api::TokenResponse> for Pass {
     fn from(tokens: api::TokenResponse) -> Self {
         let session =
             random_token::read(random_token::Kind::Refresh, &tokens.refresh_token).map_or(0, |(session, _)| session);
-        let (token, refresh, must_change) = (tokens.access_token, tokens.refresh_token, tokens.must_change);
+        let token = tokens.access_token;
+        let refresh = tokens.refresh_token;
+        let must_change = tokens.must_change;
         Self { token, refresh, session, since: now(), must_change }
     }
 }
@@ -72,7 +74,9 @@ type AnyCall = Arc<dyn Fn(Master, Principal) -> Answered<Box<dyn Any + Send>> + 
 
 impl Users {
     fn record_access(&self, user: &str, credential: Credential, shown: &Pass, asked: Duration) {
-        let (user, session, since) = (user.to_string(), shown.session, shown.since);
+        let user = user.to_string();
+        let session = shown.session;
+        let since = shown.since;
         self.ledger().accesses.push(AcceptedAccess { user, credential, session, since, asked, answered: now() });
     }
 }
@@ -110,10 +114,14 @@ impl User {
         loop {
             let pass = self.pass().await;
             self.show_stolen();
-            let (to, asked) = (self.probable_leader(), now());
-            let (network, token, what) = (self.users.cluster.network.clone(), pass.token.clone(), what.clone());
+            let to = self.probable_leader();
+            let asked = now();
+            let network = self.users.cluster.network.clone();
+            let token = pass.token.clone();
+            let what = what.clone();
             let answer = network.ask(to, PATIENCE, move |master: Master| {
-                let (token, what) = (token.clone(), what.clone());
+                let token = token.clone();
+                let what = what.clone();
                 async move {
                     match master.authenticate(&token).await {
                         Ok(who) => (Some(who.rights), what(master, who).await),
@@ -121,6 +129,7 @@ impl User {
                     }
                 }
             });
+
             let Some((rights, answer)) = answer.await else {
                 self.needs_cause(&OF_MACHINES, "no answer");
                 return Err(Failed::Unknown);
@@ -128,6 +137,7 @@ impl User {
             if let Some(rights) = rights {
                 self.users.record_access(&self.name, Credential::Token(rights), &pass, asked);
             }
+
             let code = match &answer {
                 Err(ApiError::Refused { code, .. }) => Some(*code),
                 _ => None,
@@ -144,6 +154,7 @@ impl User {
                 Some(Code::Unavailable) if now() > STARTED => self.needs_cause(&OF_MACHINES, answer.as_ref().err()),
                 _ => {}
             }
+
             match (rights, code) {
                 (None, Some(Code::Unauthenticated)) => {
                     self.was_refused(pass).await;
@@ -189,10 +200,12 @@ impl User {
         if self.pass.is_some() && self.roll(16) == 0 {
             self.refresh().await;
         }
+
         loop {
             if let Some(pass) = self.pass.clone() {
                 return pass;
             }
+
             let is_shut_out = self.users.ledger().shut_out.contains(&self.name);
             // A user that is locked out tries rarely, because failed logins make masters delay later logins, even valid
             // ones.
@@ -206,14 +219,19 @@ impl User {
 
     /// Logs in at one master. Returns whether it succeeded.
     async fn log_in(&mut self) -> bool {
-        let (to, asked, from) = (self.probable_leader(), now(), self.name.clone());
-        let (user, password) = (self.name.clone(), self.password.clone());
+        let to = self.probable_leader();
+        let asked = now();
+        let from = self.name.clone();
+        let user = self.name.clone();
+        let password = self.password.clone();
         let request = api::LoginRequest { user, password, label: String::new() };
         let network = self.users.cluster.network.clone();
         let answer = network.ask(to, PATIENCE, move |master: Master| {
-            let (from, request) = (from.clone(), request.clone());
+            let from = from.clone();
+            let request = request.clone();
             async move { master.login(&from, request).await }
         });
+
         let Some(answer) = answer.await else { return false };
         match self.check(to, answer) {
             Ok(tokens) => {
@@ -236,13 +254,17 @@ impl User {
     /// Refreshes the session at one master. If that fails, the next request shows whether the session is still valid.
     async fn refresh(&mut self) {
         let Some(shown) = self.pass.clone() else { return };
-        let (to, asked, from) = (self.probable_leader(), now(), self.name.clone());
+        let to = self.probable_leader();
+        let asked = now();
+        let from = self.name.clone();
         let request = api::RefreshRequest { refresh_token: shown.refresh.clone() };
         let network = self.users.cluster.network.clone();
         let answer = network.ask(to, PATIENCE, move |master: Master| {
-            let (from, request) = (from.clone(), request.clone());
+            let from = from.clone();
+            let request = request.clone();
             async move { master.refresh(&from, request).await }
         });
+
         let Some(answer) = answer.await else { return };
         if let Ok(tokens) = self.check(to, answer) {
             sometimes("a session is refreshed");
@@ -274,9 +296,13 @@ impl User {
     fn show_stolen(&mut self) {
         let Some(pass) = self.stolen.clone().filter(|_| self.roll(2) == 0) else { return };
         for to in self.users.cluster.masters().map(|master| master.node) {
-            let (users, name, pass, asked) = (self.users.clone(), self.name.clone(), pass.clone(), now());
+            let users = self.users.clone();
+            let name = self.name.clone();
+            let pass = pass.clone();
+            let asked = now();
             drop(spawn_on(OUTSIDE, async move {
-                let (network, token) = (users.cluster.network.clone(), pass.token.clone());
+                let network = users.cluster.network.clone();
+                let token = pass.token.clone();
                 let answer = network.ask(to, PATIENCE, move |master: Master| {
                     let token = token.clone();
                     async move { master.authenticate(&token).await }

@@ -95,6 +95,7 @@ impl Workload {
         if self.is_calm {
             return own;
         }
+
         let keep = (own.has_steps && roll(3) == 0).then(|| format!("{home}kept/{name}"));
         let has_calls = test.entry.name() == calls::NAME;
         let limit =
@@ -137,6 +138,7 @@ impl Workload {
             max_attempts: [0, 0, 2, 6][roll(4)],
             ..own.clone()
         };
+
         // The output name for a follow-up job. If there is one, the first job keeps its private name, because no other
         // job may replace an output that the follow-up job reads.
         let output =
@@ -146,7 +148,8 @@ impl Workload {
                 (Phases::Map, Submission { phases: Phases::Reduce, output, ..submission.clone() })
             }
             1 if test.entry.name() != crate::apps::run_ids::NAME && !test.entry.brings_code() => {
-                let (before, test) = (Some(test.clone()), self.followers[roll(self.followers.len())].clone());
+                let before = Some(test.clone());
+                let test = self.followers[roll(self.followers.len())].clone();
                 let (has_steps, keep, step_needs) = Default::default();
                 (Phases::Both, Submission { test, before, output, has_steps, keep, step_needs, ..submission.clone() })
             }
@@ -158,6 +161,7 @@ impl Workload {
             5 if offers.is_new => return Submission { read_ahead: [0, 1, 2, 8][roll(4)], ..submission },
             _ => return submission,
         };
+
         let is_compressed = submission.is_compressed && phases == Phases::Both;
         Submission { phases, is_compressed, output: own.output, then: Some(Box::new(then)), ..submission }
     }
@@ -226,8 +230,11 @@ impl Submission {
     pub(crate) fn new(test: &Arc<Test>, output: String) -> Self {
         let (before, keep, overwrite, reducers, task_bytes, priority, then) = Default::default();
         let (format, is_compressed, needs_large, no_backups, max_running, max_attempts) = Default::default();
-        let (has_steps, skip) = (matches!(test.steps(), Ok(Some(_))), test.skip_bad_records);
-        let (test, phases, asked) = (test.clone(), Phases::Both, now());
+        let has_steps = matches!(test.steps(), Ok(Some(_)));
+        let skip = test.skip_bad_records;
+        let test = test.clone();
+        let phases = Phases::Both;
+        let asked = now();
         Self {
             test,
             has_steps,
@@ -301,6 +308,7 @@ impl Submission {
             Phases::Map => api::Phase::Map,
             Phases::Reduce => api::Phase::Reduce,
         };
+
         let described = self.is_described.then(|| api::App {
             pushed: format!("{:3<1$}", format!("{}@", entry.name()), limits::PUSHED_BYTES),
             flags: vec!["-t".into(); limits::ARGUMENTS],
@@ -382,6 +390,7 @@ impl fmt::Display for Submission {
             (None, Phases::Both) => {}
             (None, phases) => write!(f, " ({phases:?} phase only)")?,
         }
+
         write!(f, ", output {}/*{}", self.output, self.extension())?;
         if self.read_ahead > 0 {
             write!(f, ", as a stream")?;

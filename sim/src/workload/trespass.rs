@@ -73,7 +73,8 @@ fn set(message: &mut DynamicMessage, path: &[FieldDescriptor], text: String) {
 
 impl User {
     pub(super) async fn trespass(&mut self, name: &str) -> Checked {
-        let (guest, message) = (self.invite(name, "user").await?, CALLS["Jobs/Submit"].input());
+        let guest = self.invite(name, "user").await?;
+        let message = CALLS["Jobs/Submit"].input();
         let job = |output: &str| api::JobSpec {
             overwrite: true,
             ..api::JobSpec::new("sort", [NOTES], &format!("{name}/{output}"))
@@ -81,6 +82,7 @@ impl User {
         let allowed = api::JobSpec { then: Some(job("second").into()), ..job("first") };
         let allowed = api::SubmitRequest { key: name.into(), spec: Some(allowed) }.encode_to_vec();
         let paths = paths(&message, &[]);
+
         for _ in 0..TRIES {
             let path = &self.choose(&paths);
             let field = name_of(&path[path.len() - 1]);
@@ -91,6 +93,7 @@ impl User {
                 _ if is_name => [&HIDDEN[..], &ESCAPING, &READ_ONLY].concat(),
                 _ => HIDDEN.into_iter().filter(|text| text.contains(SECRET)).collect(),
             };
+
             let text = self.choose(&texts);
             let mut request = DynamicMessage::decode(message.clone(), &allowed[..]).expect("it is of this type");
             set(&mut request, path, text.replace('~', name));
@@ -106,6 +109,7 @@ impl User {
                     .push((27, format!("{text} as {field} is not denied: {answer:?}, {request:?}"))),
             }
         }
+
         self.granted(&Me, api::RemoveUserRequest { name: name.into() }).await?;
         self.retry_for_another(name).await
     }

@@ -18,10 +18,12 @@ const RETIRED_WITHIN: Duration = Duration::from_millis(600);
 
 impl User {
     pub(super) async fn manage_workers(&mut self) -> Checked {
-        let (workers, cluster) = (self.granted(&Me, api::WorkersRequest {}).await?.workers, self.users.cluster.clone());
+        let workers = self.granted(&Me, api::WorkersRequest {}).await?.workers;
+        let cluster = self.users.cluster.clone();
         if cluster.kubernetes.is_some() {
             self.read_notices().await?;
         }
+
         let Some(worker) = workers.get(self.roll(workers.len().max(1) as u64) as usize) else { return Ok(()) };
         let Some(machine) = cluster.workers().find(|machine| machine.address == worker.name) else {
             return self.expect(false, "a worker is listed that never ran", worker);
@@ -71,7 +73,8 @@ impl User {
     /// The incarnations of the pool's other idle workers. Busy workers are left out, because they may be about to
     /// drain.
     async fn others_in_pool(&mut self, worker: &api::Worker, pool: &str) -> Checked<Vec<u64>> {
-        let (workers, cluster) = (self.granted(&Me, api::WorkersRequest {}).await?.workers, &self.users.cluster);
+        let workers = self.granted(&Me, api::WorkersRequest {}).await?.workers;
+        let cluster = &self.users.cluster;
         let is_in_pool = |other: &api::Worker| {
             let machine = cluster.workers().find(|machine| machine.address == other.name);
             machine.zip(cluster.kubernetes.as_ref()).is_some_and(|(one, pools)| pools.pool_of(one.node).name == pool)
@@ -99,7 +102,9 @@ impl User {
     async fn change_pool(&mut self, file: Pool) -> Checked {
         let [min, max, idle_ms] =
             [self.roll(2), 1 + self.roll(2), 100].map(|value| Some(value).filter(|_| self.roll(2) == 0));
-        let (min, max, name) = (min.map(|min| min as u32), max.map(|max| max as u32), file.name);
+        let min = min.map(|min| min as u32);
+        let max = max.map(|max| max as u32);
+        let name = file.name;
         let mut right = (
             min.unwrap_or(file.min),
             max.unwrap_or(file.max),
@@ -112,11 +117,13 @@ impl User {
             answer = self.attempt(&Me, api::AddWorkersRequest { pool: name.clone(), count: 1 }).await?;
             right = (right.0 + 1, right.1.max(right.0 + 1), right.2, true);
         }
+
         let listed = self.granted(&Me, api::ListPoolsRequest {}).await?.into_iter().find(|pool| pool.name == name);
         // Skip the checks if the leader may have changed, because a new leader knows no pools at first.
         if !self.is_undisturbed() {
             return Ok(());
         }
+
         let limits = |pool: api::Pool| (pool.min, pool.max, pool.idle_ms, pool.set);
         expect_same!(self, (answer.map(limits), listed.map(limits)), (Ok(right), Some(right)));
         self.expect_audit("Pools/Set", &name);
@@ -125,6 +132,7 @@ impl User {
             let answer = self.attempt(&Me, with_min(right.1)).await?;
             self.expect(answer.is_ok() || !self.is_undisturbed(), "a minimum cannot equal the maximum", answer)?;
         }
+
         let answer = self.attempt(&Me, with_min(right.1 + 1)).await?;
         self.expect(
             matches!(answer, Err((Code::Invalid, _))) || !self.is_undisturbed(),

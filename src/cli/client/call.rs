@@ -74,6 +74,7 @@ fn wait(what: Pin<&mut dyn Future<Output = ()>>) -> Result<(), Failure> {
         runtime.block_on(what);
         return Ok(());
     }
+
     runtime.block_on(async {
         tokio::select! {
             biased;

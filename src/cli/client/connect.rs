@@ -57,6 +57,7 @@ impl ClusterArgs {
             (None, Some(name)) => Options::context(&name)?,
             (None, None) => Options::from_environment()?,
         };
+
         // Connection flags on the command line replace all connection settings of a context.
         if self.secured != Secured::default() {
             options.target.secured = self.secured;

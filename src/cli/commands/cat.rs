@@ -44,10 +44,12 @@ pub(crate) fn cat(of: &ArgMatches) -> Result<(), Failure> {
         let text = "segments, the output of --phase map; reduce them first with submit APP --phase reduce";
         return Err(Failure::Output(format!("{} holds {text}", folder.display())));
     }
+
     let remote = remote_parts(folder)?;
     let format = manifest.parts.first().and_then(|part| OutputFormat::of_part(&part.name));
     let mut out = Printer::new(stdout::open()?, format);
     let mut buffer = vec![0; BUFFER];
+
     for part in &manifest.parts {
         let mut copied = Copied { bytes: 0, crc32c: 0 };
         copy(folder, (part, remote.get(&folder.join(&part.name))), &mut buffer, &mut |bytes| {
@@ -57,6 +59,7 @@ pub(crate) fn cat(of: &ArgMatches) -> Result<(), Failure> {
             }
             Ok(out.push(bytes)?)
         })?;
+
         if !of.get_flag("no-verify") {
             copied.check(folder, part)?;
         }
@@ -73,13 +76,15 @@ struct Copied {
 impl Copied {
     fn check(&self, folder: &Path, part: &PartEntry) -> Result<(), Failure> {
         let path = folder.join(&part.name);
-        let (is, was) = (self.bytes, part.summary.bytes);
+        let is = self.bytes;
+        let was = part.summary.bytes;
         if is != was {
             return Err(damaged(
                 &path,
                 &format!("it has {}, but _SUCCESS records {}", counted(is, "byte"), grouped(was)),
             ));
         }
+
         match self.crc32c == part.summary.crc32c {
             true => Ok(()),
             false => Err(damaged(&path, "its checksum differs from the one in _SUCCESS")),
@@ -106,6 +111,7 @@ fn manifest(folder: &Path) -> Result<Manifest, Failure> {
         io::ErrorKind::InvalidData => Failure::Output(format!("{}: {e}", folder.join(SUCCESS).display())),
         _ => Failure::File { action: "read", path: folder.join(SUCCESS), source: e },
     })?;
+
     // The manifest may be forged: the paths of its parts must not lead out of the folder.
     let is_plain = |part: &&PartEntry| {
         !part.name.is_empty() && Path::new(&part.name).components().all(|name| matches!(name, Component::Normal(_)))
@@ -155,6 +161,7 @@ fn copy(
         Some(input) => input.reader().and_then(|bytes| decompressed(&path(), bytes)),
         None => open_part(folder, part),
     };
+
     let mut reader = opened.map_err(fail)?;
     loop {
         match reader.read(buffer) {

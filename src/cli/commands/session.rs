@@ -57,6 +57,7 @@ pub(crate) fn session(program: &str, apps: &[Entry], parent: PathBuf) -> Result<
     std::thread::Builder::new().spawn(move || read(input, &sender)).map_err(|e| Failure::System("start threads", e))?;
     #[cfg(feature = "cluster")]
     let mut connection = None;
+
     while session.goes_on() {
         match requests.recv_timeout(TICK) {
             Ok(Request::Run(folder, arguments)) => {
@@ -72,6 +73,7 @@ pub(crate) fn session(program: &str, apps: &[Entry], parent: PathBuf) -> Result<
             Err(RecvTimeoutError::Disconnected) => break,
         }
     }
+
     gristmill_code::python::end_resident();
     drop(folder);
     #[cfg(feature = "cluster")]
@@ -119,13 +121,15 @@ impl Session {
 
     /// Runs a job, and reports on it.
     fn run(&self, job: impl FnOnce(&ProgressObserver) -> Result<Value, Failure>) {
-        let (watch, (running, ended)) = (&ProgressObserver::queued(), mpsc::channel::<()>());
+        let watch = &ProgressObserver::queued();
+        let (running, ended) = mpsc::channel::<()>();
         let tell = move || {
             while ended.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
                 signals::STOP.fetch_or(!self.goes_on(), Ordering::SeqCst);
                 self.tell(json!({"progress": watch.line(true)}), watch);
             }
         };
+
         let done = std::thread::scope(|scope| {
             let _running = running;
             // If the thread cannot start, the job runs without progress messages.

@@ -35,7 +35,8 @@ impl Bars {
         let waits = job.notices.first().map(|waits| format!("; waiting: {waits}")).unwrap_or_default();
         let pass = job.pass.as_ref().map(|pass| format!(" {}", pass.label)).unwrap_or_default();
         self.head.set_message(format!("{} is {state}{pass}{}{waits}", job.id, counters.collect::<String>()));
-        let (maps, reduces) = (job.maps.unwrap_or_default(), job.reduces.unwrap_or_default());
+        let maps = job.maps.unwrap_or_default();
+        let reduces = job.reduces.unwrap_or_default();
         let fetching = counted(reduces.total.into(), "reducer");
         let all =
             [(maps.progress_ppm, tasks(&maps)), (job.shuffle_ppm, fetching), (reduces.progress_ppm, tasks(&reduces))];

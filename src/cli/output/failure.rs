@@ -111,7 +111,9 @@ impl Failure {
             Self::Engine(Error::Code(code)) => {
                 // Print the user code's last lines of output, except the final one, which the error message already
                 // contains.
-                code.words.iter().rev().skip(1).rev().for_each(|word| say(&format!("  {word}")));
+                for word in code.words.iter().rev().skip(1).rev() {
+                    say(&format!("  {word}"));
+                }
                 say(&format!("{program}: {}", self.line()));
             }
             _ => say(&format!("{program}: {}", self.line())),
@@ -193,6 +195,7 @@ impl Failure {
             }
             _ => {}
         }
+
         let mut text = if let Self::Engine(e) = self { e.for_command_line() } else { self.to_string() };
         for cause in self.causes() {
             let cause = cause.to_string();
@@ -209,7 +212,8 @@ impl From<crate::client::Error> for Failure {
     fn from(error: crate::client::Error) -> Self {
         use crate::client::ErrorKind::Settings;
         use crate::client::error::Cause;
-        let (kind, message) = (error.kind(), error.to_string());
+        let kind = error.kind();
+        let message = error.to_string();
         match error.cause {
             Cause::Text(_) if kind == Settings => Self::Usage(message),
             Cause::Text(_) => Self::Cluster(message),
@@ -277,14 +281,17 @@ fn usage_line(text: &str) -> String {
                 Some(usage.split_whitespace().take_while(|w| !w.starts_with(['[', '<', '-'])).collect::<Vec<_>>());
             break;
         }
+
         if line.starts_with("For more information") {
             break;
         }
+
         // Drop clap's tip on passing a value that starts with `-`, unless the command takes a PATTERN. For other
         // commands the unknown flag is a typo, and the tip would mislead.
         if line.starts_with("tip: to pass '-") && !text.contains("<PATTERN>") {
             continue;
         }
+
         let line = line.strip_prefix("error: ").unwrap_or(line);
         let joint = match (out.is_empty(), out.ends_with(':')) {
             (true, _) => "",
@@ -293,6 +300,7 @@ fn usage_line(text: &str) -> String {
         };
         out = out + joint + line;
     }
+
     let command = command.map(|words| format!("; see '{} --help'", words.join(" ")));
     one_line(&(out + &command.unwrap_or_default()))
 }

@@ -61,18 +61,25 @@ impl Pieces {
     /// Updates the status of the steps, and resets the count of mapped bytes for the next pass.
     pub(crate) fn steps(&self, graph: &Graph, progress: &Progress) {
         let mut inner = self.lock();
-        let (mut steps, now) = (passes::statuses(graph, progress), now_ms());
-        steps.iter_mut().zip(&inner.steps).for_each(|(step, before)| step.duration_ms = before.duration_ms);
+        let mut steps = passes::statuses(graph, progress);
+        let now = now_ms();
+        for (step, before) in steps.iter_mut().zip(&inner.steps) {
+            step.duration_ms = before.duration_ms;
+        }
+
         let next = progress.next(graph).map(|call| (call.pass.step, now));
         if let Some((step, begun_ms)) = std::mem::replace(&mut inner.pass, next) {
             steps[step].duration_ms += now.saturating_sub(begun_ms);
         }
-        (inner.steps, inner.mapped_bytes) = (steps, 0);
+
+        inner.steps = steps;
+        inner.mapped_bytes = 0;
     }
 
     pub(crate) fn phase(&self, phase: Phase, total: u64) {
         let mut inner = self.lock();
-        (inner.phase, inner.since_ms) = (Some(phase), now_ms());
+        inner.phase = Some(phase);
+        inner.since_ms = now_ms();
         if phase == Phase::Map {
             inner.known_bytes = total;
         }
@@ -94,7 +101,8 @@ impl Pieces {
 
     /// Records that this thread has finished a piece of work. In the map phase, `n` is the piece's size in bytes.
     pub(crate) fn advance(&self, n: u64) {
-        let (now, inner) = (now_ms(), &mut *self.lock());
+        let now = now_ms();
+        let inner = &mut *self.lock();
         let stage = match inner.phase {
             Some(Phase::Map) => "map",
             Some(Phase::Reduce) => "reduce",
@@ -146,12 +154,14 @@ impl JobPage {
         let app = Some(api::App { name: self.app.clone(), ..Default::default() });
         let spec = Some(api::JobSpec { app, ..Default::default() });
         let steps = self.watch.pieces.iter().flat_map(|pieces| pieces.lock().steps.clone()).collect();
-        let (submitted_ms, started_ms) = (self.begun_ms, self.begun_ms);
+        let submitted_ms = self.begun_ms;
+        let started_ms = self.begun_ms;
         let begun = api::JobStatus { spec, submitted_ms, started_ms, steps, ..Default::default() };
         let Some((phase, done, total)) = self.watch.reached() else {
             let notices = vec![self.watch.preparation()];
             return api::JobStatus { state: api::JobState::Queued.into(), notices, ..begun };
         };
+
         let (state, reduces) = match phase {
             Phase::Map => (api::JobState::Mapping, counts(0, 1)),
             Phase::Shuffle => (api::JobState::Shuffling, counts(0, 1)),
@@ -159,7 +169,8 @@ impl JobPage {
             Phase::Commit => (api::JobState::Committing, counts(1, 1)),
         };
         let shuffle_ppm = if phase == Phase::Map { 0 } else { 1_000_000 };
-        let (maps, reduces) = (self.watch.pieces.as_ref().map(Pieces::maps), Some(reduces));
+        let maps = self.watch.pieces.as_ref().map(Pieces::maps);
+        let reduces = Some(reduces);
         api::JobStatus { state: state.into(), maps, reduces, shuffle_ppm, ..begun }
     }
 }
@@ -199,6 +210,7 @@ impl Served {
             begun_ms: now_ms(),
             ended: Mutex::default(),
         });
+
         let (listener, address) = runtime.block_on(local::listen(port)).map_err(|e| {
             let why = std::error::Error::source(&e).map(|why| format!(": {why}")).unwrap_or_default();
             Failure::Usage(format!("{e}{why}; choose another port with --ui=PORT"))
@@ -212,23 +224,33 @@ impl Served {
     /// signal arrives.
     pub(crate) fn end(self, result: Result<Report, Failure>) -> Result<(), Failure> {
         let mut status = api::JobStatus { ended_ms: now_ms(), notices: Vec::new(), ..self.shown.status() };
-        status.maps.iter_mut().for_each(|maps| maps.running = 0);
+        for maps in status.maps.iter_mut() {
+            maps.running = 0;
+        }
+
         let whole = |counts: Option<api::TaskCounts>| {
             counts.map(|counts| api::TaskCounts { done: counts.total, progress_ppm: 1_000_000, ..counts })
         };
         match &result {
             Ok(report) => {
-                (status.state, status.shuffle_ppm) = (api::JobState::Completed.into(), 1_000_000);
-                (status.maps, status.reduces) = (whole(status.maps), whole(status.reduces));
-                (status.input_bytes, status.bad_records) = (report.input_bytes, report.bad_records);
-                (status.output_records, status.output_bytes) = (report.output_records, report.output_bytes);
-                report.counters.iter().for_each(|(name, n)| status.count(name, *n));
+                status.state = api::JobState::Completed.into();
+                status.shuffle_ppm = 1_000_000;
+                status.maps = whole(status.maps);
+                status.reduces = whole(status.reduces);
+                status.input_bytes = report.input_bytes;
+                status.bad_records = report.bad_records;
+                status.output_records = report.output_records;
+                status.output_bytes = report.output_bytes;
+                for (name, n) in report.counters.iter() {
+                    status.count(name, *n);
+                }
             }
             Err(why) => {
                 status.state = api::JobState::Failed.into();
                 status.error = Some(api::JobError { message: why.line(), ..Default::default() });
             }
         }
+
         *self.shown.ended.lock().unwrap_or_else(PoisonError::into_inner) = Some(status);
         let result = result.map(drop).map_err(|why| {
             why.print(&self.program);
@@ -242,6 +264,7 @@ impl Served {
         } else {
             thread::sleep(LAST_LOOK);
         }
+
         self.runtime.shutdown_background();
         result
     }

@@ -64,7 +64,9 @@ impl Observer for ProgressObserver {
 
     #[cfg(feature = "ui")]
     fn steps(&self, graph: &gristmill_engine::steps::Graph, progress: &gristmill_engine::steps::Progress) {
-        self.pieces.iter().for_each(|pieces| pieces.steps(graph, progress));
+        for pieces in self.pieces.iter() {
+            pieces.steps(graph, progress);
+        }
     }
 
     fn phase(&self, phase: Phase, total: u64) {
@@ -181,7 +183,8 @@ impl ProgressObserver {
         let begun = lock(&self.begun);
         let number = begun.len();
         let (phase, since) = *begun.last()?;
-        let (total, done) = (self.total.load(Ordering::Relaxed), self.done.load(Ordering::Relaxed));
+        let total = self.total.load(Ordering::Relaxed);
+        let done = self.done.load(Ordering::Relaxed);
         let tasks = lock(&self.records);
         let share = tasks.values().map(|task| task.1).sum::<Option<f64>>().filter(|_| !tasks.is_empty());
         let records = (tasks.values().map(|task| task.0).sum(), share);
@@ -212,10 +215,12 @@ impl Now {
         let shown = Size(rate as u64);
         match self.phase {
             Phase::Map if self.records != (0, None) => {
-                let (records, seconds) = (self.records.0, self.time.as_secs_f64().max(1e-9));
+                let records = self.records.0;
+                let seconds = self.time.as_secs_f64().max(1e-9);
                 let rate = records as f64 / seconds;
                 let rate = if rate < 10.0 { format!("{rate:.2}") } else { grouped(rate as u64) };
                 let share = self.records.1.unwrap_or(self.done as f64 / self.total as f64);
+
                 // Once all input has been read, the fraction read cannot predict the remaining time, so show no
                 // estimate.
                 let left = Duration::try_from_secs_f64(seconds * (1.0 - share) / share).ok().filter(|_| share < 1.0);
@@ -280,9 +285,12 @@ impl ProgressDisplay {
             ShowProgress::Auto if shared => Some(lines_before_result),
             ShowProgress::Always | ShowProgress::Auto => Some(bar),
         };
+
         let program = program.to_string();
         let ended = Arc::new(AtomicBool::new(false));
-        let (seen, stop) = (Arc::clone(watch), Arc::clone(&ended));
+        let seen = Arc::clone(watch);
+        let stop = Arc::clone(&ended);
+
         // If the thread cannot start, the job runs without a bar.
         let thread = thread::Builder::new().name("progress".into());
         let thread = show.and_then(|show| thread.spawn(move || show(&program, &seen, &stop, sized)).ok());
@@ -317,6 +325,7 @@ fn bar(program: &str, watch: &ProgressObserver, ended: &AtomicBool, sized: bool)
     if !runs_on(ended, PATIENCE) {
         return;
     }
+
     watch.barred.store(true, Ordering::Relaxed);
     let print_notes = || watch.take_notes().iter().for_each(|note| say(&format!("{program}: {note}")));
     let mut shown: Option<(usize, ProgressBar)> = None;
@@ -326,10 +335,12 @@ fn bar(program: &str, watch: &ProgressObserver, ended: &AtomicBool, sized: bool)
         if let Some((_, old)) = shown.take_if(|(shown, _)| *shown != number) {
             old.finish_and_clear();
         }
+
         let (_, bar) = shown.get_or_insert_with(|| (number, bar_of(now, sized)));
         if !lock(&watch.notes).is_empty() {
             bar.suspend(print_notes);
         }
+
         let step = lock(&watch.step).clone();
         let message = |now: Now| format!("{step}{:8}{}{}", name(now.phase), now.text(sized), watch.counted());
         bar.set_position(now.map_or(0, |now| now.done));
@@ -387,6 +398,7 @@ pub(crate) fn if_slow<T>(what: &str, work: impl FnOnce() -> T) -> T {
     if !io::stderr().is_terminal() {
         return work();
     }
+
     let (running, ended) = mpsc::channel::<()>();
     let tell = move || {
         if ended.recv_timeout(SLOW) == Err(RecvTimeoutError::Timeout) {

@@ -154,6 +154,7 @@ fn remarks(report: &Report, list: Option<PathBuf>) -> Vec<String> {
             None => format!("skipped {bad}; to keep them, add -o DIR"),
         });
     }
+
     if !report.counters.is_empty() {
         all.push(counters_line(&report.counters));
     }

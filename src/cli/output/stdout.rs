@@ -67,6 +67,7 @@ impl Stdout {
         if !kind.is_fifo() && !kind.is_socket() && !file.is_terminal() {
             return Ok(Self { file, most: usize::MAX, waits: false });
         }
+
         // Reopen the pipe for non-blocking writes. Setting `O_NONBLOCK` on the inherited descriptor would affect other
         // processes that share it.
         let again = || OpenOptions::new().write(true).custom_flags(libc::O_NONBLOCK).open("/proc/self/fd/1");
@@ -95,6 +96,7 @@ impl Write for Stdout {
             if self.waits {
                 self.wait()?;
             }
+
             match self.file.write(&bytes[..bytes.len().min(self.most)]) {
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
                 Ok(n) => {

@@ -41,6 +41,7 @@ fn check_prefix(prefix: &str) -> Decision<()> {
     if parts && !is_reserved && prefix.len() <= limits::NAME_BYTES / 2 {
         return Ok(());
     }
+
     Err(refused(
         Code::Invalid,
         format!("{prefix:?} is not a valid prefix for files"),
@@ -61,6 +62,7 @@ fn check_account(account: &str) -> Decision<()> {
     if account.len() <= limits::ACCOUNT_BYTES && account.split_once('/').is_some_and(good) {
         return Ok(());
     }
+
     let message = format!("{:?} is not a valid service account", cut(account.to_string(), limits::LONG_NAME_BYTES));
     Err(refused(Code::Invalid, message, "name it as NAMESPACE/NAME, as in \"batch/loader\""))
 }
@@ -72,6 +74,7 @@ impl Access {
         if add.first && self.has_administrator() {
             return Ok(ALREADY);
         }
+
         let has_settings = !user.role.is_empty() || !user.service_account.is_empty();
         if add.registers && (!self.registration || has_settings) {
             return Err(refused(Code::Denied, "registration is disabled".into(), "ask an administrator for a user"));
@@ -79,21 +82,26 @@ impl Access {
         if self.users.contains_key(user.name.as_str()) {
             return Err(refused(Code::Conflict, format!("user {:?} already exists", user.name), "choose another name"));
         }
+
         if self.users.len() >= limits::USERS {
             let message = format!("the cluster already has {} users", limits::USERS);
             return Err(refused(Code::Limit, message, "remove unused ones first"));
         }
+
         if user.prefix.is_empty() {
             user.prefix = format!("{}/", user.name);
         }
+
         self.check_prefix(cx, &user)?;
         if !add.first && !add.registers {
             self.check_gives(cx, &user.role)?;
         }
+
         self.check_binds(&user.name, &user.service_account)?;
         if let Some(key) = add.key.filter(|_| self.keys.is_empty()) {
             self.insert_key(key, cx.now_ms);
         }
+
         user.created_ms = cx.now_ms;
         self.insert_user(user);
         Ok(ACCEPTED)
@@ -109,15 +117,18 @@ impl Access {
             self.check_takes(cx, &user.role)?;
             user.role = role;
         }
+
         if change.disabled.is_some() || change.quota.is_some() || change.prefix.is_some() {
             self.check_takes(cx, &user.role)?;
         }
+
         user.disabled = change.disabled.unwrap_or(user.disabled);
         user.quota = change.quota.or(user.quota);
         if let Some(prefix) = change.prefix {
             user.prefix = prefix;
             self.check_prefix(cx, &user)?;
         }
+
         if let Some(account) = change.service_account {
             // A service account gets all rights of its user, so the caller must hold them all. Otherwise a restricted
             // token could gain rights by binding an account.
@@ -125,17 +136,20 @@ impl Access {
             self.check_binds(&user.name, &account)?;
             user.service_account = account;
         }
+
         user.verifier = change.verifier.unwrap_or(user.verifier);
         user.must_change = change.must_change.unwrap_or(user.must_change);
         if user == *before {
             return Ok(ALREADY);
         }
+
         self.check_admin_remains(&user.name, Some(&user))?;
         let other = before.role != user.role || before.service_account != user.service_account;
         let ends = other || user.disabled || (before.verifier != user.verifier && !change.same_password);
         if ends {
             self.end_sessions_of(&user.name, change.keep_session);
         }
+
         self.insert_user(user);
         Ok(ACCEPTED)
     }
@@ -147,6 +161,7 @@ impl Access {
         if change.verifier.is_none() && change.must_change.is_none() {
             return Ok(());
         }
+
         let of_session = |session: &Arc<wire::SessionRecord>| session.user == user.name && !session.token;
         let own = change.keep_session != 0
             && change.keep_session == cx.session
@@ -164,6 +179,7 @@ impl Access {
         if user.prefix != format!("{}/", user.name) {
             self.check_has(cx, Rights::these(&[Right::DataReadAny, Right::DataWriteAny]))?;
         }
+
         let mixed = |other: &&Arc<wire::UserRecord>| {
             let within = other.prefix.starts_with(&user.prefix) || user.prefix.starts_with(&other.prefix);
             other.name != user.name && within
@@ -192,6 +208,7 @@ impl Access {
         if account.is_empty() {
             return Ok(());
         }
+
         check_account(account)?;
         match self.accounts.get(account) {
             Some(other) if **other != *user => {
@@ -251,6 +268,7 @@ impl Access {
         if rights::built_in(&role.name).is_some() {
             return Err(refused(Code::Conflict, format!("role {} is built in", role.name), "choose another name"));
         }
+
         let rights = Rights::of(role.rights.iter().map(String::as_str)).map_err(|name| {
             refused(Code::Invalid, format!("right {name:?} does not exist"), "see `gristmill role rights`")
         })?;
@@ -260,15 +278,18 @@ impl Access {
         let manages = |user: &&Arc<wire::UserRecord>| {
             !user.disabled && user.role != role.name && self.rights_of(&user.role) == Rights::ALL
         };
+
         if whole && !self.users.values().any(|user| manages(&user)) {
             let message = format!("role {} must keep all rights: no other role has an administrator", role.name);
             return Err(refused(Code::State, message, "give a user the role admin first"));
         }
+
         let is_new = !self.roles.contains_key(role.name.as_str());
         if is_new && self.roles.len() >= limits::ROLES {
             let message = format!("the cluster already has {} roles", limits::ROLES);
             return Err(refused(Code::Limit, message, "remove unused ones first"));
         }
+
         match self.roles.insert(role.name.as_str().into(), rights) {
             Some(before) if before == rights => Ok(ALREADY),
             _ => Ok(ACCEPTED),
@@ -280,11 +301,13 @@ impl Access {
             let message = format!("role {name:?} does not exist or is built in");
             return Err(refused(Code::NotFound, message, "see `gristmill role ls`"));
         }
+
         self.check_takes(cx, name)?;
         if let Some(user) = self.users.values().find(|user| user.role == name) {
             let message = format!("user {} has the role {name}", user.name);
             return Err(refused(Code::State, message, "give all its users another role first"));
         }
+
         self.roles.remove(name);
         Ok(ACCEPTED)
     }
@@ -294,10 +317,12 @@ impl Access {
         if key.kid.is_empty() || key.public.len() != 32 || self.keys.contains_key(key.kid.as_str()) {
             return Err(refused(Code::Invalid, "the signing key is invalid".into(), "try again"));
         }
+
         self.forget_ended(cx.now_ms);
         if rotate.at_once {
             self.keys = OrdMap::new();
         }
+
         if self.keys.len() >= limits::SIGNING_KEYS {
             let message = format!("the cluster already has {} valid signing keys", limits::SIGNING_KEYS);
             return Err(refused(
@@ -306,17 +331,20 @@ impl Access {
                 "wait an hour until old keys have expired, or withdraw them with --at-once",
             ));
         }
+
         let until = cx.now_ms.saturating_add(limits::KEY_OVERLAP_MS);
         let signing = self.signing_key().map(|key| wire::SigningKeyRecord { expires_ms: until, ..key.clone() });
         if let Some(before) = signing {
             self.keys.insert(before.kid.as_str().into(), Arc::new(before));
         }
+
         self.insert_key(key, cx.now_ms);
         Ok(ACCEPTED)
     }
 
     fn insert_key(&mut self, mut key: wire::SigningKeyRecord, now_ms: u64) {
-        (key.created_ms, key.expires_ms) = (now_ms, 0);
+        key.created_ms = now_ms;
+        key.expires_ms = 0;
         key.kid = cut(key.kid, limits::SHORT_NAME_BYTES);
         self.keys.insert(key.kid.as_str().into(), Arc::new(key));
     }

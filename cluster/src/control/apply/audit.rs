@@ -59,7 +59,8 @@ pub(super) fn audited(cluster: u64, action: &Action) -> Option<(&'static str, St
 
 fn changed_pool(pool: &wire::SetPool) -> String {
     let setting = |name: &str, value: Option<u64>| value.map(|value| format!(" {name}={value}"));
-    let (min, max) = (pool.min.map(u64::from), pool.max.map(u64::from));
+    let min = pool.min.map(u64::from);
+    let max = pool.max.map(u64::from);
     let parts = [setting("min", min), setting("max", max), setting("idle_ms", pool.idle_ms)];
     [Some(pool.name.clone())].into_iter().chain(parts).flatten().collect()
 }
@@ -83,6 +84,7 @@ impl Access {
             Outcome::Refused(no) => no.message.clone(),
             _ => String::new(),
         };
+
         // The system principal proposes logins, because the user has no session yet. Leave `user` empty in that case:
         // `target` names who logged in.
         let user = if *cx.principal == *SYSTEM { String::new() } else { cx.principal.to_string() };

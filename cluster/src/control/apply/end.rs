@@ -33,6 +33,7 @@ impl Jobs {
             }
             _ => {}
         }
+
         let by = format!("cancelled by {}", cx.principal);
         let reason = cut(cancel.reason, limits::NEXT_STEP_BYTES);
         let message = if reason.is_empty() { by } else { format!("{by}: {reason}") };
@@ -89,6 +90,7 @@ impl Jobs {
         if state == JobState::Completed && job.spec.then.is_some() {
             job.next = cx.index;
         }
+
         let job: Job = job.clone();
         cx.changes.push(Change::Job(id));
         self.leave(&job);
@@ -103,10 +105,12 @@ impl Jobs {
         if self.archive.contains_key(&archive.job) {
             return Ok(ALREADY);
         }
+
         let job = self.unarchived.get(&archive.job).ok_or_else(|| no_job(archive.job))?;
         if !job.has_ended() || self.pass_of(job).is_some() || archive.history.len() != 16 {
             return Err(refused(Code::State, format!("job {} cannot be archived yet", job.id), ""));
         }
+
         let row = wire::ArchiveRecord {
             id: job.id,
             principal: job.principal.to_string(),
@@ -117,10 +121,12 @@ impl Jobs {
             history: archive.history.clone(),
             reason: job.error.as_ref().map_or(0, |error| error.reason),
         };
+
         match job.parent() {
             Some(parent) => cx.changes.push(Change::Job(parent)),
             None => self.keep_row(row),
         }
+
         self.remove(archive.job);
         cx.changes.push(Change::Job(archive.job));
         Ok(ACCEPTED)

@@ -125,15 +125,21 @@ impl State {
         if command.level > self.understands.0 {
             return Err(Halt::Level { index, level: command.level });
         }
+
         let action = command.action.ok_or(Halt::Unknown { index })?;
         understood(index, &action, self.understands.0)?;
+
         // Time never goes back, so a leader whose clock is far ahead advances it permanently.
         self.now_ms = self.now_ms.max(command.now_ms);
         self.applied = index;
         let principal = super::task::cut(command.principal, limits::SHORT_NAME_BYTES).into();
         let from = super::task::cut(command.from, limits::LONG_NAME_BYTES).into();
-        let (session, account) = (command.session, command.account);
-        let (cluster, level, now_ms, changes) = (self.cluster, self.level, self.now_ms, Vec::new());
+        let session = command.session;
+        let account = command.account;
+        let cluster = self.cluster;
+        let level = self.level;
+        let now_ms = self.now_ms;
+        let changes = Vec::new();
         let mut cx = ApplyContext { index, cluster, level, now_ms, principal, session, from, account, changes };
         let audited = audit::audited(cluster, &action);
         let outcome = self.act(&mut cx, action).unwrap_or_else(Outcome::Refused);

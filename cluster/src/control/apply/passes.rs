@@ -29,7 +29,8 @@ impl Jobs {
     }
 
     pub(super) fn start_pass(&mut self, cx: &mut ApplyContext, start: wire::StartPass) -> Decision<Outcome> {
-        let (pass, spec) = (start.pass.unwrap_or_default(), start.spec.unwrap_or_default());
+        let pass = start.pass.unwrap_or_default();
+        let spec = start.spec.unwrap_or_default();
         let id = pass.parent;
         let parent = self.unarchived.get(&id).ok_or_else(|| no_job(id))?;
         let Some(before) = parent.passes.clone().filter(|_| spec::steps(&spec).is_none() && spec.then.is_none()) else {
@@ -38,22 +39,30 @@ impl Jobs {
         if parent.has_ended() || start.number != before.started + 1 || self.pass_of(parent).is_some() {
             return Ok(ALREADY);
         }
+
         let principal = parent.principal.clone();
         if let Err((reason, wire::Refused { message, next_step, .. })) = self.check_pass(&pass, &spec) {
             let error = JobError { reason: reason.into(), message: format!("{}: {message}", pass.label), next_step };
             self.end(cx, id, JobState::Failed, Some(error));
             return Ok(ACCEPTED);
         }
+
         let Some(parent) = self.get_mut(id) else { return Err(no_job(id)) };
-        let (started, latest, progress) = (start.number, cx.index, start.progress);
-        let (label, restarts) = (pass.label.clone(), before.restarts);
-        let (at_ms, kind, detail) = (cx.now_ms, wire::incident::Kind::Pass.into(), label.clone());
+        let started = start.number;
+        let latest = cx.index;
+        let progress = start.progress;
+        let label = pass.label.clone();
+        let restarts = before.restarts;
+        let at_ms = cx.now_ms;
+        let kind = wire::incident::Kind::Pass.into();
+        let detail = label.clone();
         parent.add_incident(wire::Incident { at_ms, kind, detail, pass: latest, ..Default::default() });
         parent.passes = Some(Arc::new(wire::Passes { started, latest, label, progress, ended: None, restarts }));
         if parent.state == JobState::Queued {
             parent.started_ms = cx.now_ms;
             parent.set_state(JobState::Mapping);
         }
+
         cx.changes.push(Change::Job(id));
         let job = Job { pass: Some(Arc::new(pass)), ..Job::new(latest, principal, Arc::new(spec), cx.now_ms) };
         self.enter(&job);
@@ -73,6 +82,7 @@ impl Jobs {
         if let Some(pass) = self.pass_of(job).filter(|pass| pass.state < JobState::Committing) {
             return self.end(cx, pass.id, JobState::Cancelled, job.error.as_deref().cloned());
         }
+
         let Some((pass, parent)) = job.pass.as_ref().and_then(|pass| Some((pass, self.get_mut(pass.parent)?))) else {
             return;
         };
@@ -82,6 +92,7 @@ impl Jobs {
         if parent.has_ended() || (job.state == JobState::Completed && !pass.is_last) {
             return;
         }
+
         parent.decided_ms = if pass.is_last { job.decided_ms } else { 0 };
         let mut error = job.error.as_deref().cloned();
         if let Some(error) = error.as_mut().filter(|_| job.state == JobState::Failed) {
@@ -104,7 +115,9 @@ impl Jobs {
         let Some(job) = self.unarchived.get(&id).filter(|job| !goes_on(job)) else { return };
         let Some(wire::Passes { started, latest, restarts, .. }) = job.passes.as_deref().cloned() else { return };
         let passes = wire::Passes { started, restarts: restarts.saturating_add(1), ..Default::default() };
-        self.get_mut(id).into_iter().for_each(|job| job.passes = Some(Arc::new(passes.clone())));
+        for job in self.get_mut(id) {
+            job.passes = Some(Arc::new(passes.clone()));
+        }
         self.remove(latest);
     }
 }

@@ -31,6 +31,7 @@ impl Workers {
         if self.pool(&pool.name) == Some(&pool) {
             return Ok(ALREADY);
         }
+
         if !self.pools.contains_key(pool.name.as_str()) && self.pools.len() >= limits::POOLS {
             return Err(refused(
                 Code::Limit,
@@ -38,6 +39,7 @@ impl Workers {
                 "remove some",
             ));
         }
+
         self.pools.insert(pool.name.as_str().into(), Arc::new(pool));
         cx.changes.push(Change::Pools);
         Ok(ACCEPTED)
@@ -52,7 +54,8 @@ impl Workers {
 fn check(pool: &wire::PoolRecord) -> Decision<()> {
     let name = &pool.name;
     let plain = name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-');
-    let (min, max) = (pool.min.unwrap_or(0), pool.max.unwrap_or(limits::POOL_WORKERS));
+    let min = pool.min.unwrap_or(0);
+    let max = pool.max.unwrap_or(limits::POOL_WORKERS);
     let app = |app: &wire::AppOffer| {
         (1..=limits::SHORT_NAME_BYTES).contains(&app.name.len()) && app.build.len() <= limits::SHORT_NAME_BYTES
     };

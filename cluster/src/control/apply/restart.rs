@@ -24,16 +24,19 @@ impl Jobs {
         if job.pass.is_some() || job.keeps_build || to.len() > limits::SHORT_NAME_BYTES {
             return Err(refused(Code::Invalid, format!("job {id} cannot begin again on this build"), ""));
         }
+
         let pass = self.pass_of(job).filter(|pass| !pass.has_ended());
         // A committing job or pass needs no workers, so there is no reason to restart it.
         if job.build() != from || job.has_ended() || pass.unwrap_or(job).state == JobState::Committing {
             return Ok(ALREADY);
         }
+
         let detail = format!("no worker has build {from} any more; the job runs on build {to}");
         if let Some(pass) = pass.map(|pass| pass.id) {
             let error = JobError { reason: Reason::Cancelled.into(), message: detail.clone(), ..Default::default() };
             self.end_alone(cx, pass, JobState::Cancelled, Some(error));
         }
+
         let job = self.get_mut(id).ok_or_else(|| no_job(id))?;
         Arc::make_mut(&mut job.spec).app.get_or_insert_default().build = to;
         job.forget_results();
@@ -50,7 +53,9 @@ impl Job {
             (passes.progress, passes.ended) = Default::default();
             passes.restarts = passes.restarts.saturating_add(1);
         }
-        self.survey.iter_mut().chain(&mut self.maps).for_each(|task| task.result = None);
+        for task in self.survey.iter_mut().chain(&mut self.maps) {
+            task.result = None;
+        }
         self.raise_epoch();
     }
 }

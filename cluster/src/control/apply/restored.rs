@@ -39,8 +39,12 @@ impl State {
     /// after it.
     pub fn begin_anew(&mut self, first: u64, now_ms: u64, ended: &BTreeMap<u64, Ended>) -> u64 {
         self.now_ms = self.now_ms.max(now_ms);
-        let (cluster, now_ms, principal, from) = (self.cluster, self.now_ms, SYSTEM.into(), "".into());
-        let (level, changes) = (self.level, Vec::new());
+        let cluster = self.cluster;
+        let now_ms = self.now_ms;
+        let principal = SYSTEM.into();
+        let from = "".into();
+        let level = self.level;
+        let changes = Vec::new();
         let mut cx =
             ApplyContext { index: first, cluster, level, now_ms, principal, session: 0, from, account: false, changes };
         let workers: Vec<u64> = self.workers.live.keys().copied().collect();
@@ -48,10 +52,20 @@ impl State {
             let remove = wire::RemoveWorker { incarnation, why: REMOVAL_REASON.into() };
             self.workers.remove_worker(&mut cx, &mut self.jobs, remove);
         }
+
         let open: Vec<u64> = self.jobs().filter(|job| !job.has_ended()).map(|job| job.id).collect();
-        open.iter().for_each(|job| self.jobs.has_ended_since(&mut cx, *job, ended));
-        open.iter().for_each(|job| self.jobs.break_stream(&mut cx, *job));
-        open.iter().for_each(|job| self.jobs.restart_passes(*job));
+        for job in open.iter() {
+            self.jobs.has_ended_since(&mut cx, *job, ended);
+        }
+
+        for job in open.iter() {
+            self.jobs.break_stream(&mut cx, *job);
+        }
+
+        for job in open.iter() {
+            self.jobs.restart_passes(*job);
+        }
+
         self.applied = cx.index;
         cx.index
     }
@@ -63,7 +77,10 @@ impl Jobs {
     fn has_ended_since(&mut self, cx: &mut ApplyContext, id: u64, ended: &BTreeMap<u64, Ended>) {
         let Some(mut found) = ended.get(&id) else { return };
         let Some(job) = self.remove(id).filter(|job| job.pass.is_none()) else { return };
-        job.passes.iter().for_each(|passes| drop(self.remove(passes.latest)));
+        for passes in job.passes.iter() {
+            drop(self.remove(passes.latest));
+        }
+
         let mut job = Job::clone(&job);
         loop {
             self.keep_row(row(&job, found));

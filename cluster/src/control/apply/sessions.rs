@@ -24,11 +24,13 @@ impl Access {
     pub(super) fn open_session(&mut self, cx: &ApplyContext, open: wire::OpenSession) -> Decision<Outcome> {
         let mut session = open.session.unwrap_or_default();
         let user = self.users.get(session.user.as_str()).ok_or_else(|| no_user(&session.user))?;
+
         // The password was verified before this command was proposed. Since then, the user may have been disabled or
         // the password changed.
         if user.disabled || (!session.token && user.verifier != open.verifier) {
             return Err(session_ended());
         }
+
         if session.token && *cx.principal != *SYSTEM {
             // Only a live login session can create a machine token. If a machine token could create tokens, they could
             // outlive it.
@@ -37,13 +39,16 @@ impl Access {
                 return Err(session_ended());
             }
         }
+
         if session.secret.len() != 32 {
             return Err(refused(Code::Invalid, "the session has no secret".into(), ""));
         }
+
         if !session.role.is_empty() && !self.has_role(&session.role) {
             let message = format!("role {:?} does not exist", session.role);
             return Err(refused(Code::NotFound, message, "see `gristmill role ls`"));
         }
+
         let now_ms = cx.now_ms;
         self.forget_ended(now_ms);
         let alike = self.sessions_of(&session.user).filter(|other| other.token == session.token);
@@ -58,16 +63,21 @@ impl Access {
             }
             _ => {}
         }
+
         if self.sessions.len() >= limits::SESSIONS {
             let message = format!("the cluster already has {} sessions", limits::SESSIONS);
             return Err(refused(Code::Limit, message, "try again later"));
         }
+
         let holds_ms = session.expires_ms.saturating_sub(now_ms);
         session.expires_ms = match session.token {
             true => now_ms.saturating_add(holds_ms.clamp(*limits::TOKEN_MS.start(), *limits::TOKEN_MS.end())),
             false => now_ms.saturating_add(limits::SESSION_MS),
         };
-        (session.id, session.created_ms, session.used_ms) = (cx.index, now_ms, now_ms);
+
+        session.id = cx.index;
+        session.created_ms = now_ms;
+        session.used_ms = now_ms;
         session.before = bytes::Bytes::new();
         session.label = cut(session.label, limits::LONG_NAME_BYTES);
         self.insert_session(session);
@@ -92,10 +102,12 @@ impl Access {
             }
             return Err(session_ended());
         }
+
         if is_last {
             session.before = session.secret;
             session.used_ms = now_ms;
         }
+
         session.secret = refresh.next;
         self.sessions.insert(session.id, Arc::new(session));
         Ok(Outcome::Opened(refresh.session))
@@ -106,6 +118,7 @@ impl Access {
         if *cx.principal != *end.user {
             self.check_takes(cx, &role)?;
         }
+
         let ended = match end.session {
             0 => self.end_sessions_of(&end.user, 0),
             id => {

@@ -17,11 +17,14 @@ impl Jobs {
         if read.parts <= job.parts_read {
             return Ok(ALREADY);
         }
+
         if !job.is_open() || !job.is_stream() || read.parts - 1 > job.parts_read || job.part(job.parts_read).is_none() {
             let message = format!("part {} of job {} has not been read", job.parts_read, read.job);
             return Err(refused(Code::State, message, "read the parts in order"));
         }
-        let (released, was) = (job.window().end, job.state);
+
+        let released = job.window().end;
+        let was = job.state;
         job.parts_read = read.parts;
         job.advance(cx.now_ms);
         let task = |partition| Change::Task(TaskId { job: read.job, stage: job.last_stage().0, partition });

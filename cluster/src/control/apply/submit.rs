@@ -49,12 +49,14 @@ impl State {
             let message = format!("a submission's key must have 1 to {} bytes", limits::LONG_NAME_BYTES);
             return Err(refused(Code::Invalid, message, ""));
         }
+
         let key = digest(&[cx.principal.as_bytes(), key.as_bytes()]);
         let content = digest(&[&spec.encode_to_vec(), &of.to_be_bytes()]);
         self.jobs.keys.forget_old(cx.now_ms);
         if let Some(job) = self.jobs.keys.earlier_job(key, content)? {
             return Ok(Outcome::Submitted(wire::Submitted { job, already: true }));
         }
+
         spec::check(&spec)?;
         self.access.check_quota(cx, self.jobs.live_of(&cx.principal))?;
         self.jobs.check_limits(cx)?;
@@ -65,6 +67,7 @@ impl State {
         self.jobs.keys.remember(key, Key { spec: content, job: cx.index, at_ms: cx.now_ms });
         let mut job = Job::new(cx.index, cx.principal.clone(), Arc::new(spec), cx.now_ms);
         job.retry_of = of;
+
         // Below `RESTART_LEVEL`, some masters may not know `keeps_build`. Leave it unset then, so that all replicas
         // agree.
         job.keeps_build = (names_build || job.is_stream()) && self.level >= limits::RESTART_LEVEL;
@@ -118,6 +121,7 @@ impl Workers {
             };
             app.build = build;
         }
+
         spec.app = Some(app);
         Ok(())
     }
@@ -162,6 +166,7 @@ impl Jobs {
         if spec.inputs.is_empty() {
             spec.inputs.push(format!("{}/", spec::output(&before.spec)));
         }
+
         // Unlike on submission, there is no check for a suitable worker. If none offers the app, the job waits.
         let mut job = Job::new(cx.index, before.principal.clone(), Arc::new(spec), cx.now_ms);
         job.keeps_build = before.keeps_build;
@@ -174,6 +179,7 @@ impl Jobs {
         if job.state != JobState::Queued || job.passes.is_some() {
             return Ok(ALREADY);
         }
+
         let maps = plan.maps <= limits::MAPS && (job.phase() != Phase::Reduce || plan.maps == 0);
         let parts = match plan.reduces {
             // One part for each map task, as the job has no reducers.
@@ -183,10 +189,12 @@ impl Jobs {
         if !maps || plan.plan.len() != 16 || !parts {
             return Err(refused(Code::Invalid, format!("the plan of job {} is invalid", plan.job), ""));
         }
+
         job.maps = (0..plan.maps).map(|_| TaskRecord::default()).collect();
         if job.phase() != Phase::Map {
             job.reduces = Vector::from_iter((0..plan.reduces).map(|_| TaskRecord::default()));
         }
+
         job.survey = (plan.survey && plan.maps > 0).then(TaskRecord::default);
         job.plan = Some(plan);
         job.started_ms = cx.now_ms;
@@ -206,15 +214,18 @@ impl Access {
             let message = format!("user {} no longer exists", cx.principal);
             return Err(refused(Code::Denied, message, "ask an administrator"));
         }
+
         // The session may have ended after the call was authorized.
         if cx.session != 0 && self.principal(cx.session, cx.now_ms).is_err() {
             return Err(super::sessions::session_ended());
         }
+
         let quota = self.quota(&cx.principal);
         if quota.jobs > 0 && unfinished >= quota.jobs {
             let message = format!("your quota is {} unfinished jobs", quota.jobs);
             return Err(refused(Code::Limit, message, "wait until one has ended, or ask an administrator for more"));
         }
+
         let this_minute = self.user(&cx.principal).map_or(0, |user| submissions(user, cx.now_ms));
         if quota.submissions_a_minute > 0 && this_minute >= quota.submissions_a_minute {
             let message = format!("your quota is {} submissions a minute", quota.submissions_a_minute);

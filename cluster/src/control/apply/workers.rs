@@ -29,10 +29,12 @@ impl Workers {
         if let Some(before) = self.names.get(info.name.as_str()).copied() {
             self.end(cx, jobs, before, "it registered again");
         }
+
         if self.live.len() >= limits::WORKERS {
             let message = format!("the cluster already has {} workers", limits::WORKERS);
             return Err(refused(Code::Limit, message, "use fewer workers with more slots"));
         }
+
         let incarnation = cx.index;
         self.insert(wire::WorkerRecord { incarnation, info: Some(info), draining: false });
         cx.changes.push(Change::Worker(incarnation));
@@ -60,11 +62,13 @@ impl Workers {
         if worker.draining && drain.why.is_empty() {
             return Ok(ALREADY);
         }
+
         let worker = Arc::make_mut(worker);
         let name = worker.info.as_ref().map(|info| info.name.clone()).unwrap_or_default();
         if !std::mem::replace(&mut worker.draining, true) {
             cx.changes.push(Change::Worker(incarnation));
         }
+
         if !drain.why.is_empty() {
             let concerned = drain.jobs.into_iter().take(limits::DRAINED_JOBS).collect();
             jobs.note_leaving(cx, (incarnation, name), &cut(drain.why, limits::INCIDENT_BYTES), concerned);
@@ -81,14 +85,17 @@ impl Workers {
         if self.drained.contains_key(&incarnation) {
             return Ok(ALREADY);
         }
+
         let worker = self.live.get(&incarnation).ok_or_else(|| no_worker(incarnation))?;
         if !worker.draining {
             return Err(refused(Code::State, format!("worker {incarnation} is not draining"), ""));
         }
+
         if jobs.with_maps_on(incarnation).next().is_some() {
             let message = format!("worker {incarnation} has segments that jobs still need");
             return Err(refused(Code::State, message, ""));
         }
+
         let uid = self.end(cx, jobs, incarnation, "").unwrap_or_default();
         self.drained.insert(incarnation, uid);
         while self.drained.len() > knob!(limits::DRAINED, 1, 2) {
@@ -144,9 +151,14 @@ impl Jobs {
             let Some(job) = self.get_mut(job) else { continue };
             let maps: Vec<u32> = job.maps_on(incarnation).collect();
             let tasks = u32::try_from(maps.len()).unwrap_or(u32::MAX);
-            maps.into_iter().for_each(|map| job.lose_segments(cx, map));
-            let (at_ms, kind) = (cx.now_ms, wire::incident::Kind::WorkerLost.into());
-            let (worker, detail) = (worker.to_string(), why.to_string());
+            for map in maps {
+                job.lose_segments(cx, map);
+            }
+
+            let at_ms = cx.now_ms;
+            let kind = wire::incident::Kind::WorkerLost.into();
+            let worker = worker.to_string();
+            let detail = why.to_string();
             job.add_incident(wire::Incident { at_ms, kind, worker, tasks, detail, ..wire::Incident::default() });
         }
     }

@@ -69,7 +69,9 @@ impl Master {
             Vec::from_iter(unfinished.map(|(attempt, running)| (running.task.write(attempt, running.epoch), 0)));
         let Some(worker) = self.fleet.get(id).filter(|_| !tasks.is_empty()) else { return };
         let departure = self.departures.entry(id).or_default();
-        (departure.name, departure.uid, departure.at) = (worker.name.clone(), worker.uid.clone(), self.now.mono);
+        departure.name = worker.name.clone();
+        departure.uid = worker.uid.clone();
+        departure.at = self.now.mono;
         departure.was_alone |= worker.runs_suspect();
         departure.was_signalled = worker.was_signalled;
         departure.attempts.extend(tasks);
@@ -94,7 +96,9 @@ impl Master {
         let gone = wire::Gone { why: format!("its worker is gone: {why}"), worker: departure.name.clone() };
         let tasks = Vec::from_iter(departure.attempts.iter().map(|(task, _)| *task));
         if self.state.level() >= TEAMS_LEVEL {
-            tasks.into_iter().for_each(|task| self.propose_change(task, id, What::Gone(gone.clone())));
+            for task in tasks {
+                self.propose_change(task, id, What::Gone(gone.clone()));
+            }
         }
         self.blame(id, why, blame);
     }
@@ -109,7 +113,8 @@ impl Master {
             let deaths = job.deaths.entry((task.stage, task.partition)).or_default();
             deaths.count += u32::from(*before == 0);
             deaths.blame += if departure.was_alone { blame - *before } else { 0 };
-            (deaths.last, *before) = (self.now.mono, blame);
+            deaths.last = self.now.mono;
+            *before = blame;
             if deaths.blame >= MAX_BLAME || deaths.count as usize >= FAILURES {
                 killers.push((task, attempt, deaths.count));
             }
@@ -117,6 +122,7 @@ impl Master {
                 self.scheduler.suspects.insert(task);
             }
         }
+
         let worker = departure.name.clone();
         for (task, attempt, count) in killers {
             let name = task_name(task.stage, task.partition);
@@ -131,6 +137,8 @@ impl Master {
     /// because no events can be added to the history of a failed job.
     pub(super) fn fail_killers(&mut self) {
         let recorded = Vec::from_iter(self.killers.extract_if(.., |attempt, _| !self.outbox.has_gone(*attempt)));
-        recorded.into_iter().for_each(|(_, (job, error))| self.fail(job, error, false));
+        for (_, (job, error)) in recorded {
+            self.fail(job, error, false);
+        }
     }
 }

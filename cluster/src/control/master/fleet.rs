@@ -190,6 +190,7 @@ impl Fleet {
             worker.draining = record.draining;
             return;
         }
+
         let info = record.info.clone().unwrap_or_default();
         let worker = Worker {
             tag: tag(&[info.name.as_bytes()]),
@@ -227,6 +228,7 @@ impl Fleet {
             own_failures: 0,
             paused_until: Duration::ZERO,
         };
+
         self.slots += u64::from(info.slots);
         self.workers.insert(record.incarnation, worker);
     }
@@ -254,7 +256,8 @@ impl Fleet {
         let worker = self.workers.get_mut(&id)?;
         let before = worker.load();
         let changed = change(worker);
-        let (after, is_idle) = (worker.load(), worker.takes_tasks(now));
+        let after = worker.load();
+        let is_idle = worker.takes_tasks(now);
         self.idle.remove(&(before, id));
         if is_idle {
             self.idle.insert((after, id));
@@ -280,7 +283,10 @@ impl Fleet {
                 Some(object) => remember(&mut worker.cached_objects, object, knob!(MAX_CACHED_OBJECTS, 1, 2)),
                 None => {}
             }
-            writes.into_iter().for_each(|part| remember(&mut worker.own_parts, part, knob!(MAX_OWN_PARTS, 1, 4)));
+
+            for part in writes {
+                remember(&mut worker.own_parts, part, knob!(MAX_OWN_PARTS, 1, 4));
+            }
             worker.answer.assignments.push(assignment);
         });
         self.answer_now(id);
@@ -347,7 +353,8 @@ impl Fleet {
         self.update(id, now, |worker| {
             worker.failed_tasks.clear();
             worker.times_set_aside = 0;
-            (worker.own_failures, worker.paused_until) = (0, Duration::ZERO);
+            worker.own_failures = 0;
+            worker.paused_until = Duration::ZERO;
             worker.done += 1;
         });
     }
@@ -366,9 +373,11 @@ impl Fleet {
                 worker.paused_until = now + retry * (1 << worker.own_failures.min(knob!(MAX_PAUSE_DOUBLINGS, 3, 5)));
                 worker.own_failures += 1;
             }
+
             if worker.failed_tasks.len() < knob!(MAX_FAILED_TASKS, 1, 3) {
                 *worker.failed_tasks.entry(task).or_default() |= at_fault;
             }
+
             let own = worker.failed_tasks.values().filter(|at_fault| **at_fault).count();
             let jobs: BTreeSet<u64> = worker.failed_tasks.keys().map(|task| task.job).collect();
             if may_set_aside && own.max(jobs.len()) >= knob!(FAILURES_IN_A_ROW, 1, 2) {

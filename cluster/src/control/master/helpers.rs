@@ -23,11 +23,13 @@ impl Master {
             if self.state.access().quota(&job.record.principal).cores > 0 {
                 continue;
             }
+
             let suits = |id: &u64| {
                 let worker = self.fleet.get(*id).filter(|worker| worker.answer.calls.len() < knob!(MAX_CALLS, 1, 2));
                 worker.is_some_and(|worker| worker.can_run(job.offer, &job.record.spec.requires))
             };
-            let (cluster, spec) = (self.state.cluster(), job.spec.clone());
+            let cluster = self.state.cluster();
+            let spec = job.spec.clone();
             let call = wire::HelpCall {
                 cluster,
                 job: job.record.id,
@@ -35,6 +37,7 @@ impl Master {
                 address: address.clone(),
                 principal: job.record.principal.to_string(),
             };
+
             for id in
                 Vec::from_iter(self.fleet.idle.iter().map(|(_, id)| *id).filter(suits).take(knob!(MAX_CALLED, 1, 2)))
             {

@@ -25,7 +25,8 @@ impl Master {
         match news {
             News::Gone { incarnation, why, out_of_memory: has_crashed } => match self.fleet.get_mut(incarnation) {
                 Some(worker) => {
-                    (worker.leave_reason, worker.has_crashed) = (Some(why), has_crashed);
+                    worker.leave_reason = Some(why);
+                    worker.has_crashed = has_crashed;
                     self.propose_remove(incarnation);
                 }
                 None => self.explain_departure(incarnation, &why, if has_crashed { CRASH } else { 0 }),
@@ -65,9 +66,11 @@ impl Master {
             }
             return;
         }
+
         if !asks {
             self.fleet.add_to_answer(id, |answer| answer.drain = true);
         }
+
         let needed: BTreeSet<(u64, u32)> =
             self.state.jobs().flat_map(|job| job.maps_on(id).map(|map| (job.id, map))).collect();
         let Some(worker) = self.fleet.get_mut(id) else { return };
@@ -75,6 +78,7 @@ impl Master {
             let drained = Action::WorkerDrained(wire::WorkerDrained { incarnation: id });
             return self.propose_about(id, drained);
         }
+
         // List the pending uploads in every answer, because an answer may be lost. But answer the poll immediately only
         // if the list has new entries.
         let uploads: BTreeSet<(u64, u32)> = needed.into_iter().take(knob!(MAX_UPLOADS, 1, 2)).collect();
@@ -83,6 +87,7 @@ impl Master {
             let attempt = job.task(Stage::Map, *partition)?.result.as_ref()?.attempt;
             Some(TaskId { job: job.id, stage: Stage::Map, partition: *partition }.write(attempt, job.epoch))
         };
+
         worker.answer.upload = uploads.iter().filter_map(task).collect();
         let has_new = !uploads.is_subset(&worker.uploading);
         worker.uploading = uploads;

@@ -81,6 +81,7 @@ impl Lifecycle {
         {
             return Some(Operation::ProposeFailure);
         }
+
         match job.state {
             _ if has_pass => None,
             JobState::Queued if job.passes.is_some() && job.retry_of != 0 && self.plan.is_none() => {
@@ -104,11 +105,16 @@ impl Lifecycle {
             // An ended job does not need its plan. Free it, since it may list the inputs of 100,000 maps.
             self.plan = None;
         }
+
         let needed = self.needed(job, situation);
         if needed != self.current {
-            (self.current, self.under_way, self.retry_at) = (needed, false, Duration::ZERO);
-            (self.failures, self.error) = (0, None);
+            self.current = needed;
+            self.under_way = false;
+            self.retry_at = Duration::ZERO;
+            self.failures = 0;
+            self.error = None;
         }
+
         let operation = needed.filter(|_| !self.under_way && now >= self.retry_at)?;
         self.under_way = true;
         Some(operation)
@@ -161,17 +167,20 @@ impl Lifecycle {
 
 /// Checks that a new plan is within the limits on the numbers of tasks and parts.
 fn check_plan(plan: &Plan, phase: Phase) -> Result<(), JobError> {
-    let (maps, reduces) = (plan.maps.len(), plan.reduces);
+    let maps = plan.maps.len();
+    let reduces = plan.reduces;
     let error = |reason: Reason, message: String, next_step: &str| {
         Err(JobError { reason: reason.into(), message, next_step: next_step.into() })
     };
     if reduces == 0 && phase != Phase::Unspecified {
         return error(Reason::Arguments, "a map-only job cannot be split into phases".into(), "leave --phase out");
     }
+
     if reduces == 0 && maps > limits::PARTS as usize {
         let message = format!("the output would have {maps} parts, one for each map task");
         return error(Reason::Input, message, "make map tasks larger, or use fewer inputs: at most 10000 parts");
     }
+
     if maps > limits::MAPS as usize || reduces > limits::PARTS {
         let message = format!("the job would need {maps} map tasks and {reduces} reducers");
         return error(Reason::Input, message, "make map tasks larger, or use at most 10000 reducers");
@@ -202,7 +211,9 @@ impl Master {
             Operation::Judge => self.outbox.add(Effect::Judge(job)),
             Operation::Publish => {
                 let publication = Publication::of(self.state.cluster(), &job);
-                publication.into_iter().for_each(|publication| self.outbox.add(Effect::Publish(publication)));
+                for publication in publication {
+                    self.outbox.add(Effect::Publish(publication));
+                }
             }
             Operation::Retire => self.outbox.add(Effect::Retire(job)),
             Operation::ProposePlan
@@ -218,7 +229,9 @@ impl Master {
 
     /// Sets the progress from which a retried job with steps resumes. With `None`, it starts at its first step.
     pub fn resume(&mut self, job: u64, progress: Option<Progress>) {
-        self.lifecycles.get_mut(&job).into_iter().for_each(|lifecycle| lifecycle.resumed.clone_from(&progress));
+        for lifecycle in self.lifecycles.get_mut(&job) {
+            lifecycle.resumed.clone_from(&progress);
+        }
     }
 
     /// Ends the current operation of a job, and starts the next one.
@@ -266,6 +279,7 @@ impl Master {
             }
             Err(error) => self.step_failed(id, error, false),
         }
+
         self.end_step(id, succeeded);
         self.sync_job(id);
     }

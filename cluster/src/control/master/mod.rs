@@ -255,10 +255,17 @@ impl Master {
             swept_at: None,
             outbox: Outbox::default(),
         };
+
         let workers: Vec<u64> = master.state.workers().map(|worker| worker.incarnation).collect();
         let jobs: Vec<u64> = master.state.jobs().map(|job| job.id).collect();
-        workers.into_iter().for_each(|worker| master.sync_worker(worker));
-        jobs.into_iter().for_each(|job| master.sync_job(job));
+        for worker in workers {
+            master.sync_worker(worker);
+        }
+
+        for job in jobs {
+            master.sync_job(job);
+        }
+
         // Attempts that the previous leader assigned may still run. Start no tasks until all workers have polled or a
         // lease has passed.
         for id in master.scheduler.job_ids() {
@@ -267,6 +274,7 @@ impl Master {
             }
             master.scheduler.update_runnable(id, now.mono);
         }
+
         let effects = master.finish();
         (master, effects)
     }

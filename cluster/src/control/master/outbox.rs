@@ -116,7 +116,9 @@ impl Outbox {
         if self.batch_in_flight || self.changes.is_empty() {
             return None;
         }
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while let Some(change) = self.changes.front() {
             bytes += change.encoded_len() + 8;
             if !batch.is_empty() && (bytes > knob!(BATCH_BYTES, 1, 512) || batch.len() == CHANGES) {
@@ -124,6 +126,7 @@ impl Outbox {
             }
             batch.extend(self.changes.pop_front());
         }
+
         self.batch_in_flight = true;
         self.next_batch_at = self.next_batch_at.max(now) + knob!(BATCH_INTERVAL, 1, 10);
         Some((batch, self.next_batch_at.saturating_sub(now + knob!(BATCH_INTERVAL, 1, 10) * knob!(BURST, 0, 3))))
@@ -137,7 +140,9 @@ impl Outbox {
         self.last_ticket += 1;
         let ticket = self.last_ticket;
         self.in_flight.insert(ticket, proposal);
-        let (now_ms, principal, level) = (now.wall_ms, "system".to_string(), apply::level(&action));
+        let now_ms = now.wall_ms;
+        let principal = "system".to_string();
+        let level = apply::level(&action);
         let command = wire::Command { now_ms, principal, level, action: Some(action), ..Default::default() };
         self.add(Effect::Propose { ticket, command: Box::new(command), pause });
     }
@@ -148,6 +153,7 @@ impl Outbox {
         if outcome == Proposed::NotLeader {
             self.add(Effect::StepDown);
         }
+
         match proposal {
             Proposal::TaskChanges(batch) => self.batch_proposed(&batch, outcome),
             Proposal::Operation(job) => return Some(job),

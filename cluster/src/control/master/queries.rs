@@ -117,9 +117,11 @@ impl Master {
         for job in self.state.jobs().filter(|job| job.pass.is_none()) {
             *metrics.jobs.entry(job.state).or_default() += 1;
         }
+
         for (_, running) in self.scheduler.attempts() {
             *metrics.running.entry(running.task.stage).or_default() += 1;
         }
+
         metrics.waiting = self.demand().iter().map(|demand| demand.waiting).fold(0, u64::saturating_add);
         for (_, worker) in self.fleet.iter() {
             let workers = &mut metrics.workers;
@@ -185,7 +187,8 @@ impl Master {
     /// Describes the kind of worker that a job needs, if the cluster has no such worker.
     fn missing_worker(&self, id: u64) -> Option<String> {
         let job = self.scheduler.job(id).filter(|job| job.unserved_since.is_some())?;
-        let (app, requires) = (job.record.spec.app.as_ref()?, &job.record.spec.requires);
+        let app = job.record.spec.app.as_ref()?;
+        let requires = &job.record.spec.requires;
         let with = if requires.is_empty() { String::new() } else { format!(" with {}", requires.join(", ")) };
         Some(format!("no worker{with} has build {} of app {:?}", app.build, app.name))
     }
@@ -197,11 +200,13 @@ impl Master {
             Some(format!("worker {} leaves: {why}", worker.name))
         });
         let waits = job.is_runnable(Duration::MAX);
-        let (app, requires) = (job.record.spec.app.clone().unwrap_or_default(), &job.record.spec.requires);
+        let app = job.record.spec.app.clone().unwrap_or_default();
+        let requires = &job.record.spec.requires;
         let serves = |of: &super::pool::Notices| match self.state.pool(&of.pool) {
             Some(pool) => can_serve(pool, (&app.name, &app.build), requires),
             None => of.general || suits(&of.capabilities, requires),
         };
+
         let of_pools = self.pool_notices.iter().filter(|notices| waits && serves(notices));
         leaving.chain(of_pools.flat_map(|pool| pool.lines.iter().cloned())).take(knob!(MAX_NOTICES, 1, 2)).collect()
     }

@@ -19,7 +19,8 @@ use crate::control::state::{Settled, State};
 impl Master {
     pub(super) fn applied(&mut self, state: State, changes: &[Change]) {
         self.state = state;
-        let (mut jobs, mut mapping) = (BTreeSet::new(), BTreeSet::new());
+        let mut jobs = BTreeSet::new();
+        let mut mapping = BTreeSet::new();
         for change in changes {
             match change {
                 Change::Job(job) => {
@@ -37,8 +38,14 @@ impl Master {
                 }
             }
         }
-        mapping.into_iter().for_each(|job| self.sync_maps(job));
-        jobs.into_iter().for_each(|job| self.sync_job(job));
+
+        for job in mapping {
+            self.sync_maps(job);
+        }
+
+        for job in jobs {
+            self.sync_job(job);
+        }
     }
 
     /// Handles a change to a job's maps or survey. Tasks that depend on them may have become runnable, and reducers may
@@ -65,9 +72,11 @@ impl Master {
         let id = record.id;
         let offer = self.fleet.offer(record.spec.app.as_ref().map_or("", |app| &app.name), record.build());
         if self.scheduler.job(id).is_none() {
-            let (list, slow_start) = (self.leadership.first_list(), self.config.slow_start_percent);
+            let list = self.leadership.first_list();
+            let slow_start = self.config.slow_start_percent;
             self.scheduler.add_job(ActiveJob::new(self.state.cluster(), record.clone(), offer, list, slow_start));
         }
+
         let Some(job) = self.scheduler.job_mut(id) else { return };
         job.update(record, offer);
         let mut changes_all = job.epoch.replace(record.epoch) != Some(record.epoch);
@@ -75,8 +84,11 @@ impl Master {
             let plan = self.lifecycles.get_mut(&id).and_then(|lifecycle| lifecycle.plan.take());
             changes_all |= job.attach_plan(plan);
         }
+
         if changes_all {
-            job.tasks().for_each(|task| self.sync_task(task));
+            for task in job.tasks() {
+                self.sync_task(task);
+            }
             self.scheduler.update_runnable(id, self.now.mono);
         }
     }
@@ -85,7 +97,9 @@ impl Master {
     fn close(&mut self, id: u64) {
         let Some(job) = self.scheduler.job(id) else { return };
         let attempts: Vec<AttemptId> = job.all_attempts().collect();
-        attempts.into_iter().for_each(|attempt| self.sync_attempt(attempt));
+        for attempt in attempts {
+            self.sync_attempt(attempt);
+        }
         self.scheduler.remove_job(id);
         self.missing_segments.forget_job(id);
     }
@@ -102,10 +116,12 @@ impl Master {
     /// Ends an attempt if the state has accepted or rejected its result, or can no longer accept it.
     fn sync_attempt(&mut self, attempt: AttemptId) {
         let Some(running) = self.scheduler.attempt(attempt) else { return };
-        let (worker, settled) = (running.worker, self.state.settled(running.task, attempt, running.epoch));
+        let worker = running.worker;
+        let settled = self.state.settled(running.task, attempt, running.epoch);
         if settled == Settled::Open {
             return;
         }
+
         if running.reported {
             if settled == Settled::Accepted {
                 self.scheduler.record_duration(attempt, self.now.mono);
@@ -121,7 +137,8 @@ impl Master {
     /// and queues the task again if necessary.
     pub(super) fn give_up(&mut self, attempt: AttemptId, why: &str) {
         if let Some(running) = self.scheduler.attempt(attempt) {
-            let (task, id) = (running.task.write(attempt, running.epoch), running.worker);
+            let task = running.task.write(attempt, running.epoch);
+            let id = running.worker;
             let worker = self.fleet.get(id).map(|worker| worker.name.clone()).unwrap_or_default();
             self.propose_change(task, id, What::Gone(wire::Gone { why: why.into(), worker }));
         }
@@ -147,20 +164,27 @@ impl Master {
             self.fleet.update(id, self.now.mono, |_| {});
             return self.handle_draining(id, false);
         }
+
         let Some(worker) = self.fleet.get(id) else { return };
         let why = match &worker.leave_reason {
             Some(why) => format!("its worker is gone: {why}"),
             None => "its worker is gone".to_string(),
         };
-        let (attempts, reason) = (Vec::from_iter(worker.attempts.iter().copied()), worker.leave_reason.clone());
-        let (has_crashed, was_draining) = (worker.has_crashed, worker.draining);
+        let attempts = Vec::from_iter(worker.attempts.iter().copied());
+        let reason = worker.leave_reason.clone();
+        let has_crashed = worker.has_crashed;
+        let was_draining = worker.draining;
         self.note_departure(id, &attempts);
-        attempts.into_iter().for_each(|attempt| self.give_up(attempt, &why));
+        for attempt in attempts {
+            self.give_up(attempt, &why);
+        }
+
         match reason {
             Some(reason) if has_crashed => self.explain_departure(id, &reason, CRASH),
             None if !was_draining => self.blame(id, "it stopped answering", SILENCE),
             _ => {}
         }
+
         let Some(worker) = self.fleet.remove(id) else { return };
         if worker.waiting_since.is_some() {
             self.answer_removed_worker(id, worker.sequence);

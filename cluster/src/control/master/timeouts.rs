@@ -15,8 +15,14 @@ impl Master {
     pub(super) fn tick(&mut self) {
         let now = self.now.mono;
         let workers: Vec<u64> = self.fleet.iter().map(|(id, _)| id).collect();
-        workers.into_iter().for_each(|id| self.tick_worker(id));
-        self.fleet.note_idle(now).into_iter().for_each(|id| self.propose_drain(id));
+        for id in workers {
+            self.tick_worker(id);
+        }
+
+        for id in self.fleet.note_idle(now) {
+            self.propose_drain(id);
+        }
+
         self.missing_segments.forget_old(now, self.config.lease);
         self.forget_old_departures();
         let all_have_polled = self.fleet.iter().all(|(_, worker)| worker.has_polled);
@@ -30,8 +36,12 @@ impl Master {
             self.check_reader(id);
             self.scheduler.update_runnable(id, now);
         }
+
         let jobs: Vec<u64> = self.lifecycles.keys().copied().collect();
-        jobs.into_iter().for_each(|job| self.run_next_step(job));
+        for job in jobs {
+            self.run_next_step(job);
+        }
+
         if self.swept_at.is_none_or(|swept_at| now >= swept_at + self.config.sweep) {
             self.swept_at = Some(now);
             let keep = self.state.jobs().map(|job| job.id).collect();
@@ -43,7 +53,8 @@ impl Master {
     fn tick_worker(&mut self, id: u64) {
         let now = self.now.mono;
         let Some(worker) = self.fleet.get(id) else { return };
-        let (is_dead, is_draining) = (now >= worker.lease_until, worker.draining);
+        let is_dead = now >= worker.lease_until;
+        let is_draining = worker.draining;
         let waiting_since = worker.waiting_since;
         if is_dead {
             self.propose_remove(id);
@@ -54,6 +65,7 @@ impl Master {
         if waiting_since.is_some_and(|since| now >= since + self.config.poll_wait || self.has_new_segments(id)) {
             self.fleet.answer_now(id);
         }
+
         // The worker's pause or set-aside period may have expired, so refresh its entry in the idle set.
         self.fleet.update(id, now, |_| {});
     }
@@ -69,7 +81,9 @@ impl Master {
 
     /// Records that the reader of a stream has asked for a part of this job.
     pub(crate) fn reader_asked(&mut self, job: u64) {
-        self.scheduler.job_mut(job).into_iter().for_each(|job| job.read_at = Some(self.now.mono));
+        for job in self.scheduler.job_mut(job) {
+            job.read_at = Some(self.now.mono);
+        }
     }
 
     /// Fails a stream whose reader is gone. Otherwise the job would keep its segments and count towards its user's
@@ -87,7 +101,8 @@ impl Master {
     /// the job on another build if there is one. Fails the job after `Config::unserved`.
     fn check_served(&mut self, id: u64) {
         let Some(job) = self.scheduler.job_mut(id) else { return };
-        let (now, record) = (self.now.mono, job.record.clone());
+        let now = self.now.mono;
+        let record = job.record.clone();
         let is_served = self.fleet.is_offered(job.offer, &record.spec.requires);
         job.unserved_since = (!is_served).then(|| job.unserved_since.unwrap_or(now));
         let Some(since) = job.unserved_since else { return };
@@ -100,9 +115,11 @@ impl Master {
             let restart = wire::RestartJob { job: whole.id, from: record.build().into(), to };
             return self.outbox.propose(self.now, Proposal::Restart, Action::RestartJob(restart));
         }
+
         if now < since + self.config.unserved {
             return;
         }
+
         let app = record.spec.app.clone().unwrap_or_default();
         // Add the reason why suitable workers are missing, if it is known.
         let why = self.notices_of_workers(id).into_iter().next().map(|why| format!("; {why}")).unwrap_or_default();

@@ -155,6 +155,7 @@ impl Memory {
         let new = Pause { in_a_row: 0, began: now, since: now, until: now, why: why.clone() };
         let pause = self.pauses.entry(pool.into()).or_insert(new);
         pause.since = now;
+
         // Pods that were created together tend to fail together, so failures during a pause do not lengthen it.
         if now >= pause.until {
             let doubled = self.pause * (1 << pause.in_a_row.min(5));
@@ -215,6 +216,7 @@ pub fn decide(view: View<'_>, memory: &mut Memory) -> (Vec<Action>, Vec<PoolStat
     let mut taken = BTreeSet::new();
     let mut ending = BTreeMap::<&str, (u32, u32)>::new();
     let limits: BTreeMap<&str, &Pool> = view.pools.iter().map(|pool| (pool.name.as_str(), pool)).collect();
+
     for pod in view.pods {
         let worker = workers.get(pod.uid.as_str()).copied();
         let age = view.now.saturating_sub(memory.first_seen.get(&pod.uid).copied().unwrap_or(view.now));
@@ -231,6 +233,7 @@ pub fn decide(view: View<'_>, memory: &mut Memory) -> (Vec<Action>, Vec<PoolStat
             {
                 memory.failed(&pool.name, why.clone(), view.now, None);
             }
+
             if let Some(pool) = pool {
                 let (ending, draining) = ending.entry(pool.name.as_str()).or_default();
                 *ending += 1;
@@ -241,6 +244,7 @@ pub fn decide(view: View<'_>, memory: &mut Memory) -> (Vec<Action>, Vec<PoolStat
             live.entry(seat.pool.as_str()).or_default().push(PodAndWorker { pod, seat, worker, age });
         }
     }
+
     let mut unmet: Vec<u64> = view.demand.iter().map(|demand| demand.waiting).collect();
     let mut statuses = Vec::new();
     for pool in by_preference(view.pools) {
@@ -249,6 +253,7 @@ pub fn decide(view: View<'_>, memory: &mut Memory) -> (Vec<Action>, Vec<PoolStat
         let mut status = status(pool, decided, &pods);
         let (all, draining) = ending.get(pool.name.as_str()).copied().unwrap_or_default();
         status.ending += all;
+
         // If a pool is stuck, for example because spot nodes are sold out, its demand also goes to the next pool.
         let waits = pods.iter().filter(|member| member.pod.reason.is_some()).map(|member| member.age);
         let fails = memory.pauses.get(&pool.name).map(|pause| view.now.saturating_sub(pause.began));
@@ -261,6 +266,7 @@ pub fn decide(view: View<'_>, memory: &mut Memory) -> (Vec<Action>, Vec<PoolStat
         status.notices = notices(&pool.name, &pods, memory.pauses.get(&pool.name), view.now);
         statuses.push(status);
     }
+
     statuses.sort_by(|a, b| a.name.cmp(&b.name));
     actions.retain_mut(|action| memory.is_due(action, view.now));
     (actions, statuses)
@@ -275,14 +281,17 @@ fn remember(view: View<'_>, memory: &mut Memory) {
     for pod in view.pods {
         memory.first_seen.entry(pod.uid.clone()).or_insert(view.now);
     }
+
     memory.deleted.retain(|uid, _| existing.contains(uid.as_str()));
     memory.pauses.retain(|_, pause| view.now < pause.until + knob!(FORGET_AFTER, 10_000, 20_000));
     let pools: BTreeMap<&str, &str> =
         view.pods.iter().filter_map(|pod| Some((pod.uid.as_str(), pod.seat.as_ref()?.pool.as_str()))).collect();
+
     for worker in view.workers.iter().filter(|worker| existing.contains(worker.uid.as_str())) {
         let (began, last) = memory.worker_seen.entry(worker.uid.clone()).or_insert((view.now, view.now));
         *last = view.now;
         let stays = view.now >= *began + knob!(MIN_UPTIME, 500, 5000);
+
         // A pool has recovered when a worker that started after the last failure has run for `MIN_UPTIME`.
         if let Some(pool) = pools.get(worker.uid.as_str())
             && stays
@@ -326,10 +335,12 @@ fn fate(
     if pod.leaving {
         return Some(Fate::Leaving(pod.reason.clone()));
     }
+
     let Some(pool) = pool else { return Some(Fate::Stray) };
     if worker.is_some_and(|worker| worker.draining) {
         return Some(Fate::Draining);
     }
+
     // If the pod once had a registered worker, the worker may only be disconnected for a while. Measure the timeout
     // from when the worker was last seen, instead of from the pod's start.
     if worker.is_none() && silent.unwrap_or(age) >= pool.start_within {
@@ -347,7 +358,8 @@ fn fate(
 impl Fate {
     fn actions(self, pod: &Pod, worker: Option<&PodWorker>) -> Vec<Action> {
         let delete = |why: String, failed, unused| {
-            let (name, uid) = (pod.name.clone(), pod.uid.clone());
+            let name = pod.name.clone();
+            let uid = pod.uid.clone();
             Action::Delete { name, uid, why, failed, unused }
         };
         match (self, worker) {

@@ -35,7 +35,8 @@ impl Pool {
 
 pub(super) fn status(pool: &Pool, decided: Option<&wire::PoolRecord>, pods: &[PodAndWorker<'_>]) -> PoolStatus {
     let idle = decided.and_then(|decided| decided.idle_ms).map(Duration::from_millis);
-    let (low, high) = (decided.and_then(|decided| decided.min), decided.and_then(|decided| decided.max));
+    let low = decided.and_then(|decided| decided.min);
+    let high = decided.and_then(|decided| decided.max);
     let max = high.unwrap_or_else(|| pool.max.max(low.unwrap_or(0)));
     let ready = pods.iter().filter(|member| member.worker.is_some()).count() as u32;
     PoolStatus {
@@ -66,13 +67,18 @@ pub(super) fn wanted(
     let slots = u64::from(status.slots);
     let busy: u64 = pods.iter().filter_map(|member| member.worker).map(|worker| u64::from(worker.busy)).sum();
     let mut left = (u64::from(status.max) * slots).saturating_sub(busy);
-    let (mut taken, apps) = (0, decided.map(|decided| decided.apps.clone()).unwrap_or_default());
+    let mut taken = 0;
+    let apps = decided.map(|decided| decided.apps.clone()).unwrap_or_default();
     let known = wire::PoolRecord { apps, capabilities: pool.capabilities.clone(), ..Default::default() };
+
     for (demand, unmet) in demand.iter().zip(unmet) {
         let can = pool.may_offer(&demand.app.0) && can_serve(&known, (&demand.app.0, &demand.app.1), &demand.requires);
         let some = if can { left.min(*unmet) } else { 0 };
-        (left, taken, *unmet) = (left - some, taken + some, *unmet - some);
+        left = left - some;
+        taken = taken + some;
+        *unmet = *unmet - some;
     }
+
     let workers = (busy + taken).div_ceil(slots);
     u32::try_from(workers).unwrap_or(u32::MAX).clamp(status.min, status.max)
 }
@@ -92,20 +98,24 @@ impl Plan<'_> {
     pub(super) fn actions(&self, memory: &Memory) -> Vec<Action> {
         let outdated = |member: &&PodAndWorker<'_>| member.seat.generation != self.pool.generation;
         let count = self.pods.len() as u32;
+
         // Pods of an older generation are replaced one at a time, so allow one extra pod for the replacement.
         let spare = u32::from(self.pods.iter().any(|member| outdated(&member)));
         let goal = self.status.wanted + spare.min(self.status.wanted);
         if count < goal {
             return self.make(goal - count, memory);
         }
+
         let successors_ready =
             self.pods.iter().filter(|member| !outdated(member)).all(|member| member.worker.is_some());
+
         // Do not count the replacement pod as surplus until its worker has registered. That keeps the outdated pod
         // running in the meantime.
         let coming = if successors_ready { 0 } else { spare };
         let mut surplus = (count - self.status.wanted).saturating_sub(coming);
         let above_max = count.saturating_sub(self.status.max + spare);
         let mut actions = Vec::new();
+
         // Remove pods without a worker first, then outdated ones, then the newest.
         let mut pods: Vec<&PodAndWorker<'_>> = self.pods.iter().collect();
         pods.sort_by_key(|member| (member.worker.is_some(), !outdated(member), std::cmp::Reverse(member.seat.index)));
@@ -113,12 +123,14 @@ impl Plan<'_> {
             if surplus == 0 {
                 break;
             }
+
             let must = (actions.len() as u32) < above_max;
             // Keep the replacement pod while the outdated pod still exists. If it were removed, the next round would
             // just create it again.
             if !must && !outdated(&member) && count - actions.len() as u32 <= goal {
                 continue;
             }
+
             let enough = if outdated(&member) {
                 self.status.idle.min(knob!(OUTDATED_IDLE, 100, 1500))
             } else {
@@ -137,6 +149,7 @@ impl Plan<'_> {
                 }
                 _ => continue,
             };
+
             actions.push(action);
             surplus -= 1;
         }
@@ -147,6 +160,7 @@ impl Plan<'_> {
         if memory.pauses.get(&self.pool.name).is_some_and(|pause| self.now < pause.until) {
             return Vec::new();
         }
+
         // Draining workers count towards the maximum too. But draining may take long while tasks wait, so allow some
         // pods above the maximum.
         let spared = 1 + self.status.max / 4;
@@ -164,6 +178,7 @@ pub(super) fn notices(pool: &str, pods: &[PodAndWorker<'_>], pause: Option<&Paus
     for reason in pods.iter().filter(|member| member.worker.is_none()).filter_map(|member| member.pod.reason.as_ref()) {
         *waiting.entry(reason).or_default() += 1;
     }
+
     let waiting = waiting.into_iter().map(|(reason, pods)| {
         let pods = if pods == 1 { "a pod waits".to_string() } else { format!("{pods} pods wait") };
         format!("pool {pool}: {pods}: {reason}")

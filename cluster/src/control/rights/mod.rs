@@ -72,7 +72,8 @@ impl Rights {
 
     /// A set of the given rights.
     pub const fn these(rights: &[Right]) -> Self {
-        let (mut set, mut at) = (0, 0);
+        let mut set = 0;
+        let mut at = 0;
         while at < rights.len() {
             set |= 1 << rights[at] as u8;
             at += 1;
@@ -192,8 +193,12 @@ impl Principal {
 
     /// A principal without a session or files of its own, for tests and for clusters that need no login.
     pub fn with(name: &str, role: &str, rights: Rights) -> Self {
-        let (name, role, none) = (name.into(), role.into(), Arc::<str>::from(""));
-        let (account, prefix, from) = (none.clone(), none.clone(), none);
+        let name = name.into();
+        let role = role.into();
+        let none = Arc::<str>::from("");
+        let account = none.clone();
+        let prefix = none.clone();
+        let from = none;
         Self { name, role, rights, session: 0, account, prefix, must_change: false, expires_ms: u64::MAX, from }
     }
 
@@ -308,6 +313,7 @@ pub fn decide(caller: &Caller, needs: Needs) -> Result<(), Denial> {
         Caller::Node { master, worker } if (*master && masters) || (*worker && workers) => Ok(()),
         _ => Err(Denial::Nodes { masters, workers }),
     };
+
     match needs {
         Needs::Nothing => Ok(()),
         Needs::Token | Needs::Self_(_) if matches!(caller, Caller::User(_)) => Ok(()),

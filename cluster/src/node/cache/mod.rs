@@ -154,6 +154,7 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
         if len as u64 > self.limit {
             return;
         }
+
         part.release(0..len);
         let files = {
             let mut kept = self.lock();
@@ -166,6 +167,7 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
             kept.entries.insert((name, None, (0, len as u64)), entry);
             files
         };
+
         if !files.is_empty() {
             remove(env, files).await;
         }
@@ -176,9 +178,11 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
     async fn check_own_part<E: Env<Rt = Rt>>(&self, env: &E, key: &Key) {
         let unchecked = (key.0.clone(), None, key.2);
         let Some(part) = self.lock().entries.get(&unchecked).and_then(|entry| entry.mapping.clone()) else { return };
-        let (published, own) = (published_checksum(env, &key.0).await, part.clone());
+        let published = published_checksum(env, &key.0).await;
+        let own = part.clone();
         let own = env.blocking(move || Some(crc32c::crc32c(own.bytes())).filter(|_| own.is_intact())).await.flatten();
         let mut kept = self.lock();
+
         // A later attempt may have replaced the entry meanwhile.
         let is_checked = |entry: &Entry| entry.mapping.as_ref().is_some_and(|mapping| Arc::ptr_eq(mapping, &part));
         if let Some(entry) = kept.entries.remove(&unchecked).filter(is_checked)
@@ -263,6 +267,7 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
             }
             settled.wait().await;
         };
+
         remove(env, room).await;
         match self.fetch(env, object, &fetching).await {
             // Unused entries may be filling the disk. Remove them and try once more.

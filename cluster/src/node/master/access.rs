@@ -70,10 +70,13 @@ impl<E: MasterEnv> MasterNode<E> {
     /// # Errors
     /// [`Code::Unauthenticated`], [`Code::Limit`], or [`ApiError::NotLeader`].
     pub async fn login(&self, from: &str, request: api::LoginRequest) -> Result<api::TokenResponse, ApiError> {
-        let (inner, name, password) = (&self.inner, request.user, Secret::from(request.password));
+        let inner = &self.inner;
+        let name = request.user;
+        let password = Secret::from(request.password);
         if name.len() > SHORT_NAME_BYTES || password.expose().len() > *BYTES.end() {
             return Err(wrong_password());
         }
+
         // Check the rate limit first, because the steps below contact the other masters.
         inner.passwords.check_attempts(&name, from)?;
         self.confirm().await?;
@@ -87,6 +90,7 @@ impl<E: MasterEnv> MasterNode<E> {
                 return Err(why);
             }
         };
+
         let next = random::<E::Rt, 32>();
         let session = wire::SessionRecord {
             user: user.name.clone(),
@@ -101,6 +105,7 @@ impl<E: MasterEnv> MasterNode<E> {
             Outcome::Refused(no) => return Err(no.into()),
             _ => return Err(unexpected_reply()),
         };
+
         if !inner.passwords.has_current_cost(&user.verifier) {
             self.hash_anew(&user, password).await;
         }
@@ -111,8 +116,10 @@ impl<E: MasterEnv> MasterNode<E> {
     /// harmless: the old hash stays valid.
     async fn hash_anew(&self, user: &wire::UserRecord, password: Secret) {
         let Ok(verifier) = self.inner.passwords.verifier(password).await else { return };
-        let (name, same_password) = (user.name.clone(), true);
-        let (verifier, shown) = (Some(verifier), user.verifier.clone());
+        let name = user.name.clone();
+        let same_password = true;
+        let verifier = Some(verifier);
+        let shown = user.verifier.clone();
         let change = wire::ChangeUser { name, verifier, same_password, shown, ..Default::default() };
         let _ = self.inner.propose(&Principal::system(), Action::ChangeUser(change)).await;
     }
@@ -126,6 +133,7 @@ impl<E: MasterEnv> MasterNode<E> {
         let ended = || refused(Code::Unauthenticated, "the session has ended", "log in again");
         let (session, digest) = random_token::read(random_token::Kind::Refresh, shown.expose()).ok_or_else(ended)?;
         self.confirm().await?;
+
         // Reject a token that is neither the current nor the previous one here, so that invalid tokens do not create
         // log entries.
         let known = self.inner.log.read_stale(|replica| replica.state.access().session(session).cloned());
@@ -138,6 +146,7 @@ impl<E: MasterEnv> MasterNode<E> {
             shown: digest.to_vec().into(),
             next: random_token::digest(&next).to_vec().into(),
         };
+
         match self.inner.propose(&Principal::system(), Action::RefreshSession(refresh)).await? {
             Outcome::Opened(session) => self.inner.tokens(session, &next),
             Outcome::Refused(no) => {
@@ -157,6 +166,7 @@ impl<E: MasterEnv> MasterNode<E> {
         if who.session == 0 {
             return Ok(api::LogoutResponse { sessions: 0 });
         }
+
         self.confirm().await?;
         let name = who.name.to_string();
         if request.all && self.is_token(who.session) {
@@ -164,6 +174,7 @@ impl<E: MasterEnv> MasterNode<E> {
             let denial = refused(Code::Denied, what, "log in with `gristmill login`");
             return Err(self.audited(who, "Access/Logout", &who.name, denial));
         }
+
         let sessions = match request.all {
             true => self.inner.log.read_stale(|replica| replica.state.access().sessions_of(&name).count()),
             false => 1,
@@ -200,17 +211,20 @@ impl<E: MasterEnv> MasterNode<E> {
         who: &Principal,
         request: api::ChangePasswordRequest,
     ) -> Result<api::ChangePasswordResponse, ApiError> {
-        let (old, new) = (Secret::from(request.old_password), Secret::from(request.new_password));
+        let old = Secret::from(request.old_password);
+        let new = Secret::from(request.new_password);
         self.confirm().await?;
         if who.session == 0 || self.is_token(who.session) {
             let what = "changing a password requires a login with that password";
             let denial = refused(Code::Denied, what, "log in with `gristmill login`");
             return Err(self.audited(who, "Access/ChangePassword", &who.name, denial));
         }
+
         check_length(&new)?;
         if old == new {
             return Err(refused(Code::Invalid, "the new password is the same as the old one", "choose another one"));
         }
+
         let shown = match self.inner.check_password(&who.name, &who.from, old).await {
             Ok(user) => user.verifier.clone(),
             Err(why) => {
@@ -226,6 +240,7 @@ impl<E: MasterEnv> MasterNode<E> {
             shown,
             ..Default::default()
         };
+
         match self.inner.propose(who, Action::ChangeUser(change)).await? {
             Outcome::Refused(no) => Err(no.into()),
             _ => Ok(api::ChangePasswordResponse {}),
@@ -246,8 +261,10 @@ impl<E: MasterEnv> MasterNode<E> {
         from: &str,
         request: api::RegisterRequest,
     ) -> Result<api::RegisterResponse, ApiError> {
-        let (name, password) = (request.user, Secret::from(request.password));
+        let name = request.user;
+        let password = Secret::from(request.password);
         self.confirm().await?;
+
         // Rate-limit registrations like failed logins, so that nobody can probe for existing names or flood the state
         // with users.
         self.inner.passwords.begin_attempt(&format!(" registers from {from}"), from)?;
@@ -256,6 +273,7 @@ impl<E: MasterEnv> MasterNode<E> {
             self.refusal("", "", from, "Access/Register", &name, &denial);
             return Err(denial);
         }
+
         let verifier = self.inner.passwords.verifier(password).await?;
         let user = wire::UserRecord { name: name.clone(), verifier, ..Default::default() };
         let add = wire::AddUser { user: Some(user), registers: true, ..Default::default() };
@@ -296,6 +314,7 @@ impl<E: MasterEnv> MasterNode<E> {
             alg: "EdDSA".into(),
             r#use: "sig".into(),
         };
+
         let keys = self.inner.log.read_stale(|replica| replica.state.access().keys(now_ms).map(jwk).collect());
         api::JwksResponse { keys }
     }

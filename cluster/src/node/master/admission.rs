@@ -33,10 +33,12 @@ impl<E: MasterEnv> MasterNode<E> {
                 Err(_) => {}
             }
         }
+
         let steps = Steps::of(job).unwrap_or_default();
         // Skip the output check for a job that appends to a table. The table's manifest may be large, so it is checked
         // during planning.
         let own = (!crate::control::spec::appends(job)).then(|| job.output.clone());
+
         for output in Vec::from_iter(steps.iter().flat_map(Steps::kept).chain(own)) {
             let Ok(name) = Name::new(output.as_str()) else { continue };
             match obstacle(self.inner.env.store(), &name, job.overwrite)
@@ -63,6 +65,7 @@ impl<E: MasterEnv> MasterNode<E> {
         {
             return Ok(true);
         }
+
         if let Ok(folder) = Pattern::folder(input)
             && literally(input, self.has_input(&folder, hidden).await)? == Some(true)
         {

@@ -156,10 +156,12 @@ impl<E: MasterEnv> MasterNode<E> {
         if let Some(status) = self.inner.leading().as_ref().and_then(|leading| leading.master.status(number)) {
             return Ok(status);
         }
+
         let state = self.inner.state();
         if let Some(now) = state.job(number) {
             return Ok(state.status(now));
         }
+
         // Read the history in the store: it has more details than the archive row, and is kept longer.
         Ok(self.archived_history(job, number).await?.status.unwrap_or_default())
     }
@@ -210,6 +212,7 @@ impl<E: MasterEnv> MasterNode<E> {
                 refused(Code::Invalid, "the page token is invalid", "leave it out to get the first page")
             })?,
         };
+
         let size = if request.page_size == 0 { 100 } else { request.page_size.min(1000) } as usize;
         let wanted = |id: u64, principal: &str, state: i32| {
             id < before
@@ -228,6 +231,7 @@ impl<E: MasterEnv> MasterNode<E> {
             bytes += prost::Message::encoded_len(status);
             bytes <= knob!(MAX_PAGE_BYTES, 1, 2048)
         };
+
         let size = found.iter().take(size).take_while(has_room).count().max(1);
         let more = found.len() > size;
         found.truncate(size);
@@ -271,6 +275,7 @@ impl<E: MasterEnv> MasterNode<E> {
                 _ => self.confirm().await?,
             }
         }
+
         match self.status_of(job).await? {
             status if status.state() == api::JobState::Cancelled => Ok(status),
             _ => Err(refused(Code::State, format!("job {job} has ended"), "")),
@@ -301,12 +306,15 @@ impl<E: MasterEnv> MasterNode<E> {
         let state = self.inner.state();
         let me = self.inner.log.identity().node;
         let master = |peer: &Peer, voter| {
-            let (leader, matched) = (peer.id == me, metrics.matched.get(&peer.id).copied().unwrap_or(0));
-            let (id, address) = (format!("{:016x}", peer.id), peer.address.clone());
+            let leader = peer.id == me;
+            let matched = metrics.matched.get(&peer.id).copied().unwrap_or(0);
+            let id = format!("{:016x}", peer.id);
+            let address = peer.address.clone();
             let other = api::MasterStatus { id, address, leader, voter, matched, ..Default::default() };
             let gristmill_raft::node::Metrics { log_bytes, log_entries, snapshot_bytes, .. } = metrics;
             if leader { api::MasterStatus { log_bytes, log_entries, snapshot_bytes, ..other } } else { other }
         };
+
         let voters = metrics.voters.iter().map(|peer| master(peer, true));
         let masters = voters.chain(metrics.learners.iter().map(|peer| master(peer, false))).collect();
         let jobs = || state.jobs().filter(|job| job.pass.is_none());
@@ -338,8 +346,11 @@ impl<E: MasterEnv> MasterNode<E> {
         let state = self.inner.state();
         let mut busy = BTreeMap::<u64, u32>::new();
         if let Some(leading) = self.inner.leading().as_ref() {
-            leading.master.running().for_each(|(_, _, worker, _)| *busy.entry(worker).or_default() += 1);
+            for (_, _, worker, _) in leading.master.running() {
+                *busy.entry(worker).or_default() += 1;
+            }
         }
+
         let worker = |record: &wire::WorkerRecord| {
             let info = record.info.clone().unwrap_or_default();
             let view = self.inner.leading().as_ref().and_then(|leading| leading.master.worker(record.incarnation));
@@ -359,6 +370,7 @@ impl<E: MasterEnv> MasterNode<E> {
                 tasks_failed: view.map_or(0, |view| view.failed),
             }
         };
+
         let mut workers: Vec<api::Worker> = state.workers().map(worker).collect();
         workers.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(api::WorkersResponse { workers })

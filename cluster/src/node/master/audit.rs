@@ -112,8 +112,11 @@ impl<E: MasterEnv> MasterNode<E> {
 
     /// Records an action that does not go through the replicated log.
     pub fn done(&self, who: &Principal, action: &str, target: &str) {
-        let (user, session, from) = (who.name.to_string(), session(who), who.from.to_string());
-        let (action, target) = (action.to_string(), target.to_string());
+        let user = who.name.to_string();
+        let session = session(who);
+        let from = who.from.to_string();
+        let action = action.to_string();
+        let target = target.to_string();
         self.inner.record_event(api::AuditEvent { user, session, from, action, target, ..Default::default() });
     }
 
@@ -137,6 +140,7 @@ impl<E: MasterEnv> MasterNode<E> {
         let prefix = commit::audit(state.cluster());
         let env = &self.inner.env;
         let files = objects::patiently::<E::Rt, _, _>(|| store::list_all(env.store(), &prefix)).await;
+
         // Each file is named after its last event.
         let last = |name: &str| name.rsplit_once('/').and_then(|(_, last)| last.parse::<u64>().ok());
         let files = files.map_err(unreadable)?;
@@ -169,6 +173,7 @@ impl<E: MasterEnv> Inner<E> {
         if events.is_empty() {
             return;
         }
+
         let note = wire::NoteAudit { events };
         let done = match self.propose(&Principal::system(), Action::NoteAudit(note.clone())).await {
             Err(CallError::NotLeader { leader: Some(leader) }) => {
@@ -177,11 +182,14 @@ impl<E: MasterEnv> Inner<E> {
             }
             done => done.map(drop),
         };
+
         // If the outcome is unknown, send the events again: duplicates are better than lost events. Do not resend
         // rejected events, because they would be rejected again.
         if done.as_ref().is_err_and(|e| !matches!(e, CallError::Refused(_))) {
             let mut waiting = self.audit.lock();
-            note.events.into_iter().for_each(|event| waiting.push(event));
+            for event in note.events {
+                waiting.push(event);
+            }
         }
     }
 
@@ -191,6 +199,7 @@ impl<E: MasterEnv> Inner<E> {
         if state.access().events() < knob!(AUDIT / 2, 8, 32) {
             return;
         }
+
         let events: Vec<_> =
             state.access().events_from(0).take(knob!(AUDIT_FILE, 4, 16)).map(|event| (**event).clone()).collect();
         let Some(upto) = events.last().map(|event| event.id) else { return };

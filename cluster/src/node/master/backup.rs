@@ -49,11 +49,13 @@ fn checked_name(name: &str) -> Result<Option<&str>, ApiError> {
     if name.is_empty() {
         return Ok(None);
     }
+
     let taken = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
     if name.len() > NAME_BYTES || name.starts_with('.') || !name.chars().all(taken) {
         let rule = format!("use up to {NAME_BYTES} letters, digits, '-', '_' and '.', and do not begin with '.'");
         return Err(refused(Code::Invalid, "the backup's name is invalid", &rule));
     }
+
     match name == LATEST || is_timed(name) {
         true => Err(refused(Code::Invalid, format!("the backup name {name} is reserved"), "choose another name")),
         false => Ok(Some(name)),
@@ -72,7 +74,8 @@ fn write(
     state: &State,
 ) -> Result<Arc<dyn Mapping>, scratch::Error> {
     let mut writer = scratch.create(file)?;
-    let (mut digest, mut length) = (Sha256::new(), 0_u64);
+    let mut digest = Sha256::new();
+    let mut length = 0_u64;
     let mut add = |bytes: &[u8], digest: &mut Sha256| {
         digest.update(bytes);
         writer.write_all(bytes).map_err(scratch::Error::at("write", scratch.place(file)))
@@ -82,6 +85,7 @@ fn write(
         length += chunk.len() as u64;
         add(&chunk, &mut digest)?;
     }
+
     add(&length.to_be_bytes(), &mut digest)?;
     let end = digest.finalize();
     writer.write_all(&end).and_then(|()| writer.flush()).map_err(scratch::Error::at("write", scratch.place(file)))?;
@@ -111,11 +115,14 @@ impl<E: MasterEnv> MasterNode<E> {
         let Some(permit) = inner.backups.take().await else {
             return Err(refused(Code::Unavailable, "another backup is in progress", "wait until it has finished"));
         };
-        let (state, time_ms) = (inner.state(), inner.env.wall_ms());
+        let state = inner.state();
+        let time_ms = inner.env.wall_ms();
         if state.cluster() == 0 {
             return Err(refused(Code::Unavailable, "the cluster is not initialized yet", "try again"));
         }
-        let (cluster, applied) = (state.cluster(), state.applied());
+
+        let cluster = state.cluster();
+        let applied = state.applied();
         let mut info = api::BackupInfo {
             cluster: format!("{cluster:016x}"),
             applied,
@@ -124,25 +131,31 @@ impl<E: MasterEnv> MasterNode<E> {
             feature_level: state.level(),
             ..Default::default()
         };
+
         let name = name.map_or_else(|| format!("{}-{applied}", stamp(time_ms)), String::from);
         let name = Name::new(format!("{}{name}", backup::folder(cluster))).map_err(|e| unavailable(&e))?;
         inner.is_free(&name).await?;
+
         // Remove the scratch files of an earlier backup that was aborted.
         spool::remove(&inner.env, SCRATCH.into()).await.map_err(|e| unavailable(&e))?;
-        let (scratch, head) = (inner.env.scratch().clone(), info.clone());
+        let scratch = inner.env.scratch().clone();
+        let head = info.clone();
+
         // The write continues even if the caller is cancelled, so move the permit into the closure to hold it until the
         // write ends.
         let write = move || (write(&*scratch, &format!("{SCRATCH}taken"), &head, &state), permit);
         let written = inner.env.blocking(write).boxed().await;
         let (file, _permit) = written.ok_or_else(|| unavailable(&"writing it to disk panicked"))?;
         let file = file.map_err(|e| unavailable(&e))?;
-        (info.name, info.bytes) = (name.to_string(), file.bytes().len() as u64);
+        info.name = name.to_string();
+        info.bytes = file.bytes().len() as u64;
         let put = inner.put_backup(&name, file).await;
         if let Err(e) = spool::remove(&inner.env, SCRATCH.into()).await {
             inner.env.note(Note::Trouble {
                 what: format!("cannot delete a backup's temporary file from this master's disk: {e}"),
             });
         }
+
         put?;
         self.done(who, "Cluster/Backup", name.as_str());
         if request.keep > 0
@@ -208,6 +221,7 @@ impl<E: MasterEnv> Inner<E> {
         let folder = backup::folder(cluster);
         let mut found = patiently::<E::Rt, _, _>(|| store::list_all(self.env.store(), &folder)).await?;
         found.retain(|(name, _)| name != taken && name.as_str().strip_prefix(&folder).is_some_and(is_timed));
+
         // The listing is sorted by name, and generated names sort by time.
         let others = usize::try_from(keep - 1).unwrap_or(usize::MAX);
         found.truncate(found.len().saturating_sub(others));

@@ -36,6 +36,7 @@ impl<E: MasterEnv> Inner<E> {
             if let Select2::First(()) = E::Rt::select2(stop.wait(), E::Rt::sleep(interval)).await {
                 return;
             }
+
             self.send_audit().await;
             if self.leading().is_none() || self.state().level() == 0 {
                 continue;
@@ -43,6 +44,7 @@ impl<E: MasterEnv> Inner<E> {
             if self.options.accounts.first && !self.state().access().has_administrator() {
                 self.create_first_user().await;
             }
+
             // A cluster that previously ran without logins may have users but no signing key.
             if self.options.accounts.first && self.state().access().signing_key().is_none() {
                 self.create_signing_key().await;
@@ -50,6 +52,7 @@ impl<E: MasterEnv> Inner<E> {
             if let Some(password) = reset.take() {
                 self.reset_first_password(password).await;
             }
+
             for _ in 0..knob!(MAX_AUDIT_FILES, 1, 2) {
                 self.archive_audit().await;
             }
@@ -72,6 +75,7 @@ impl<E: MasterEnv> Inner<E> {
                 wire::AddUser { user: Some(user), first: true, registers: false, key: Some(signing_key::<E::Rt>()?) };
             Ok::<_, ApiError>(self.propose(&Principal::system(), Action::AddUser(add)).await?)
         };
+
         match made.await {
             Ok(Outcome::Accepted(wire::Accepted { already: false })) => {
                 let password = (!generated.is_empty()).then(|| Secret::from(generated));
@@ -101,11 +105,13 @@ impl<E: MasterEnv> Inner<E> {
                 must_change: Some(true),
                 ..Default::default()
             };
+
             match self.propose(&Principal::system(), Action::ChangeUser(change)).await? {
                 Outcome::Refused(no) => Err(no.into()),
                 _ => Ok::<_, ApiError>(()),
             }
         };
+
         let what = match changed.await {
             Ok(()) => {
                 format!("reset the password of {FIRST_USER} to the given one; it must be changed at the next login")

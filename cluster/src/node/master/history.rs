@@ -27,6 +27,7 @@ impl<E: MasterEnv> MasterNode<E> {
     pub async fn events(&self, who: &Principal, job: &str, from_ms: u64) -> Result<Vec<api::JobEvent>, ApiError> {
         self.confirm().await?;
         let number = self.number(job)?;
+
         // Read the state and the running attempts under one lock, so that no attempt appears as both running and finished.
         let leading = self.inner.leading().as_ref().map(|leading| {
             let master = &leading.master;
@@ -39,9 +40,11 @@ impl<E: MasterEnv> MasterNode<E> {
             let new = kept.events.into_iter().filter(|event| event.time_ms >= from_ms);
             return if sees(who, &owner) { Ok(new.collect()) } else { Err(no_job(job)) };
         };
+
         if !sees(who, &known.principal) {
             return Err(no_job(job));
         }
+
         // Building the history of a large job is slow, so it must not block the runtime's tasks.
         let made = self.inner.env.blocking(move || {
             let mut events = history::events(state.cluster(), &known, from_ms);
@@ -116,8 +119,12 @@ impl<E: MasterEnv> LogReader<E> {
             let new = listed.map_err(unreadable)?.into_iter().filter(|(name, _)| !self.read.contains(name));
             self.waiting.extend(new.map(|(name, meta)| (name, meta.len)));
         }
+
         let wanted = self.waiting.iter().map(|(_, len)| len).sum::<u64>().min(knob!(MAX_BYTES, 1, 1024));
-        let (mut lines, mut bytes, most) = (Vec::new(), 0, if may_hold(wanted) { wanted } else { 0 });
+        let mut lines = Vec::new();
+        let mut bytes = 0;
+        let most = if may_hold(wanted) { wanted } else { 0 };
+
         while let Some((name, len)) = self.waiting.pop_front_if(|(_, len)| bytes == 0 || bytes + *len <= most) {
             bytes += len;
             let file = objects::whole(env, name.as_str()).await.map_err(unreadable)?;
@@ -128,6 +135,7 @@ impl<E: MasterEnv> LogReader<E> {
             );
             self.read.insert(name);
         }
+
         lines.sort_by_key(|line| line.time_ms);
         Ok(lines)
     }

@@ -21,15 +21,18 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 impl<E: MasterEnv> Inner<E> {
     /// Checks at intervals whether the level can be raised, until the node ends.
     pub(super) async fn maintain_level(self: Arc<Self>) {
-        let (mut stop, interval) = (self.stop.listen(), self.options.leader.level_interval);
+        let mut stop = self.stop.listen();
+        let interval = self.options.leader.level_interval;
         while self.log.ended().is_none() {
             if let Select2::First(()) = <E::Rt>::select2(stop.wait(), <E::Rt>::sleep(interval)).await {
                 return;
             }
+
             let now = self.state().level();
             if self.leading().is_none() || now == 0 || now >= self.env.level() {
                 continue;
             }
+
             if let Some(level) = self.common_level().await.filter(|level| *level > now) {
                 // If this fails, the next check tries again.
                 let _ = self.propose(&Principal::system(), Action::RaiseLevel(wire::RaiseLevel { level })).await;

@@ -89,15 +89,18 @@ impl<E: MasterEnv> Operations<E> {
             // Ignore errors, because leftover objects are deleted when the whole job ends.
             let _ = self.delete_folder(dataset).await;
         }
+
         let file = match job.phase() {
             Phase::Reduce => self.plan_half(job).await?,
             _ => self.plan_whole(job).await?,
         };
         if job.phase() == Phase::Map && file.maps.len() as u64 * u64::from(file.reduces) > MAX_SEGMENTS {
-            let (maps, parts) = (file.maps.len(), file.reduces);
+            let maps = file.maps.len();
+            let parts = file.reduces;
             let message = format!("{maps} map tasks with {parts} parts each have more than {MAX_SEGMENTS} segments");
             return Err(never(Reason::Input, message, "make map tasks larger, or use fewer reducers"));
         }
+
         let bytes = file.encode_to_vec();
         let digest = ids::digest(&[&bytes]);
         let name = commit::plan(self.state().cluster(), job.id, &digest);
@@ -115,15 +118,18 @@ impl<E: MasterEnv> Operations<E> {
     async fn plan_whole(&self, job: &Job) -> Result<wire::PlanFile, EffectError> {
         let mut file = wire::PlanFile { objects: self.inputs(job).await?, ..Default::default() };
         let mut divided = self.divide(job, &file).await?;
+
         // With `only_new`, there may be no input objects at all. A job without reducers still needs one map task,
         // because an output must have at least one part.
         if divided.tasks.is_empty() && divided.parts == 0 {
             divided.tasks.push(Vec::new());
         }
+
         let range = |r: &Range| wire::PlannedRange { object: r.object, start: r.start, length: r.end - r.start };
         let task = |ranges: &Vec<Range>| wire::PlannedTask { ranges: ranges.iter().map(range).collect() };
         file.maps = divided.tasks.iter().map(task).collect();
-        (file.reduces, file.survey) = (divided.parts, divided.survey);
+        file.reduces = divided.parts;
+        file.survey = divided.survey;
         let state = self.state();
         file.plain_segments =
             job.phase() != Phase::Map && state.pools().next().is_none() && state.workers().count() == 1;
@@ -142,11 +148,14 @@ impl<E: MasterEnv> Operations<E> {
                 app.name
             )));
         }
+
         let options = spec::options(&job.spec, PLANNING_MEMORY).map_err(arguments)?;
         let target = if job.spec.map_task_bytes == 0 { knob!(TASK_BYTES, input / 16) } else { job.spec.map_task_bytes };
-        let (mut listing, env) = (spec::listing(file), self.env.clone());
+        let mut listing = spec::listing(file);
+        let env = self.env.clone();
         self.detect_contents(&mut listing, &options, target).await;
-        let (planning, slots) = (options.clone(), task_size::slots(&job.spec, &self.state()));
+        let planning = options.clone();
+        let slots = task_size::slots(&job.spec, &self.state());
         let is_fetched = Name::new(commit::ROOT).is_ok_and(|any| env.store().local_path(&any).is_none());
         let divided = self.env.offload(0, move |_| {
             let runs = env.apps().job(&app.name, &app.arguments, Files::Elsewhere).map_err(arguments)?;
@@ -155,11 +164,13 @@ impl<E: MasterEnv> Operations<E> {
                 let division = Division { job: &*runs, objects: &listing, options: &planning };
                 divided = division.for_slots(divided, slots, is_fetched).map_err(indivisible)?;
             }
+
             if env.apps().is_build(&app.build) {
                 divided.share_tasks(target);
             }
             Ok((divided, runs.lines_per_task()))
         });
+
         let panicked = || {
             Err(never(
                 Reason::Arguments,
@@ -183,6 +194,7 @@ impl<E: MasterEnv> Operations<E> {
             let message = format!("a job with a number of lines for each map task may read at most {most} MiB");
             return Err(never(Reason::Input, message, "leave NLineInputFormat out, or select less input"));
         }
+
         let mut all = Vec::new();
         for object in &file.objects {
             let content = objects::whole(&self.env, &object.name).await.map_err(step_failed(Reason::Input))?;
@@ -226,7 +238,8 @@ impl<E: MasterEnv> Operations<E> {
     /// use them.
     pub(super) async fn retire(&self, job: &Job) -> Result<Digest, EffectError> {
         let cluster = self.state().cluster();
-        let (status, events) = (Some(job.status(cluster)), history::events(cluster, job, 0));
+        let status = Some(job.status(cluster));
+        let events = history::events(cluster, job, 0);
         let history = wire::HistoryFile { status, events }.encode_to_vec();
         let digest = ids::digest(&[&history]);
         objects::put(&self.env, &commit::history(cluster, job.id), Arc::new(history)).await.map_err(later)?;
@@ -234,6 +247,7 @@ impl<E: MasterEnv> Operations<E> {
         if self.keep_for_retry(cluster, job).await.map_err(later)? {
             return Ok(digest);
         }
+
         let (cluster, id) = (format!("{cluster:016x}"), ids::job_name(cluster, job.id));
         let store = self.env.store();
         objects::patiently::<E::Rt, _, _>(|| publish::clear(store, &cluster, &id)).await.map_err(later)?;
@@ -309,11 +323,13 @@ impl<E: MasterEnv> Operations<E> {
             let appended = publish::append(self.env.store(), &decision, &append, before).await;
             return appended.map(|()| self.env.reached(Point::Published)).map_err(table_failed(&publication.output));
         }
+
         let call = format!("{:016x}", E::Rt::thread_rng().next_u64());
         let published = publish::publish_stepwise(self.env.store(), &decision, &call, before).await;
         if published.is_ok() {
             self.env.reached(Point::Published);
         }
+
         published.map_err(|e| match e.kind {
             Kind::Retryable => later(e),
             kind => {
@@ -336,7 +352,8 @@ impl<E: MasterEnv> Operations<E> {
         let state = self.state();
         let parent = state.job(of.owner).filter(|parent| of.job != parent.id && parent.spec.skip_bad_records > 0);
         let Some(parent) = parent else { return Ok(0) };
-        let (folder, failed) = (commit::bad_records_of_passes(cluster, parent), step_failed(Reason::Output));
+        let folder = commit::bad_records_of_passes(cluster, parent);
+        let failed = step_failed(Reason::Output);
         if of.output != parent.spec.output.trim_end_matches('/') {
             if !own.is_empty() {
                 objects::put(&self.env, &format!("{folder}{:020}", of.job), Arc::new(own.concat()))
@@ -345,6 +362,7 @@ impl<E: MasterEnv> Operations<E> {
             }
             return Ok(0);
         }
+
         let listed =
             objects::patiently::<E::Rt, _, _>(|| store::list_all(self.env.store(), &folder)).await.map_err(failed)?;
         let earlier = self.read_all(&Vec::from_iter(listed.iter().map(|(name, _)| name.to_string()))).await?;
@@ -363,9 +381,11 @@ impl<E: MasterEnv> Operations<E> {
             name: if *segments { segments_name(n) } else { part_name(n, compress) },
             summary: PartSummary { records: object.records, bytes: object.bytes, crc32c: object.crc32c },
         };
+
         let mut parts: Vec<_> = objects.iter().enumerate().map(part).collect();
         let source = |object: &commit::Object| {
-            let (len, digest) = (object.length, gristmill_engine::mem::digest::Digest(object.digest));
+            let len = object.length;
+            let digest = gristmill_engine::mem::digest::Digest(object.digest);
             Name::new(object.from.as_str()).map(|key| publish::Source { key, len, digest })
         };
         let mut sources = objects.iter().map(source).collect::<Result<Vec<_>, _>>().map_err(unnamed)?;
@@ -379,6 +399,7 @@ impl<E: MasterEnv> Operations<E> {
             let bytes = objects::whole(&self.env, &name).await.map_err(step_failed(Reason::Output))?;
             files.push((name[prefix.len()..].to_string(), bytes));
         }
+
         let side = side_files::collect(&self.env, (cluster, *job), attempts, &listed).await;
         let side = side.map_err(step_failed(Reason::Output))?;
         if !side.parts.is_empty() {
@@ -387,11 +408,13 @@ impl<E: MasterEnv> Operations<E> {
         if *segments {
             files.push(self.index_of(publication).await?);
         }
+
         let mut kept = self.read_all(&bad.0).await?;
         let earlier = self.pass_on_bad_records(cluster, publication, &mut kept).await?;
         files.extend(task::bad_records(kept.iter().map(Vec::as_slice)));
         let manifest = Manifest::new(app, parts, from_bits(counters.clone()), bad.1 + earlier);
-        let (job_name, segments) = (Some(ids::job_name(cluster, *owner)), *segments);
+        let job_name = Some(ids::job_name(cluster, *owner));
+        let segments = *segments;
         let manifest = Manifest { job: job_name, segments, ..manifest };
         Ok(publish::Decision {
             cluster: format!("{cluster:016x}"),
@@ -418,6 +441,7 @@ fn plan_of(file: &wire::PlanFile, digest: Digest) -> Plan {
             size: object.size,
         }
     };
+
     let maps = file.maps.iter().map(|task| task.ranges.iter().map(range).collect()).collect();
     let stored = file.segments.iter().flat_map(|segments| &segments.slots).map(|slot| slot.length);
     let input_bytes = file.objects.iter().map(|object| object.size).chain(stored).fold(0, u64::saturating_add);

@@ -70,6 +70,7 @@ pub(super) fn between(before: &State, after: &State, changes: &[Change]) -> Vec<
             of_job(after.cluster(), before.job(job).map(AsRef::as_ref), now, &mut notes);
         }
     }
+
     for change in changes {
         if let Change::Worker(worker) = change {
             notes.extend(of_worker(before, after, *worker));
@@ -83,6 +84,7 @@ fn of_job(cluster: u64, before: Option<&Job>, now: &Job, notes: &mut Vec<Note>) 
     if before.is_none() && now.pass.is_none() {
         notes.push(Note::JobSubmitted { job: name(), user: now.principal.clone(), app: now.app_name().to_string() });
     }
+
     let known = |job: &Job| job.incidents_left_out + job.incidents.len() as u64;
     let new = known(now) - before.map_or(0, known).min(known(now));
     let old = now.incidents.len().saturating_sub(usize::try_from(new).unwrap_or(usize::MAX));
@@ -96,6 +98,7 @@ fn of_job(cluster: u64, before: Option<&Job>, now: &Job, notes: &mut Vec<Note>) 
             cause: incident.cause(),
         });
     }
+
     if now.has_ended() && now.pass.is_none() && !before.is_some_and(Job::has_ended) {
         let reason = now.error.as_ref().map_or(Reason::Unspecified, |error| error.reason());
         let took = Duration::from_millis(now.ended_ms.saturating_sub(now.submitted_ms));

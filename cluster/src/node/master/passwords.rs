@@ -99,6 +99,7 @@ impl<E: Env> Passwords<E> {
     async fn hash<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
         let busy = || refused(Code::Limit, "too many passwords are being checked", "try again in a few seconds");
         let permit = self.hashing.take().await.ok_or_else(busy)?;
+
         // Hold the permit until the work is done, even if the caller has stopped waiting.
         let work = move || {
             let done = work();
@@ -112,7 +113,8 @@ impl<E: Env> Passwords<E> {
     /// Hashes a new password. The hash, called a verifier, is stored in the user's record.
     pub(super) async fn verifier(&self, password: Secret) -> Result<String, ApiError> {
         check_length(&password)?;
-        let (salt, cost) = (random::<E::Rt, 16>(), self.cost);
+        let salt = random::<E::Rt, 16>();
+        let cost = self.cost;
         let made = self.hash(move || password::verifier(&password, &salt, cost)).await?;
         made.ok_or_else(|| {
             refused(
@@ -134,12 +136,14 @@ impl<E: Env> Passwords<E> {
     ) -> Result<Arc<wire::UserRecord>, ApiError> {
         let begun = clock::now::<E::Rt>();
         self.begin_attempt(name, from)?;
-        let (verifier, cost) = (user.as_ref().map(|user| user.verifier.clone()).unwrap_or_default(), self.cost);
+        let verifier = user.as_ref().map(|user| user.verifier.clone()).unwrap_or_default();
+        let cost = self.cost;
         let is_right = self.hash(move || password::is_right(&password, &verifier, cost)).await?;
         if let Some(user) = user.filter(|user| is_right && !user.disabled) {
             self.attempts().succeeded(name, from, self.now());
             return Ok(user);
         }
+
         E::Rt::sleep_until(begun + knob!(MIN_FAILURE_TIME, 1, 100)).await;
         Err(wrong_password())
     }

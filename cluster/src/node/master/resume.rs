@@ -39,7 +39,8 @@ impl<E: MasterEnv> Operations<E> {
 
     /// The progress from which a retry resumes; `None` if it must begin with the first step.
     pub(super) async fn resume(&self, job: &Job) -> Result<Option<Progress>, EffectError> {
-        let (state, old) = (self.state(), job.retry_of);
+        let state = self.state();
+        let old = job.retry_of;
         let cluster = state.cluster();
         let resumable = match state.job(old) {
             Some(old) => old.resumable(cluster),
@@ -48,6 +49,7 @@ impl<E: MasterEnv> Operations<E> {
                 read => read.ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()),
             },
         };
+
         let (Some(Resumable { build, progress }), Ok(Some(steps))) = (resumable, Steps::of(&job.spec)) else {
             return Ok(None);
         };
@@ -55,6 +57,7 @@ impl<E: MasterEnv> Operations<E> {
         if job.spec.app.as_ref().is_none_or(|app| app.build != build) || !progress.inherited().all(is_kept) {
             return Ok(None);
         }
+
         for (n, (name, patterns)) in steps.input_names().zip(steps.inputs()).enumerate() {
             let [before, now] = [old, job.id].map(|job| commit::inputs(cluster, job, n));
             self.store_list(&now, job, (name, patterns)).await?;

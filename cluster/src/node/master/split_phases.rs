@@ -39,6 +39,7 @@ impl<E: MasterEnv> Operations<E> {
         let mut index = wire::StoredHalf { spec: Some((*job.spec).clone()), plan: digest, ..Default::default() };
         index.inputs = plan.objects.into_iter().map(|object| object.name).collect();
         index.reduces = plan.reduces;
+
         for object in &publication.objects {
             let bytes = objects::whole(&self.env, &format!("{}.index", object.from))
                 .await
@@ -65,6 +66,7 @@ impl<E: MasterEnv> Operations<E> {
         if !manifest.segments {
             return Err(input(format!("{folder} is the output of a whole job, not of a `--phase map` job")));
         }
+
         let index = folder.join(INDEX).map_err(|e| input(e.to_string()))?;
         let index = objects::whole(&self.env, index.as_str()).await.map_err(step_failed(Reason::Input))?;
         let index =
@@ -76,6 +78,7 @@ impl<E: MasterEnv> Operations<E> {
             let name = folder.join(&part.name).map_err(|e| input(e.to_string()))?;
             plan.segments.push(wire::StoredSegments { name: name.as_str().into(), slots: of_map.slots });
         }
+
         if plan.segments.len() != manifest.parts.len() {
             return Err(input(format!("{INDEX} and {SUCCESS} in {folder} belong to different jobs")));
         }
@@ -92,15 +95,18 @@ impl<E: MasterEnv> Operations<E> {
         let refused = |why: String| {
             never(Reason::Arguments, why, "use the same app, flags and --input-format as in the `--phase map` job")
         };
+
         if app(&first) != app(&job.spec) {
             return Err(refused(format!("{folder} was mapped by {:?}, not by {:?}", app(&first), app(&job.spec))));
         }
+
         if first.format != job.spec.format {
             return Err(refused(format!(
                 "{folder} was mapped with format {:?}, not {:?}",
                 first.format, job.spec.format
             )));
         }
+
         if job.spec.reducers != 0 && job.spec.reducers != index.reduces {
             let text = format!("{folder} is divided into {} parts, not {}", index.reduces, job.spec.reducers);
             return Err(never(Reason::Arguments, text, "leave --reducers out, or run the `--phase map` job again"));

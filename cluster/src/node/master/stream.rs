@@ -37,24 +37,32 @@ impl<E: MasterEnv> MasterNode<E> {
             let message = format!("job {} is not a stream of yours", status.id);
             return Err(refused(Code::State, message, "fetch its output once it has completed"));
         }
+
         if status.state() >= api::JobState::Completed {
             return after_the_end(&status, part);
         }
-        let (number, begun) = (self.number(&request.job)?, clock::now::<E::Rt>());
+
+        let number = self.number(&request.job)?;
+        let begun = clock::now::<E::Rt>();
         loop {
             let left = knob!(WAIT, 0, 500).saturating_sub(begun.elapsed());
             let changed = self.changed(left);
             if let Some(job) = self.writer_of(number) {
-                self.inner.leading().iter_mut().for_each(|leading| leading.master.reader_asked(job.id));
+                for leading in self.inner.leading().iter_mut() {
+                    leading.master.reader_asked(job.id);
+                }
+
                 self.move_reader(who, &job, part).await?;
                 if part == job.parts() {
                     return Ok(api::ReadResponse { ended: true, ..Default::default() });
                 }
+
                 if job.part(part).is_some() {
                     let failed = |e| refused(Code::Unavailable, format!("cannot read part {part}: {e}"), "try again");
                     return self.piece(&job, part, offset).await.map_err(failed);
                 }
             }
+
             if left.is_zero() {
                 return Ok(api::ReadResponse::default());
             }
@@ -77,10 +85,12 @@ impl<E: MasterEnv> MasterNode<E> {
         if part == job.parts_read {
             return Ok(());
         }
+
         let read = Action::ReadParts(wire::ReadParts { job: job.id, parts: part });
         if let Outcome::Refused(no) = self.inner.propose(who, read).await? {
             return Err(no.into());
         }
+
         // Delete the previous part, unless it is the last one, which the job publishes. If the deletion fails, the part
         // is deleted later with the job's other objects.
         if part < job.parts()
@@ -97,7 +107,8 @@ impl<E: MasterEnv> MasterNode<E> {
     }
 
     async fn piece(&self, job: &Job, part: u32, offset: u64) -> Result<api::ReadResponse, store::Error> {
-        let (name, part_bytes) = (self.name_of(job, part)?, job.part(part).map_or(0, |result| result.done.length));
+        let name = self.name_of(job, part)?;
+        let part_bytes = job.part(part).map_or(0, |result| result.done.length);
         let range = offset.min(part_bytes)..part_bytes.min(offset.saturating_add(knob!(PIECE, input / 8)));
         let content = match range.is_empty() {
             true => Vec::new(),
@@ -109,6 +120,7 @@ impl<E: MasterEnv> MasterNode<E> {
                 format!("{name} is shorter than its task has reported"),
             ));
         }
+
         let chunk = api::Chunk { crc32c: Some(crc32c::crc32c(&content)), content: content.into(), part: None };
         Ok(api::ReadResponse { chunk: Some(chunk), part_bytes, ended: false })
     }

@@ -36,6 +36,7 @@ impl<E: MasterEnv> MasterNode<E> {
         if !who.rights.has(Right::JobsSubmit) {
             return Err(refused(Code::Denied, "submitting jobs needs the right jobs.submit", "ask an administrator"));
         }
+
         let denied = |verb, name| refused(Code::Denied, format!("you may not {verb} {name}"), &self.advice(who, name));
         for input in &spec.inputs {
             let pattern =
@@ -45,6 +46,7 @@ impl<E: MasterEnv> MasterNode<E> {
                 return Err(denied("read", input));
             }
         }
+
         for folder in folders(spec) {
             if !self.may_write(who, &if folder == spec.output { folder.to_string() } else { format!("{folder}/") }) {
                 return Err(denied("write", folder));
@@ -54,6 +56,7 @@ impl<E: MasterEnv> MasterNode<E> {
                 return Err(refused(Code::Denied, message, "choose another folder"));
             }
         }
+
         for name in &spec.secrets {
             let secret = self.inner.env.apps().secret(name);
             if !secret.is_some_and(|secret| who.rights.has(Right::UsersManage) || self.has_role(who, &secret.roles)) {
@@ -76,8 +79,10 @@ impl<E: MasterEnv> MasterNode<E> {
             self.complete(one).await?;
             each = one.then.as_deref_mut();
         }
+
         self.confirm().await?;
         self.wait_until_archived(&spec.output).await;
+
         // Check the store only for a new submission whose output is unclaimed. If another job claims the output, the
         // proposal below is rejected with a better error, which names that job.
         let is_new = || self.inner.state().job_of_key(&who.name, &request.key).is_none();
@@ -89,6 +94,7 @@ impl<E: MasterEnv> MasterNode<E> {
                 _ => {}
             }
         }
+
         let submit = wire::SubmitJob { key: request.key, spec: Some(spec), retry_of: 0 };
         self.submitted(who, Action::SubmitJob(submit)).await
     }
@@ -121,15 +127,18 @@ impl<E: MasterEnv> MasterNode<E> {
                 "choose another folder",
             ));
         }
+
         // The leader must have the app, because it runs the app's code to split the inputs into tasks.
         if !self.inner.env.apps().has(&app.name) {
             let what = format!("the leader's build has no app '{}'", app.name);
             return Err(refused(Code::Invalid, what, "see `gristmill apps`, or run masters of a build that has it"));
         }
+
         if !job.secrets.is_empty() && !self.inner.env.apps().takes_variables(&app.name) {
             let what = format!("the app '{}' cannot use secrets; scripts and Python can", app.name);
             return Err(refused(Code::Invalid, what, "remove --secret"));
         }
+
         // Parsing the flags runs the app's own code, which may panic.
         let env = self.inner.env.clone();
         let build = move || env.apps().job(&app.name, &app.arguments, Files::Elsewhere);
@@ -149,6 +158,7 @@ impl<E: MasterEnv> MasterNode<E> {
         if format.is_some() && job.read_ahead > 0 {
             return Err(refused(Code::Invalid, "a stream cannot have an output format", "convert what you read"));
         }
+
         let codec = spec::compression(job.compress());
         if let (Some(format), Some(app)) = (format, &mut job.app) {
             check_codec(format, codec).map_err(|e| refused(Code::Invalid, e.to_string(), ""))?;
@@ -205,6 +215,7 @@ impl<E: MasterEnv> MasterNode<E> {
             let message = format!("job {job} is a pass of job {}", status.parent);
             return Err(refused(Code::State, message, "retry that job"));
         }
+
         // The new job belongs to the caller, who needs the rights to run it.
         let sequence = std::iter::successors(status.spec.as_ref(), |spec| spec.then.as_deref());
         sequence.into_iter().try_for_each(|spec| self.may_run(who, spec)).map_err(audited)?;
@@ -222,11 +233,13 @@ impl<E: MasterEnv> MasterNode<E> {
                 done => return done,
             }
         }
+
         // The spec of an archived job exists only in its history, so submit it from there.
         if !matches!(status.state(), api::JobState::Failed | api::JobState::Cancelled) {
             let advice = "submit it again with another output";
             return Err(refused(Code::State, format!("job {job} has neither failed nor been cancelled"), advice));
         }
+
         let mut spec = status.spec.unwrap_or_default();
         crate::control::spec::forget_builds(&mut spec);
         self.submitted(who, Action::SubmitJob(wire::SubmitJob { key, spec: Some(spec), retry_of: number })).await

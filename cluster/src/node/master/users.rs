@@ -123,6 +123,7 @@ impl<E: MasterEnv> MasterNode<E> {
             service_account: request.service_account,
             ..Default::default()
         };
+
         let add = wire::AddUser { user: Some(user), ..Default::default() };
         self.inner.propose_accepted(who, Action::AddUser(add)).await?;
         Ok(api::AddUserResponse { password: shown })
@@ -140,6 +141,7 @@ impl<E: MasterEnv> MasterNode<E> {
             let users = access.user(&request.name).map(|user| user_message(&state, user)).into_iter().collect();
             return Ok(api::ListUsersResponse { users, next_page_token: String::new() });
         }
+
         let size = if request.page_size == 0 { 100 } else { request.page_size.min(1000) } as usize;
         let mut following = access.users_after(&request.page_token);
         let users: Vec<_> = following.by_ref().take(size).map(|user| user_message(&state, user)).collect();
@@ -163,6 +165,7 @@ impl<E: MasterEnv> MasterNode<E> {
             service_account,
             ..Default::default()
         };
+
         self.inner.propose_accepted(who, Action::ChangeUser(change)).await?;
         let state = self.inner.state();
         Ok(state.access().user(&name).map(|user| user_message(&state, user)).unwrap_or_default())
@@ -194,6 +197,7 @@ impl<E: MasterEnv> MasterNode<E> {
             must_change: Some(true),
             ..Default::default()
         };
+
         self.inner.propose_accepted(who, Action::ChangeUser(change)).await?;
         Ok(api::ResetPasswordResponse { password: shown })
     }
@@ -244,6 +248,7 @@ impl<E: MasterEnv> MasterNode<E> {
             let denial = refused(Code::Denied, what, "log in with `gristmill login`");
             return Err(self.audited(who, "Users/CreateToken", &who.name, denial));
         }
+
         if who.session == 0 {
             return Err(refused(
                 Code::State,
@@ -251,11 +256,13 @@ impl<E: MasterEnv> MasterNode<E> {
                 "start the masters without --no-login",
             ));
         }
+
         if self.is_token(who.session) {
             let what = "a machine token cannot create other tokens";
             let denial = refused(Code::Denied, what, "log in with `gristmill login`");
             return Err(self.audited(who, "Users/CreateToken", &who.name, denial));
         }
+
         let ttl_s = if request.ttl_s == 0 { TOKEN_S } else { request.ttl_s };
         let random = random::<E::Rt, 32>();
         let role = request.role;
@@ -268,6 +275,7 @@ impl<E: MasterEnv> MasterNode<E> {
             label: request.label,
             ..Default::default()
         };
+
         let open = wire::OpenSession { session: Some(session), ..Default::default() };
         match self.inner.propose(who, Action::OpenSession(open)).await? {
             Outcome::Opened(id) => {

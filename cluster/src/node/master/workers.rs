@@ -36,6 +36,7 @@ impl<E: MasterEnv> MasterNode<E> {
         if !self.inner.has_quorum() {
             return Err(self.inner.not_leader());
         }
+
         if let Some(address) = self.inner.namesake(&request) {
             let refused = format!(
                 "worker {} is already registered at {address}; choose another --name, or stop that worker first",
@@ -43,6 +44,7 @@ impl<E: MasterEnv> MasterNode<E> {
             );
             return Ok(wire::Registered { incarnation: 0, refused });
         }
+
         let reply = self.inner.propose(&Principal::system(), wire::command::Action::RegisterWorker(request)).await?;
         Ok(match reply {
             Outcome::Registered(registered) => registered,
@@ -56,11 +58,13 @@ impl<E: MasterEnv> MasterNode<E> {
     /// # Errors
     /// [`CallError::NotLeader`] if this node is not the leader, or believes that it is but has no quorum.
     pub async fn poll(&self, poll: wire::Poll) -> Result<wire::PollAnswer, CallError> {
-        let (incarnation, sequence) = (poll.incarnation, poll.sequence);
+        let incarnation = poll.incarnation;
+        let sequence = poll.sequence;
         let (answer, answered) = oneshot::channel();
         if !self.inner.has_quorum() {
             return Err(self.inner.not_leader());
         }
+
         {
             let mut leading = self.inner.leading();
             let Some(leading) = leading.as_mut() else { return Err(self.inner.not_leader()) };
@@ -68,12 +72,14 @@ impl<E: MasterEnv> MasterNode<E> {
                 leading.polls.0.insert(incarnation, (sequence, answer));
             }
         }
+
         let closed = ClosedPoll { node: self, incarnation, sequence };
         self.inner.reach_report_points(&poll);
         self.inner.handle_input(Input::Poll(poll));
         let answer = answered.await.map_err(|_| self.inner.not_leader());
         std::mem::forget(closed);
         let answer = answer?;
+
         // Before telling a worker that it is fenced or drained, confirm with a quorum that its incarnation has ended,
         // because this node's view may be out of date.
         let ends = !answer.fenced.is_empty() || answer.drained;

@@ -74,6 +74,7 @@ impl Files {
             self.fetched.iter().filter(idle).map(|(digest, (len, last))| (*last, *digest, *len)).collect();
         idle.sort_unstable();
         let mut gone = Vec::new();
+
         for (_, digest, len) in idle {
             if bytes <= max_bytes {
                 break;
@@ -92,7 +93,9 @@ struct FilesInUse(Arc<Mutex<Files>>, Vec<Digest>);
 impl FilesInUse {
     fn new(files: &Arc<Mutex<Files>>, digests: Vec<Digest>) -> Self {
         let mut all = lock(files);
-        digests.iter().for_each(|digest| *all.needed.entry(*digest).or_default() += 1);
+        for digest in digests.iter() {
+            *all.needed.entry(*digest).or_default() += 1;
+        }
         Self(files.clone(), digests)
     }
 }
@@ -126,7 +129,9 @@ impl<E: Env> AppCache<E> {
         if let Some((app, _)) = lock(&self.apps).get(&job) {
             return Ok(app.clone());
         }
-        let (mut app, secrets) = (spec.app.clone().unwrap_or_default(), spec.secrets.clone());
+
+        let mut app = spec.app.clone().unwrap_or_default();
+        let secrets = spec.secrets.clone();
         let digest = |file: &AppFile| {
             Digest::try_from(&file.digest[..])
                 .map_err(|_| failure(Cause::App, format!("the app's file {} has no valid digest", file.path)))
@@ -137,6 +142,7 @@ impl<E: Env> AppCache<E> {
         for (file, digest) in app.files.iter().zip(digests) {
             copies.insert(file.path.clone(), self.file(&file.path, digest).await?);
         }
+
         let env = self.env.clone();
         app.arguments.splice(..0, env.apps().user_flag(&app.name, user));
         let made = self.env.blocking(move || {
@@ -145,11 +151,13 @@ impl<E: Env> AppCache<E> {
             let job = env.apps().job(&app.name, &app.arguments, registry::Files::Copies(&copies));
             job.map(|job| (job.into(), mask.clone())).map_err(|e| mask.cut_text(&e))
         });
+
         let made: App = made.await.ok_or_else(panicked)?.map_err(|e| failure(Cause::App, e))?;
         // Do not cache the app if the job was dropped meanwhile, because nothing would remove it.
         if !is_current() {
             return Ok(made);
         }
+
         // Another attempt may have created the app first. All attempts of a job must share the same app.
         Ok(lock(&self.apps).entry(job).or_insert((made, needed)).0.clone())
     }
@@ -180,10 +188,12 @@ impl<E: Env> AppCache<E> {
 
     /// Path of an app's file on this machine. Fetches the file if it is missing.
     async fn file(&self, path: &str, digest: Digest) -> Result<PathBuf, Failure> {
-        let (stored, name) = (commit::app_file(&digest), format!("{}{}", paths::APPS, commit::hex(&digest)));
+        let stored = commit::app_file(&digest);
+        let name = format!("{}{}", paths::APPS, commit::hex(&digest));
         if lock(&self.files).has(&digest) {
             return Ok(self.env.scratch().place(&name));
         }
+
         let _fetching = self.fetching.lock().await;
         if !lock(&self.files).has(&digest) {
             let bytes = objects::whole(&self.env, &stored).await.map_err(|e| match e.kind {
@@ -201,6 +211,7 @@ impl<E: Env> AppCache<E> {
                     format!("{stored} is damaged: its SHA-256 does not match its name"),
                 )));
             }
+
             let len = bytes.len() as u64;
             spool::write(&self.env, name.clone(), bytes).await.map_err(of_scratch)?;
             let gone = {

@@ -88,7 +88,8 @@ pub(super) fn of_scratch(e: scratch::Error) -> wire::Failure {
 fn of_engine(e: Error) -> wire::Failure {
     let cause = match &e {
         Error::BadRecord { name, offset, .. } => {
-            let (input, offset) = (name.clone(), *offset);
+            let input = name.clone();
+            let offset = *offset;
             return wire::Failure { input, offset, ..failure(Cause::Record, e.for_command_line()) };
         }
         Error::Interrupted => Cause::Returned,
@@ -143,15 +144,21 @@ impl<E: Env> Inner<E> {
         controls.log.set_mask(mask);
         let options = spec::options(&spec, self.options.task_memory).map_err(|e| failure(Cause::App, e))?;
         let plan = self.unless_stopped(controls, self.plan(assignment, task)).await??;
-        let (scratch, compress_segments) = (self.env.scratch().place(paths::CODE), !plan.file.plain_segments);
+        let scratch = self.env.scratch().place(paths::CODE);
+        let compress_segments = !plan.file.plain_segments;
         let options = Options { scratch, compress_segments, ..options };
         let journal = match spec.checkpoint.as_str() {
             "" => None,
             folder => Some(Arc::new(StoredJournal::open(&self.env, folder, task).await?)),
         };
-        journal.iter().for_each(|journal| journal.follow(self.env.clone()));
+
+        for journal in journal.iter() {
+            journal.follow(self.env.clone());
+        }
+
         let share = (assignment.share, spec.concurrency);
-        let (shared, controls) = ((task.job, &job.clone()), &Controls { journal, share, ..controls.clone() });
+        let shared = (task.job, &job.clone());
+        let controls = &Controls { journal, share, ..controls.clone() };
         let attempt = async {
             match kind {
                 Kind::Survey(_) => {
@@ -163,12 +170,14 @@ impl<E: Env> Inner<E> {
                 }
             }
         };
+
         let done = self.with_helpers(shared, allowed_helpers(assignment, &spec), attempt).await;
         if let Some(journal) = &controls.journal
             && let Err(e) = journal.store(&self.env).await
         {
             return done.and(Err(of_store(e)));
         }
+
         let done = done?;
         // Fail if the counters exceed the limits of the cluster's feature level, because a leader of an earlier release
         // would truncate them.
@@ -203,6 +212,7 @@ impl<E: Env> Inner<E> {
         if let Some(plan) = self.plans().get(&(task.job, digest)) {
             return Ok(plan.clone());
         }
+
         let name = commit::plan(assignment.cluster, task.job, &digest);
         let file: wire::PlanFile = objects::message(&self.env, &name, &digest).await.map_err(|e| match e.kind {
             store::Kind::NotFound => {
@@ -213,9 +223,11 @@ impl<E: Env> Inner<E> {
             }
             _ => of_store(e),
         })?;
+
         let names = file.objects.iter().map(|object| object.name.clone()).collect();
         let (boundaries, indexes) = Default::default();
         let plan = Arc::new(Plan { listing: spec::listing(&file), names, boundaries, indexes, file });
+
         // Do not cache the plan if the job was dropped meanwhile, because nothing would remove it.
         if self.attempts().has_job(task.job) {
             self.plans().insert((task.job, digest), plan.clone());
@@ -239,7 +251,8 @@ impl<E: Env> Inner<E> {
     ) -> Result<wire::Done, wire::Failure> {
         let inputs = Inputs::new(&self.env, &plan.file, 0..plan.listing.len() as u32).map_err(of_store)?;
         inputs.check_files(&self.env).await.map_err(of_store)?;
-        let (parts, own) = (assignment.reduces, inputs.clone());
+        let parts = assignment.reduces;
+        let own = inputs.clone();
         let survey = Arc::new(move || job.survey(&plan.listing, parts, &own, &options));
         let keys = loop {
             let survey = survey.clone();
@@ -248,6 +261,7 @@ impl<E: Env> Inner<E> {
                 break keys;
             }
         };
+
         let keys = keys.ok_or_else(panicked)?.map_err(of_engine)?;
         let keys = keys.into_iter().map(Into::into).collect();
         let bytes = wire::Boundaries { keys }.encode_to_vec();
@@ -272,6 +286,7 @@ impl<E: Env> Inner<E> {
         if let Some((_, known)) = lock(&plan.boundaries).as_ref().filter(|(of, _)| *of == digest) {
             return Ok(known.clone());
         }
+
         let name = commit::survey(assignment.cluster, task.job, survey.attempt.unwrap_or_default().into());
         let found: wire::Boundaries = objects::message(&self.env, &name, &digest).await.map_err(of_store)?;
         let keys = Arc::new(found.keys.into_iter().map(Into::into).collect());
@@ -298,11 +313,16 @@ impl<E: Env> Inner<E> {
         inputs.want_whole::<E>(&self.inputs, &ranges);
         self.unless_stopped(controls, self.fetch_inputs(&inputs)).await??;
         let bytes: u64 = ranges.iter().map(|r| r.end.saturating_sub(r.start)).sum();
-        let (parts, file) = (assignment.reduces, paths::segments(&attempt));
-        let (scratch, stop) = (self.env.scratch().clone(), controls.stop.clone());
+        let parts = assignment.reduces;
+        let file = paths::segments(&attempt);
+        let scratch = self.env.scratch().clone();
+        let stop = controls.stop.clone();
         let meter = Meter::new(&self.env, controls, (0, 990_000));
-        let (name, number, maps) = (assignment.job_name.clone(), task.partition, assignment.maps);
+        let name = assignment.job_name.clone();
+        let number = task.partition;
+        let maps = assignment.maps;
         let id = number_of(task);
+
         // A job that folds to few keys gets few, large tasks (see `task_size`), so other slots may have nothing to run.
         // Let this task use the cores of idle slots.
         let borrows = job.folds_to_few_keys() && bytes > knob!(TASK_BYTES, input / 16);
@@ -325,8 +345,10 @@ impl<E: Env> Inner<E> {
                 }),
             }
         });
+
         let made = loop {
-            let (work, bytes) = (work.clone(), bytes.min(inputs.bytes()));
+            let work = work.clone();
+            let bytes = bytes.min(inputs.bytes());
             let made = match borrows {
                 true => self.env.offload_borrowing(bytes, move |exec| work(exec)).await,
                 false => self.env.offload(bytes, move |exec| work(exec)).await,
@@ -335,6 +357,7 @@ impl<E: Env> Inner<E> {
                 break made;
             }
         };
+
         let made = match made.ok_or_else(panicked)?.map_err(of_engine)? {
             MapResult::Segments(made) => made,
             MapResult::Part(made) => {
@@ -343,6 +366,7 @@ impl<E: Env> Inner<E> {
                 return self.put_part((assignment, task), paths::segments(&attempt), made, controls).await;
             }
         };
+
         self.log_spilled(controls, made.spilled_runs);
         let bad_records = made.bad.as_ref().map_or(0, |bad| bad.records);
         if let Some(bad) = &made.bad {
@@ -351,6 +375,7 @@ impl<E: Env> Inner<E> {
             controls.log.append(self.env.wall_ms(), &message);
             self.put_bad_records(assignment.cluster, task, bad.file.clone(), controls).await?;
         }
+
         self.put_side_files(assignment.cluster, task, &made.side_files).await?;
         inputs.check_all(&self.env).await.map_err(of_store)?;
         self.env.reached(Point::Mapped);
@@ -358,6 +383,7 @@ impl<E: Env> Inner<E> {
             let stored = self.store_segments(assignment.cluster, task).await;
             stored.map_err(|e| failure(Cause::Worker, e))?;
         }
+
         Ok(wire::Done {
             digest: made.digest.0.to_vec().into(),
             length: made.segments.iter().map(|s| s.len).sum(),
@@ -416,10 +442,14 @@ impl<E: Env> Inner<E> {
         let attempt = paths::attempt(task);
         let file = format!("{attempt}part");
         let part = task.partition;
-        let (scratch, stop, made_file) = (self.env.scratch().clone(), controls.stop.clone(), file.clone());
+        let scratch = self.env.scratch().clone();
+        let stop = controls.stop.clone();
+        let made_file = file.clone();
         let meter = Meter::new(&self.env, controls, (FETCHED_PPM, 950_000));
         let bytes = segments.iter().map(|s| s.len()).sum();
-        let (job_name, maps, reduces) = (assignment.job_name.clone(), assignment.maps, assignment.reduces);
+        let job_name = assignment.job_name.clone();
+        let maps = assignment.maps;
+        let reduces = assignment.reduces;
         let id = number_of(task);
         let made = self.env.offload(bytes, move |exec| {
             let extras = if part == 0 { job.extra_files(&plan.names) } else { Vec::new() };
@@ -428,17 +458,20 @@ impl<E: Env> Inner<E> {
             let context = Context { exec, observer: &meter, stop: &stop };
             job.reduce_task(task, &scratch, &options, &context).map(|made| (made, extras))
         });
+
         let (made, extras) = self.reporting_fetched(made).await.ok_or_else(panicked)?.map_err(of_engine)?;
         self.log_spilled(controls, made.spilled_runs);
         if made.bytes >= knob!(OVERLAPPED_PART, 0, 64) {
             self.free_slot(controls);
         }
+
         // Upload the app's extra files under the prefix that publishing lists. The names need no attempt id, because
         // every attempt writes the same content.
         for (extra, bytes) in extras {
             let name = format!("{}{extra}", commit::extras(assignment.cluster, task.job));
             objects::put(&self.env, &name, Arc::new(bytes)).await.map_err(of_store)?;
         }
+
         let done = self.put_part((assignment, task), file, made, controls).await?;
         Ok(wire::Done { fetched_after_ms, ..done })
     }
@@ -491,6 +524,7 @@ impl<E: Env> Inner<E> {
         if let Some(name) = self.fetched_later(assignment, task.partition) {
             self.inputs.keep(&self.env, name, bytes).await;
         }
+
         let bad_records = match made.side_files.pop_if(|last| last.name == BAD_RECORDS) {
             Some(bad) => self.put_bad_records(cluster, task, bad.file, controls).await?,
             None => 0,
@@ -498,7 +532,8 @@ impl<E: Env> Inner<E> {
         self.put_side_files(cluster, task, &made.side_files).await?;
         self.env.reached(Point::Uploaded);
         let parts = || made.side_files.iter().filter_map(|side| side.part).chain([made.summary]);
-        let (output_records, output_bytes) = (parts().map(|p| p.records).sum(), parts().map(|p| p.bytes).sum());
+        let output_records = parts().map(|p| p.records).sum();
+        let output_bytes = parts().map(|p| p.bytes).sum();
         spool::discard(&self.env, paths::attempt(task)).await;
         Ok(wire::Done {
             digest: made.digest.0.to_vec().into(),

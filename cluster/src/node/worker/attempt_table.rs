@@ -166,7 +166,10 @@ impl AttemptTable {
             share: attempt.controls.share.0,
             counters: attempt.controls.counters.lock().unwrap_or_else(PoisonError::into_inner).clone(),
         });
-        let (mut running, mut reports, mut bytes) = (Vec::from_iter(running), Vec::new(), 0);
+
+        let mut running = Vec::from_iter(running);
+        let mut reports = Vec::new();
+        let mut bytes = 0;
         for report in self.reports.values() {
             if reports.len() < knob!(MAX_REPORTS, 1, 2) && bytes < knob!(REPORTS_BYTES, 1, 200) {
                 bytes += report.encoded_len();
@@ -178,6 +181,7 @@ impl AttemptTable {
                 running.push(proto::Running { task, given_ms, progress_ppm: 1_000_000, ..Default::default() });
             }
         }
+
         // The leader reads only a limited number of entries of `known`, so put the jobs with running attempts first.
         let (needed, others): (Vec<_>, Vec<_>) =
             self.segments.iter().partition(|(job, _)| self.running.values().any(|attempt| attempt.task.job == **job));
@@ -211,15 +215,18 @@ impl AttemptTable {
         if answer.sequence != self.sequence && answer.fenced.is_empty() {
             return Orders::default();
         }
+
         if !answer.fenced.is_empty() {
             self.stop_all();
             return Orders { fenced: Some(answer.fenced), ..Orders::default() };
         }
+
         let mut orders = Orders { drained: answer.drained, ..Orders::default() };
         if answer.drain && !self.draining {
             self.draining = true;
             self.stop_all();
         }
+
         let discard: BTreeSet<Id> = answer.discard.iter().map(|a| id(Some(a))).collect();
         for attempt in &answer.settled {
             let Some(report) = self.reports.remove(&id(Some(attempt))) else { continue };
@@ -228,15 +235,18 @@ impl AttemptTable {
                 orders.discard.extend(report.task);
             }
         }
+
         for attempt in &answer.cancel {
             if let Some(attempt) = self.running.get(&id(Some(attempt))) {
                 attempt.controls.stop.store(true, Relaxed);
             }
         }
+
         for update in answer.segments {
             orders.segments.push(update.job);
             self.learn(update);
         }
+
         for job in answer.drop_jobs {
             self.scratch_jobs.remove(&job);
             self.segments.remove(&job);
@@ -246,17 +256,20 @@ impl AttemptTable {
             }
             orders.drop_jobs.push(job);
         }
+
         self.missing.retain(|_, (_, is_reported)| !*is_reported);
         for task in answer.upload {
             if self.uploading.insert(id_of(&task)) {
                 orders.upload.push(task);
             }
         }
+
         for assignment in answer.assignments {
             let Some(task) = &assignment.task else { continue };
             if self.running.contains_key(&id_of(task)) || self.reports.contains_key(&id_of(task)) {
                 continue;
             }
+
             let controls = Controls { share: (assignment.share, 0), ..Controls::default() };
             // Track the parent job too, because its datasets stay in the cache after their pass has ended.
             self.scratch_jobs.extend([task.job, assignment.parent].into_iter().filter(|job| *job != 0));
@@ -264,6 +277,7 @@ impl AttemptTable {
             self.running.insert(id_of(task), Attempt { task: *task, given_ms, controls: controls.clone() });
             orders.begin.push((assignment, controls));
         }
+
         self.scratch_jobs.extend(answer.calls.iter().map(|call| call.job));
         orders.calls = answer.calls;
         self.segments.retain(|job, _| self.scratch_jobs.contains(job));
@@ -275,6 +289,7 @@ impl AttemptTable {
         if known.list != update.list || known.epoch != update.epoch {
             *known = Segments { epoch: update.epoch, list: update.list, ..Segments::default() };
         }
+
         known.position = update.position;
         for proto::SegmentPlace { map, attempt, address, incarnation, .. } in update.places {
             let source = *known.source_of.entry(incarnation).or_insert_with(|| {
@@ -341,7 +356,9 @@ impl AttemptTable {
     }
 
     pub(crate) fn stop_all(&mut self) {
-        self.running.values().for_each(|a| a.controls.stop.store(true, Relaxed));
+        for a in self.running.values() {
+            a.controls.stop.store(true, Relaxed);
+        }
     }
 }
 

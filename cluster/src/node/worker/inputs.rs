@@ -108,7 +108,9 @@ impl Drop for Remote {
     /// Releases the pages of the fetched ranges. The cache keeps them mapped, so they would otherwise count as the
     /// worker's memory.
     fn drop(&mut self) {
-        lock(&self.fetched).values().for_each(|bytes| bytes.release(0..bytes.bytes().len()));
+        for bytes in lock(&self.fetched).values() {
+            bytes.release(0..bytes.bytes().len());
+        }
     }
 }
 
@@ -179,6 +181,7 @@ impl Inputs {
         if wanted.is_empty() {
             return Ok(false);
         }
+
         let bytes: u64 = wanted.iter().map(|(_, ((start, end), _))| end - start).sum();
         let is_disk_short = bytes.saturating_mul(worker.slots.into()) > cache.disk_share(env).await;
         let most = if is_disk_short { u64::MAX } else { knob!(MAX_PEEKED, 0, 4096) };
@@ -188,6 +191,7 @@ impl Inputs {
             room = left.unwrap_or(room);
             remote.fetch(env, left.is_none().then_some(cache), start..end)
         });
+
         let fetches = stream::iter(Vec::from_iter(fetches)).buffer_unordered(knob!(MAX_FETCHES, 1, 2));
         fetches.try_collect::<()>().await.map(|()| true)
     }

@@ -57,17 +57,20 @@ impl StoredJournal {
     /// Fetches the entries of earlier attempts.
     pub(super) async fn open<E: Env>(env: &E, checkpoint: &str, task: &wire::Task) -> Result<Self, wire::Failure> {
         let own = history::task_name(task.stage(), task.partition).replace(' ', "-");
-        let (folder, file) = (format!("{}/{own}/", checkpoint.trim_end_matches('/')), paths::journal(task));
+        let folder = format!("{}/{own}/", checkpoint.trim_end_matches('/'));
+        let file = paths::journal(task);
         let listed = objects::patiently::<E::Rt, _, _>(|| store::list_all(env.store(), &folder)).await;
         let mut spool = Spool::create(env, file.clone()).await.map_err(of_scratch)?;
         for (name, _) in listed.map_err(of_store)? {
             let entries = objects::whole(env, name.as_str()).await.map_err(of_store)?;
             spool.write(env, entries.into()).await.map_err(of_scratch)?;
         }
+
         spool.map(env).await.map_err(of_scratch)?;
         let wire::Attempt { term, counter } = task.attempt.unwrap_or_default();
-        let (prefix, waiting, storing) =
-            (format!("{folder}{}-{term}-{counter}", env.wall_ms()), Mutex::default(), ().into());
+        let prefix = format!("{folder}{}-{term}-{counter}", env.wall_ms());
+        let waiting = Mutex::default();
+        let storing = ().into();
         Ok(Self { earlier: env.scratch().place(&file), prefix, waiting, storing })
     }
 
@@ -82,6 +85,7 @@ impl StoredJournal {
         if entries.is_empty() {
             return Ok(());
         }
+
         let stored = objects::put(env, &format!("{}-{number:06}", self.prefix), entries.clone()).await;
         stored.inspect_err(|_| drop(lock(&self.waiting).0.splice(..0, entries.iter().copied())))
     }

@@ -49,9 +49,11 @@ pub(super) struct Meter {
 impl Meter {
     pub(super) fn new<E: Env>(env: &E, controls: &Controls, share: (u32, u32)) -> Self {
         let (total, done, so_far, has_failed) = Default::default();
-        let (env, log) = (env.clone(), controls.log.clone());
+        let env = env.clone();
+        let log = controls.log.clone();
         let wall_ms = Box::new(move || env.wall_ms());
-        let (progress, counters) = (controls.progress.clone(), controls.counters.clone());
+        let progress = controls.progress.clone();
+        let counters = controls.counters.clone();
         Self {
             log,
             journal: controls.journal.clone(),
@@ -78,7 +80,8 @@ impl Observer for Meter {
     }
 
     fn advance(&self, n: u64) {
-        let (total, (from, to)) = (self.total.load(Relaxed).max(1), self.share);
+        let total = self.total.load(Relaxed).max(1);
+        let (from, to) = self.share;
         let done = (self.done.fetch_add(n, Relaxed) + n).min(total);
         let ppm = u64::from(from) + u64::from(to - from) * done / total;
         self.progress.fetch_max(ppm as u32, Relaxed);
@@ -113,8 +116,10 @@ impl Observer for Meter {
     fn so_far(&self, task: &str, counted: &BTreeMap<String, i64>, status: Option<&str>) {
         let mut so_far = lock(&self.so_far);
         let before = so_far.status.clone();
+
         // A map and its combiner report separately, so `so_far` merges their reports.
         so_far.update(task, counted, status);
+
         // Every poll repeats the live counters, so send at most `COUNTERS` of them, and only those that are valid at
         // every feature level. The rest are reported when the attempt ends.
         let shown =

@@ -139,7 +139,8 @@ impl<E: Env> Worker<E> {
     pub fn new(env: E, options: Options) -> Self {
         let masters = Masters::new(options.masters.clone());
         let attempts = Mutex::new(AttemptTable::new(0, options.slots));
-        let (apps, inputs) = (AppCache::new(env.clone()), Cache::new(options.input_cache));
+        let apps = AppCache::new(env.clone());
+        let inputs = Cache::new(options.input_cache);
         Self {
             inner: Arc::new(Inner {
                 map_files: Arc::new(MapFiles::new(env.scratch().clone())),
@@ -173,6 +174,7 @@ impl<E: Env> Worker<E> {
             if inner.draining.load(Relaxed) {
                 break;
             }
+
             let registered = match E::Rt::select2(inner.register().boxed(), has_report.wait()).await {
                 Select2::First(registered) => registered,
                 Select2::Second(()) => continue,
@@ -194,6 +196,7 @@ impl<E: Env> Worker<E> {
                 End::Drained | End::Stopped => break,
             }
         }
+
         inner.attempts().stop_all();
         inner.has_cancelled.raise();
     }
@@ -286,6 +289,7 @@ impl<E: Env> Inner<E> {
             folder: options.folder,
             capabilities: options.capabilities.clone(),
         };
+
         let request_bytes = Bytes::from(request.encode_to_vec());
         let reply = self
             .masters
@@ -300,6 +304,7 @@ impl<E: Env> Inner<E> {
             Ok(Err(e)) => format!("cannot decode the master's answer to the registration: {e}"),
             Err(e) => format!("cannot register this worker: {e}"),
         };
+
         self.env.note(Note::Trouble { what: trouble });
         E::Rt::sleep(knob!(MAX_PAUSE, 200, 1000)).await;
         None
@@ -307,7 +312,8 @@ impl<E: Env> Inner<E> {
 
     /// Polls until the incarnation ends.
     async fn poll_until_end(self: &Arc<Self>, incarnation: u64) -> End {
-        let (mut wait, mut pause) = (knob!(FIRST_WAIT, 100, 900), knob!(MIN_PAUSE, 2, 10));
+        let mut wait = knob!(FIRST_WAIT, 100, 900);
+        let mut pause = knob!(MIN_PAUSE, 2, 10);
         let mut answered_at = clock::now::<E::Rt>();
         loop {
             // Listen before building the poll: the poll reports all earlier events, and any later event raises the signal.
@@ -315,8 +321,10 @@ impl<E: Env> Inner<E> {
             if self.stopped.load(Relaxed) {
                 return End::Stopped;
             }
+
             let poll = self.attempts().poll();
-            let (wants_tasks, poll) = (poll.free_slots > 0, Bytes::from(poll.encode_to_vec()));
+            let wants_tasks = poll.free_slots > 0;
+            let poll = Bytes::from(poll.encode_to_vec());
             let call = self.masters.call::<E::Rt, _>(
                 self.env.net(),
                 Method::Poll,
@@ -329,6 +337,7 @@ impl<E: Env> Inner<E> {
                 }
                 has_report.wait().await;
             };
+
             // If there is something new to report before the answer arrives, abandon this poll. The next poll repeats
             // all running attempts.
             let Select2::First(reply) = E::Rt::select2(call, outdated).await else { continue };
@@ -350,15 +359,19 @@ impl<E: Env> Inner<E> {
                         self.env.note(Note::Trouble { what });
                         return End::Stopped;
                     }
+
                     E::Rt::sleep(pause).await;
                     pause = (pause * 2).min(knob!(MAX_PAUSE, 200, 1000));
                     continue;
                 }
             };
-            (pause, answered_at) = (knob!(MIN_PAUSE, 2, 10), clock::now::<E::Rt>());
+
+            pause = knob!(MIN_PAUSE, 2, 10);
+            answered_at = clock::now::<E::Rt>();
             if answer.wait_ms > 0 {
                 wait = Duration::from_millis(answer.wait_ms.min(60_000).into());
             }
+
             let orders = self.attempts().apply_answer(answer);
             self.has_cancelled.raise();
             if let Some(end) = self.carry_out(incarnation, orders) {
@@ -371,12 +384,14 @@ impl<E: Env> Inner<E> {
         if let Some(why) = orders.fenced {
             return Some(End::Fenced(why));
         }
+
         let mut useless: Vec<String> = orders.discard.iter().map(paths::attempt).collect();
         self.apps.forget(|job| orders.drop_jobs.contains(&job));
         for job in orders.drop_jobs.iter().copied() {
             useless.push(paths::job(job));
             self.plans().retain(|(of, _), _| *of != job);
         }
+
         if !useless.is_empty() {
             let worker = self.clone();
             // Delete in the background, so that the next poll is not delayed.
@@ -384,6 +399,7 @@ impl<E: Env> Inner<E> {
                 for prefix in useless {
                     spool::discard(&worker.env, prefix).await;
                 }
+
                 let job_of = |name: &str| commit::job_of(worker.cluster.load(Relaxed), name);
                 let is_dropped = |name: &str| job_of(name).is_some_and(|job| orders.drop_jobs.contains(&job));
                 worker.inputs.forget(&worker.env, is_dropped).await;
@@ -393,14 +409,17 @@ impl<E: Env> Inner<E> {
                     .await;
             }));
         }
+
         if !orders.segments.is_empty() {
             self.has_segments.raise();
         }
+
         let runs_suspect = orders.begin.iter().any(|(assignment, _)| assignment.alone);
         for (assignment, controls) in orders.begin {
             let worker = self.clone();
             drop(E::Rt::spawn(async move { worker.attempt(incarnation, assignment, controls).await }));
         }
+
         // A task that is suspected of killing workers must run alone, so stop all helpers. The leader sends no further
         // calls for help while it runs.
         if runs_suspect {
@@ -408,6 +427,7 @@ impl<E: Env> Inner<E> {
         } else {
             self.follow_calls(incarnation, orders.calls);
         }
+
         for task in orders.upload {
             let worker = self.clone();
             drop(E::Rt::spawn(async move { worker.upload(task).await }));
@@ -426,11 +446,15 @@ impl<E: Env> Inner<E> {
         // The logs of a pass are stored under its parent job, so that the logs of all passes are in one place.
         let logged =
             task.map(|task| if assignment.parent == 0 { task } else { proto::Task { job: assignment.parent, ..task } });
-        let (log, cluster, name) = (controls.log.clone(), assignment.cluster, self.options.name.clone());
-        let (given_ms, begun) = (assignment.given_ms, clock::now::<E::Rt>());
+        let log = controls.log.clone();
+        let cluster = assignment.cluster;
+        let name = self.options.name.clone();
+        let given_ms = assignment.given_ms;
+        let begun = clock::now::<E::Rt>();
         if let Some(task) = logged {
             drop(E::Rt::spawn(log.clone().follow(self.env.clone(), cluster, task, name.clone())));
         }
+
         let worker = self.clone();
         // Spawn a separate task, so that a panic ends the attempt but not the reporting below.
         let performed = E::Rt::spawn(async move { worker.perform(&assignment, &controls).await });
@@ -442,9 +466,11 @@ impl<E: Env> Inner<E> {
                 proto::task_report::End::Failure(self.judged(task, failure).await)
             }
         };
+
         if let Some(task) = &task {
             self.env.note(noted(task, &end, clock::now::<E::Rt>() - begun));
         }
+
         let error = match &end {
             // Log no error for an attempt that was merely stopped.
             proto::task_report::End::Failure(f) if f.cause() != proto::failure::Cause::Returned => Some(&*f.message),
@@ -455,21 +481,25 @@ impl<E: Env> Inner<E> {
             // Store the log before the result is reported, so that whoever sees the failure finds the reason.
             log.store(&self.env, cluster, task, &name).await;
         }
+
         // Delete the attempt's files if it failed, or if the worker has since registered again, which makes its result
         // useless.
         let mine = self.attempts().incarnation() == incarnation;
         if let Some(task) = task.filter(|_| !mine || matches!(end, proto::task_report::End::Failure(_))) {
             spool::discard(&self.env, paths::attempt(&task)).await;
         }
+
         if matches!(&end, proto::task_report::End::Failure(f) if matches!(f.cause(), proto::failure::Cause::Worker | proto::failure::Cause::Limit))
         {
             // The failure may be due to a full disk, so free the unused cache entries.
             self.inputs.remove_unused(&self.env).await;
         }
+
         let mut attempts = self.attempts();
         if attempts.incarnation() == incarnation {
             attempts.ended(proto::TaskReport { task, end: Some(end), given_ms });
         }
+
         drop(attempts);
         self.has_report.raise();
     }
@@ -478,7 +508,8 @@ impl<E: Env> Inner<E> {
     /// other jobs use more scratch space than this job's files and the free space combined.
     async fn judged(&self, task: Option<proto::Task>, mut failure: proto::Failure) -> proto::Failure {
         if let (Some(task), proto::failure::Cause::Limit) = (task, failure.cause()) {
-            let (scratch, has_others) = (self.env.scratch().clone(), self.attempts().runs_other_than(task.job));
+            let scratch = self.env.scratch().clone();
+            let has_others = self.attempts().runs_other_than(task.job);
             let is_crowded = self.env.blocking(move || {
                 let bytes =
                     |prefix: &str| scratch.list(prefix).unwrap_or_default().iter().map(|file| file.1).sum::<u64>();
@@ -488,6 +519,7 @@ impl<E: Env> Inner<E> {
                 let of_code = if has_others { bytes(&format!("{}/", paths::CODE)) } else { 0 };
                 (bytes(paths::JOBS) + of_code).saturating_sub(own) > own + scratch.free().unwrap_or(0)
             });
+
             if is_crowded.await == Some(true) {
                 failure.set_cause(proto::failure::Cause::Worker);
             }

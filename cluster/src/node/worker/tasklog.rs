@@ -65,8 +65,11 @@ impl TaskLog {
 
     /// Adds each line of `text`, and attaches `data` to the first one.
     pub(crate) fn append_as(&self, kind: Kind, time_ms: u64, text: &str, data: &str) {
-        let (mut buffer, room) = (self.buffer(), usize::from(kind == Kind::Note));
-        let (text, mut data) = (buffer.mask.text(text), buffer.mask.text(data));
+        let mut buffer = self.buffer();
+        let room = usize::from(kind == Kind::Note);
+        let text = buffer.mask.text(text);
+        let mut data = buffer.mask.text(data);
+
         for line in text.lines() {
             let line = entry(kind, time_ms, line, std::mem::take(&mut data).into());
             let bytes = line.line.len() + line.data.len();
@@ -92,7 +95,8 @@ impl TaskLog {
             let left_out = format!("{} more lines were left out, because the log is full", buffer.left_out);
             buffer.lines.push(entry(Kind::Unspecified, time_ms, &left_out, String::new()));
         }
-        let (line, data) = (error.and_then(|error| error.lines().next()), std::mem::take(&mut buffer.exception));
+        let line = error.and_then(|error| error.lines().next());
+        let data = std::mem::take(&mut buffer.exception);
         buffer.lines.extend(line.map(|line| entry(Kind::Failure, time_ms, line, data)));
         buffer.ended = true;
     }
@@ -112,7 +116,8 @@ impl TaskLog {
     pub(crate) async fn store<E: Env>(&self, env: &E, cluster: u64, task: &wire::Task, worker: &str) {
         let Some((piece, lines)) = self.take() else { return };
         let attempt = task.attempt.unwrap_or_default().into();
-        let (name, attempt_name) = (history::task_name(task.stage(), task.partition), history::attempt_name(attempt));
+        let name = history::task_name(task.stage(), task.partition);
+        let attempt_name = history::attempt_name(attempt);
         let line = |line| LogLine { task: name.clone(), attempt: attempt_name.clone(), worker: worker.into(), ..line };
         let file = wire::LogFile { lines: lines.into_iter().map(line).collect() };
         let object = commit::log(cluster, task.job, &name, attempt, piece);

@@ -84,7 +84,9 @@ impl Actors {
         let group = |(function, limits): (usize, &Limits)| {
             let (threads, state, changed) = Default::default();
             let may_have_helpers = !file.is_here && limits.spreads_in.iter().any(|name| name == maps);
-            let (file, limits, spreads) = (file.clone(), limits.clone(), may_have_helpers.into());
+            let file = file.clone();
+            let limits = limits.clone();
+            let spreads = may_have_helpers.into();
             Arc::new(Group { file, function, limits, threads, may_have_helpers, spreads, state, changed })
         };
         Self(file.flags.plan.iter().flat_map(|plan| &plan.actors).enumerate().map(group).collect())
@@ -110,7 +112,9 @@ impl Actors {
     }
 
     pub(crate) fn set_threads(&self, threads: usize) {
-        self.0.iter().for_each(|group| group.threads.store(threads, Ordering::Relaxed));
+        for group in self.0.iter() {
+            group.threads.store(threads, Ordering::Relaxed);
+        }
     }
 
     fn begin_to_end(&self) {
@@ -132,8 +136,11 @@ impl Actors {
             let State { reported, failure, .. } = &mut *lock(&group.state);
             std::mem::take(reported).tell((&group.file.notes, context.observer), (context.observer, NAME));
             if let Some(ReportedFailure { what, words, exception, .. }) = failure.take() {
-                exception.iter().for_each(|data| context.observer.exception(NAME, 0, data));
-                let (task, place) = (NAME.into(), String::new());
+                for data in exception.iter() {
+                    context.observer.exception(NAME, 0, data);
+                }
+                let task = NAME.into();
+                let place = String::new();
                 return Err(Error::Code(Box::new(CodeFailed { task, attempts: 1, place, what, words, again: None })));
             }
         }
@@ -198,6 +205,7 @@ impl Group {
             std::thread::Builder::new().name("actor".into()).spawn(move || group.serve(number))?;
             state.is_busy.insert(number, false);
         }
+
         self.changed.notify_all();
         Ok(())
     }
@@ -225,7 +233,9 @@ impl Group {
             let mut actor = Actor { group: self, number, running, unsent, started: Instant::now(), is_built };
             if let Err(reply) = actor.run(piece) {
                 let state = &mut *lock(&self.state);
-                actor.running.values().for_each(|piece| lock(&piece.replies).end_with(reply.clone()));
+                for piece in actor.running.values() {
+                    lock(&piece.replies).end_with(reply.clone());
+                }
                 if actor.running.is_empty() && reply.kind == Answer::Failure {
                     state.failure = Some(ReportedFailure::of(&reply.payload));
                 }
@@ -279,7 +289,8 @@ impl Actor<'_> {
     /// Runs an interpreter until it is closed. An error becomes the last reply of every piece that is still running.
     fn run(&mut self, first: Arc<Piece>) -> Result<(), Reply> {
         let Group { file, function, threads, limits, .. } = self.group;
-        let (count, plan) = (self.group.count(), file.plan_path());
+        let count = self.group.count();
+        let plan = file.plan_path();
         let head = json!({
             "plan": plan, "function": function, "number": self.number, "actors": count,
             "threads": (threads.load(Ordering::Relaxed) / count).max(1), "sets_threads": std::env::var_os(THREADS).is_none(),
@@ -292,12 +303,15 @@ impl Actor<'_> {
             AttemptError::Code(failure) => fatal(failure),
             AttemptError::Job(error) => fatal(failed(error.to_string())),
         })?;
-        let (mut closing, mut sent) = (None, 0);
+
+        let mut closing = None;
+        let mut sent = 0;
         loop {
             if closing.is_none() && !self.take_pieces() {
                 frame::append(Down::End, &[], &mut self.unsent);
                 closing = Some((Instant::now(), if self.running.is_empty() { CLOSING } else { ABORTING }));
             }
+
             let given = interpreter.exchange(&self.unsent[sent..]);
             if self.receive(&mut interpreter, loaded.place.limits.scratch)? {
                 if let Some(instance) = limits.kept.as_ref().filter(|_| self.running.is_empty()) {
@@ -305,10 +319,12 @@ impl Actor<'_> {
                 }
                 return Ok(());
             }
+
             sent += given.map_err(|failure| match self.is_built && closing.is_none() {
                 true => Reply { kind: Answer::Crash, payload: failure.what.into() },
                 false => fatal(failure),
             })?;
+
             if 2 * sent >= self.unsent.len() {
                 self.unsent.drain(..std::mem::take(&mut sent));
             }
@@ -326,13 +342,15 @@ impl Actor<'_> {
 
     /// Takes as many pieces as the actor can run, and waits for one if it has none. Returns `false` if the actor should end.
     fn take_pieces(&mut self) -> bool {
-        let (group, number) = (self.group, self.number);
+        let group = self.group;
+        let number = self.number;
         let on_worker = if group.limits.kept.is_some() { KEPT_IDLE } else { IDLE };
         let most = if group.file.is_here { Duration::MAX } else { on_worker };
         let mut state = group.wait_while(most, |state| {
             state.is_busy.insert(number, !self.running.is_empty());
             self.running.is_empty() && !state.is_ending && state.next(number, false, &group.file.offers).is_none()
         });
+
         while !self.running.values().any(|piece| piece.is_alone)
             && let Some(piece) = state.take(number, !self.running.is_empty(), &group.file.offers)
         {
@@ -347,9 +365,12 @@ impl Actor<'_> {
         if !interpreter.inbox.is_empty() {
             interpreter.process().into_iter().for_each(Process::read_lines);
         }
+
         let state = &mut *lock(&self.group.state);
         state.reported.lines.extend(interpreter.process().into_iter().flat_map(Process::take_lines));
-        let (mut at, mut is_closed) = (0, false);
+        let mut at = 0;
+        let mut is_closed = false;
+
         while let Some(frame) = frame::first(&interpreter.inbox[at..]).map_err(|what| fatal(failed(what)))? {
             let ticket = frame.payload.first_chunk().map_or(0, |ticket| u64::from_le_bytes(*ticket));
             match (frame.kind, self.running.get(&ticket)) {
@@ -372,11 +393,13 @@ impl Actor<'_> {
                 (Up::Done, ..) => is_closed = true,
                 _ => return Err(fatal(failed(frame.unexpected()))),
             }
+
             if frame.kind == Up::Outcomes {
                 self.group.changed.notify_all();
             }
             at += frame.whole.len();
         }
+
         interpreter.inbox.drain(..at);
         Ok(is_closed)
     }

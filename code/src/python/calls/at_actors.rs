@@ -88,12 +88,15 @@ impl<'a> AtActors<'a> {
             Place::Offered(ticket) | Place::Away(ticket) => ticket,
             _ => return Ok(false),
         };
+
         let (next, helpers, waiting) = self.offers.next(&mut [ticket].into(), usize::MAX);
         self.helpers = helpers;
         if let Next::Result(result) = next {
             let replies = unpacked(&result, self.entries.as_deref(), reported)?;
             self.failures += u32::from(replies.iter().any(|reply| reply.kind != Answer::Outcomes));
-            replies.into_iter().for_each(|reply| lock(&piece.replies).end_with(reply));
+            for reply in replies {
+                lock(&piece.replies).end_with(reply);
+            }
             *place = Place::Returned;
         } else if waiting == 0 {
             *place = Place::Away(ticket);
@@ -109,17 +112,20 @@ impl<'a> AtActors<'a> {
         waits: bool,
         reported: &mut Reported,
     ) -> Result<([u32; 3], Reply), String> {
-        let (group, key) = (self.group(address.function)?, (address.function, address.piece));
+        let group = self.group(address.function)?;
+        let key = (address.function, address.piece);
         let (piece, bytes) = self.pieces.get_mut(&key).ok_or("it has asked for a piece that it has not offered")?;
         let look = if self.helpers > 0 { LOOK_AT_HELPERS } else { LOOK };
         reported.add(group.wait_for(piece, look * u32::from(waits)));
         let reply = lock(&piece.replies).pop().map_err(|e| format!("cannot read the results of a call: {e}"))?;
+
         // With a journal, a helper returns each result twice: as an outcome and as an entry.
         *bytes += reply.as_ref().map_or(0, |reply| reply.payload.len()) * if self.entries.is_some() { 2 } else { 1 };
         group.spreads.fetch_and(*bytes < MAX_RESULT * 7 / 8, Ordering::Relaxed);
         if lock(&piece.replies).is_exhausted() {
             self.pieces.remove(&key);
         }
+
         // Report one more interpreter than there is, so that the task offers a spare piece. Only a waiting piece makes
         // another helper join.
         let elsewhere = if group.wants_helpers() { self.helpers + 1 } else { 0 };

@@ -32,8 +32,8 @@ impl<'h> AtHelpers<'h> {
     }
 
     pub(super) fn offer(&mut self, address: Address, content: &[u8]) {
-        let (mut piece, stage) =
-            ([&[Site::Helpers as u8], &self.head[..]].concat(), self.stages.entry(address.function).or_default());
+        let mut piece = [&[Site::Helpers as u8], &self.head[..]].concat();
+        let stage = self.stages.entry(address.function).or_default();
         frame::append(Down::Piece, &[&u64::from(address.function).to_le_bytes(), content], &mut piece);
         self.offers.offer(piece.into(), &mut stage.tickets);
         stage.numbers.push_back(address.piece);
@@ -68,6 +68,7 @@ impl<'h> AtHelpers<'h> {
             Next::Own(at) => (at, Some(Reply::empty(Answer::TakeBack))),
             Next::Result(result) => (0, unpacked(&result, self.entries.as_deref(), reported)?.pop()),
         };
+
         stage.finished.extend(stage.numbers.remove(at).zip(reply));
         let (number, reply) = stage.finished.pop_front().unwrap_or((0, Reply::empty(Answer::Nothing)));
         Ok(([helpers as u32, waiting as u32, number], reply))
@@ -101,6 +102,8 @@ pub(super) fn unpacked(
 
 impl Drop for AtHelpers<'_> {
     fn drop(&mut self) {
-        self.stages.values().for_each(|stage| self.offers.withdraw(&stage.tickets));
+        for stage in self.stages.values() {
+            self.offers.withdraw(&stage.tickets);
+        }
     }
 }

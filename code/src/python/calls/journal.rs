@@ -25,9 +25,12 @@ type Indexed = ([u8; KEY], u64, u32);
 
 /// Indexes a journal up to its first damaged entry. Returns the entries and their total length in bytes.
 pub(crate) fn index(mut journal: impl Read) -> (Vec<Indexed>, u64) {
-    let (mut entries, mut end, mut content) = (Vec::new(), 0, Vec::new());
+    let mut entries = Vec::new();
+    let mut end = 0;
+    let mut content = Vec::new();
     let mut next = |at: u64| {
-        let (mut len, mut digest) = ([0; 4], [0; 16]);
+        let mut len = [0; 4];
+        let mut digest = [0; 16];
         journal.read_exact(&mut len).and_then(|()| journal.read_exact(&mut digest)).ok()?;
         content.clear();
         let len = u32::from_le_bytes(len);
@@ -35,6 +38,7 @@ pub(crate) fn index(mut journal: impl Read) -> (Vec<Indexed>, u64) {
         let (key, value) = content.split_first_chunk().filter(|_| Digest::of(&content).0 == digest)?;
         Some((*key, at + (HEAD + KEY) as u64, value.len() as u32))
     };
+
     while let Some(entry @ (_, offset, len)) = next(end).filter(|_| entries.len() < MAX_ENTRIES) {
         entries.push(entry);
         end = offset + u64::from(len);
@@ -117,6 +121,7 @@ impl Entries {
             let calls = own.flat_map(|entry| [&entry.0[FUNCTION..], &position(entry)].concat());
             return Ok([u8::from(!entries.is_empty())].into_iter().chain(calls).collect());
         }
+
         let offset = question.first_chunk().map(|offset| u64::from_le_bytes(*offset));
         let found = entries.binary_search_by_key(&offset, |(_, offset, _)| Some(*offset));
         let (_, offset, len) = entries[found.map_err(|_| "it has asked for an entry that the checkpoint lacks")?];

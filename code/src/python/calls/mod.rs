@@ -44,8 +44,8 @@ impl<'c> Calls<'c> {
     /// `head` is the task's first frame. It is prepended to each piece that is offered to helpers.
     pub(crate) fn new(offers: &'c Offers, actors: &'c Actors, entries: Option<Entries>, head: Vec<u8>) -> Self {
         let entries = entries.map(Arc::new);
-        let (helpers, actors) =
-            (AtHelpers::new(offers, head, entries.clone()), AtActors::new(actors, offers, entries.clone()));
+        let helpers = AtHelpers::new(offers, head, entries.clone());
+        let actors = AtActors::new(actors, offers, entries.clone());
         Self { helpers, actors, entries, question: None, answer: VecDeque::new(), holds_input: false }
     }
 
@@ -67,6 +67,7 @@ impl<'c> Calls<'c> {
             Up::Resume => {}
             _ => return Err(frame.unexpected()),
         }
+
         if !matches!(frame.kind, Up::Offer | Up::Save) {
             self.holds_input = frame.kind != Up::Resume;
         }
@@ -84,6 +85,7 @@ impl<'c> Calls<'c> {
             Site::Helpers => self.helpers.answer(address.function, least, &mut reported)?,
             Site::Actors | Site::LoneActor => self.actors.answer(address, least == 0, &mut reported)?,
         };
+
         self.send(&[&[kind as u8], numbers.map(u32::to_le_bytes).as_flattened(), &payload]);
         Ok(reported)
     }

@@ -86,6 +86,7 @@ impl Piece {
                 .push(outcomes, overflow)
                 .map_err(|e| format!("cannot keep the results of a call: {e}"))?,
         }
+
         if is_last {
             lock(&self.replies).end_with(Reply { kind: Answer::Outcomes, payload: outcomes.into() });
         }

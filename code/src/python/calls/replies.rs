@@ -56,16 +56,20 @@ impl Replies {
     /// Adds a reply that is not the last. The spill file is created in `folder`, and may grow to `most` bytes.
     pub(super) fn push(&mut self, payload: &[u8], (folder, most): (&Path, u64)) -> io::Result<()> {
         if self.is_empty() {
-            (self.file, self.end) = (None, 0);
+            self.file = None;
+            self.end = 0;
         }
+
         if self.is_empty() || self.in_memory + payload.len() <= IN_MEMORY {
             self.in_memory += payload.len();
             self.queue.push_back((Reply { kind: Answer::Outcomes, payload: payload.into() }, None));
             return Ok(());
         }
+
         if self.end + payload.len() as u64 > most {
             return Err(io::Error::other(format!("they exceed {}, the limit of a task (--task-scratch)", Size(most))));
         }
+
         let file = match &mut self.file {
             Some(file) => file,
             none => none.insert(tempfile::tempfile_in(folder)?),

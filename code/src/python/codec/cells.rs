@@ -48,6 +48,7 @@ impl Spelling {
         if self.kind == Kind::Str {
             return Ok(Value::Text(cell));
         }
+
         let parsed = str::from_utf8(&cell).ok().and_then(|text| self.parse(text.trim()));
         parsed.ok_or_else(|| {
             let shown: String = String::from_utf8_lossy(&cell).chars().take(60).collect();
@@ -101,6 +102,7 @@ impl Spelling {
         if point == '.' && self.thousands.is_none() {
             return Some(text.into());
         }
+
         let (whole, fraction) =
             text.split_once(point).map_or((text, None), |(whole, fraction)| (whole, Some(fraction)));
         let mut groups = whole.split(|c| Some(c) == self.thousands);
@@ -110,6 +112,7 @@ impl Spelling {
         for group in groups {
             (may_go_on && group.len() == 3 && is_digits(group)).then(|| plain.push_str(group))?;
         }
+
         (!plain.contains('.')).then_some(())?;
         plain.extend(fraction.into_iter().flat_map(|fraction| [".", fraction]));
         Some(plain.into())
@@ -132,6 +135,7 @@ impl Spelling {
         let nanos = |at: NaiveDateTime| {
             i128::from(at.and_utc().timestamp()) * 1_000_000_000 + i128::from(at.and_utc().timestamp_subsec_nanos())
         };
+
         Some(match self.kind {
             Kind::Date => Value::Date(date()?.to_epoch_days()),
             Kind::Time => Value::Time((time()? - NaiveTime::MIN).num_nanoseconds()?),
@@ -170,10 +174,12 @@ fn with_defaults(mut parsed: Parsed) -> Option<Parsed> {
         (None, Some(69)) => parsed.set_year_div_100(19).ok()?,
         _ => {}
     }
+
     if [parsed.ordinal(), parsed.week_from_sun(), parsed.week_from_mon(), parsed.isoweek()] == [None; 4] {
         parsed.set_month(parsed.month().unwrap_or(1).into()).ok()?;
         parsed.set_day(parsed.day().unwrap_or(1).into()).ok()?;
     }
+
     parsed.set_ampm(parsed.hour_div_12() == Some(1)).ok()?;
     parsed.set_hour12(parsed.hour_mod_12().filter(|hour| *hour > 0).unwrap_or(12).into()).ok()?;
     parsed.set_minute(parsed.minute().unwrap_or(0).into()).ok()?;
@@ -208,6 +214,7 @@ fn digits(text: &str) -> Option<String> {
         moved = [&zeros(-exponent), whole, fraction, &zeros(exponent - fraction.len() as i32)].concat();
         moved.split_at(whole.len() + exponent.max(0) as usize)
     };
+
     let point = if fraction.is_empty() { "" } else { "." };
     Some(format!("{sign}{:0>1}{point}{fraction}", whole.trim_start_matches('0')))
 }

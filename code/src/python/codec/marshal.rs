@@ -74,13 +74,16 @@ impl<'m> Reader<'m> {
     fn skip(&mut self) -> Option<()> {
         // `left` is the number of values still to skip in the innermost open dictionary. `around` is a stack of the
         // counts of the enclosing levels, needed because a dictionary has an end mark instead of a length.
-        let (mut left, mut around) = (1usize, Vec::new());
+        let mut left = 1usize;
+        let mut around = Vec::new();
+
         while left > 0 || !around.is_empty() {
             let kind = self.byte()?;
             if left == 0 && kind == mark::NULL {
                 left = around.pop()?;
                 continue;
             }
+
             left = left.saturating_sub(1);
             match kind {
                 mark::NONE | mark::TRUE | mark::FALSE | mark::ELLIPSIS | mark::STOP_ITERATION => {}
@@ -105,6 +108,7 @@ impl<'m> Reader<'m> {
         if self.byte()? != mark::DICT {
             return None;
         }
+
         while *self.0.first()? != mark::NULL {
             let key = self.value()?;
             let list = self.value()?;
@@ -153,13 +157,17 @@ pub(crate) fn number(negative: bool, magnitude: &[u8], out: &mut Vec<u8>) {
             let n = digits.len() as i32;
             out.push(mark::LONG);
             out.extend_from_slice(&if negative { -n } else { n }.to_le_bytes());
-            digits.iter().for_each(|digit| out.extend_from_slice(&digit.to_le_bytes()));
+            for digit in digits.iter() {
+                out.extend_from_slice(&digit.to_le_bytes());
+            }
         }
     }
 }
 
 fn to_digits(magnitude: &[u8]) -> Vec<u16> {
-    let (mut digits, mut held, mut bits) = (Vec::new(), 0u32, 0);
+    let mut digits = Vec::new();
+    let mut held = 0u32;
+    let mut bits = 0;
     for byte in magnitude.iter().rev() {
         held |= u32::from(*byte) << bits;
         bits += 8;
@@ -169,6 +177,7 @@ fn to_digits(magnitude: &[u8]) -> Vec<u16> {
             bits -= 15;
         }
     }
+
     digits.push(held as u16);
     while digits.last() == Some(&0) {
         digits.pop();

@@ -16,7 +16,8 @@ pub(crate) const DAMAGED: &str = "the stored copy of its input is damaged";
 pub(crate) fn each(list: &[u8], mut f: impl FnMut(&[u8], usize) -> Option<()>) -> Option<()> {
     let mut reader = Reader(list.strip_prefix(&[mark::LIST])?);
     for _ in 0..reader.len()? / 2 {
-        let (start, key) = (reader.0, reader.value()?.len());
+        let start = reader.0;
+        let key = reader.value()?.len();
         f(&start[..key + reader.value()?.len()], key)?;
     }
     reader.0.is_empty().then_some(())

@@ -70,7 +70,8 @@ impl<'o> Pickler<'o> {
     }
 
     fn begin(&mut self) {
-        (self.start, self.rows) = (self.out.len(), 0);
+        self.start = self.out.len();
+        self.rows = 0;
         self.return_to((self.start, 0));
         self.out.extend_from_slice(b"\0\0\0\0\x80\x04(");
     }
@@ -188,6 +189,7 @@ impl<'o> Pickler<'o> {
                 self.memorize(Some(name.into()))
             }
         };
+
         if let Some(last) = self.memo.get_mut(self.last) {
             last.next = number;
         }
@@ -245,7 +247,9 @@ impl<'o> Pickler<'o> {
         self.has_lost_nanos |= all[6] % 1000 != 0;
         all[6] /= 1000;
         self.call(class, |to| {
-            all[fields].iter().for_each(|field| to.int((*field).into()));
+            for field in all[fields].iter() {
+                to.int((*field).into());
+            }
             if is_utc {
                 to.object(UTC);
             }

@@ -16,6 +16,7 @@ pub(crate) fn read<'m>(from: &mut Reader<'m>, depth: usize, why: &mut &'static s
         *why = "--output-format cannot write a record of more than 64 levels";
         return None;
     }
+
     Some(match from.byte()? {
         mark::NONE => Value::Null,
         kind @ (mark::TRUE | mark::FALSE) => Value::Bool(kind == mark::TRUE),
@@ -102,6 +103,7 @@ pub(crate) fn write(value: &Value<'_>, lists: u8, out: &mut Vec<u8>) {
         Value::Instant(nanos) => (b'z', Value::Int(*nanos)),
         Value::Duration(nanos) => (b'p', Value::Int(*nanos)),
     };
+
     out.extend_from_slice(TAGGED);
     out.push(tag);
     write(&content, lists, out);

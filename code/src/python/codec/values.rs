@@ -44,6 +44,7 @@ impl<'v> Values<'v> {
                 Some(reader.take(len)?)
             }
         };
+
         Some(Self {
             key,
             side: usize::from(how >> SIDE),

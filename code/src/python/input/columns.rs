@@ -10,7 +10,8 @@ use crate::python::codec::pickle::Pickler;
 /// Appends the columns of a batch. Returns whether any time value was truncated to microseconds.
 pub(super) fn write(batch: &Batch, out: &mut Vec<u8>) -> Result<bool, String> {
     out.extend_from_slice(&(batch.len() as u32).to_le_bytes());
-    let (mut to, mut bytes) = (Pickler::new(out), Vec::new());
+    let mut to = Pickler::new(out);
+    let mut bytes = Vec::new();
     for (n, name) in batch.names().into_iter().enumerate() {
         let (cells, places) = batch
             .unscaled(n)
@@ -28,14 +29,16 @@ pub(super) fn write(batch: &Batch, out: &mut Vec<u8>) -> Result<bool, String> {
             cells.iter().try_for_each(|cell| to.value(cell)).map_err(advice)?;
             to.end_list();
         }
+
         to.begin_list();
-        (0..)
-            .zip(&cells)
-            .filter(|(_, cell)| form.is_some() && matches!(cell, Value::Null))
-            .for_each(|(row, _)| to.int(row));
+        for (row, _) in (0..).zip(&cells).filter(|(_, cell)| form.is_some() && matches!(cell, Value::Null)) {
+            to.int(row);
+        }
+
         to.end_list();
         to.end_list();
     }
+
     to.finish();
     Ok(to.has_lost_nanos)
 }
@@ -57,6 +60,7 @@ fn compact(cells: &[Value<'_>], out: &mut Vec<u8>) -> Option<u8> {
             .map(|()| $form)
         };
     }
+
     match first {
         Value::Int(_) => numbers!(b'q', Value::Int(n) => i64::try_from(*n).ok()?),
         Value::Float(_) => numbers!(b'f', Value::Float(x) => x),

@@ -49,6 +49,7 @@ impl Header {
                 format!("the file has no column {name}; its columns are {all}")
             })
         };
+
         // Check the requested columns only if there is a header. An empty file has none.
         let mut numbers = Vec::from_iter(0..names.len());
         if names.iter().any(|name| !name.is_empty()) {
@@ -57,6 +58,7 @@ impl Header {
                 numbers = read.columns.iter().map(number).collect::<Result<_, _>>()?;
             }
         }
+
         let spelling = |n: usize| read.types.get(&*String::from_utf8_lossy(&names[n])).cloned().unwrap_or_default();
         let columns = numbers.into_iter().map(|n| (names[n].clone(), n, spelling(n))).collect();
         let mut sorted = Vec::from_iter(names.iter().zip(0..));
@@ -71,6 +73,7 @@ impl Header {
         if self.table.names().is_none() {
             return Ok(Value::List(cells.iter_mut().map(|cell| Value::Text(std::mem::take(cell))).collect()));
         }
+
         let mut fields = Vec::with_capacity(self.columns.len());
         for (name, n, spelling) in &self.columns {
             let cell = cells.get_mut(*n).filter(|cell| !nulls.iter().any(|null| null.as_bytes() == cell.trim_ascii()));
@@ -110,7 +113,8 @@ impl CsvRows {
 
     /// Parses the task's next record and routes its rows. `record` excludes the length prefix of 4 bytes.
     pub(crate) fn push(&mut self, record: &[u8], to: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
-        let (len, before) = (4 + record.len(), self.before);
+        let len = 4 + record.len();
+        let before = self.before;
         self.before += len;
         let Some(header) = &self.header else {
             let header = self.header.insert(Header::new(Table::new(self.csv, record), &self.read)?);
@@ -121,19 +125,25 @@ impl CsvRows {
             }
             return Ok(());
         };
+
         // If the router may accept typed rows, buffer the rows and their surplus cells. Otherwise pickle each row
         // immediately.
-        let (mut rows, mut held_further, mut cells) = (Vec::new(), Vec::new(), Vec::new());
-        let (mut offsets, mut content) = (Vec::new(), Vec::new());
+        let mut rows = Vec::new();
+        let mut held_further = Vec::new();
+        let mut cells = Vec::new();
+        let mut offsets = Vec::new();
+        let mut content = Vec::new();
         let mut pickled = Pickler::new(&mut content);
         let width = header.table.names().map_or(usize::MAX, <[_]>::len);
         let is_strict =
             !(self.read.columns.is_empty() && self.read.types.is_empty() && self.read.null_values.is_empty());
         let as_text = header.table.names().filter(|_| !is_strict && !to.takes_values());
+
         for (offset, row) in header.table.rows(record) {
             if self.bad.len() as u64 > self.skip {
                 break;
             }
+
             cells.clear();
             cells.extend(row);
             let is_lost = |(first, later): &(usize, usize)| {
@@ -145,6 +155,7 @@ impl CsvRows {
                 pickle_texts(names, &cells, &mut pickled);
                 continue;
             }
+
             let further = cells.split_off(width.min(cells.len()));
             // Reject surplus cells: an unquoted separator shifts all later cells into the wrong columns.
             let row = match is_strict && further.iter().any(|cell| !cell.is_empty()) {
@@ -172,6 +183,7 @@ impl CsvRows {
                 }
             }
         }
+
         let are_plain = width < usize::MAX && header.twins.is_empty() && held_further.iter().all(Vec::is_empty);
         let is_text =
             || str::from_utf8(record).is_ok() && header.columns.iter().all(|(name, ..)| str::from_utf8(name).is_ok());
@@ -181,6 +193,7 @@ impl CsvRows {
                 return Ok(());
             }
         }
+
         rows.iter().zip(&held_further).try_for_each(|(row, further)| pickle(row, further, &mut pickled))?;
         pickled.finish();
         frame(Down::Rows, Some(len), &offsets, to.for_code(), |out| out.extend_from_slice(&content));

@@ -31,8 +31,12 @@ impl DatasetRows {
     /// Returns how many bytes were consumed. A join returns early once it has produced `BATCH` bytes of frames, because
     /// a single pair may have many matches.
     pub(crate) fn push(&mut self, bytes: &[u8], to: &mut Router, out: &mut Vec<u8>) -> Result<usize, String> {
-        let (mut taken, mut prepared, before) = (0, 0, to.frames.len());
-        let (mut reader, mut failed) = (std::mem::take(&mut self.reader), None);
+        let mut taken = 0;
+        let mut prepared = 0;
+        let before = to.frames.len();
+        let mut reader = std::mem::take(&mut self.reader);
+        let mut failed = None;
+
         while taken < bytes.len() && to.frames.len() < before + BATCH {
             if let Some(probe) = self.probe.as_mut().filter(|_| taken >= prepared) {
                 prepared += probe.look_ahead(&bytes[taken..]);
@@ -42,6 +46,7 @@ impl DatasetRows {
             read.ok_or_else(|| failed.take().unwrap_or_else(|| DAMAGED.into()))?;
             taken += block.len();
         }
+
         self.reader = reader;
         Ok(taken)
     }
@@ -52,6 +57,7 @@ impl DatasetRows {
             self.give_pairs(to, out).and_then(|()| self.give_packed(to, out))?;
             return to.batch(&Batch::of_stored(record)?, out);
         }
+
         let (key, value) = pairs::split(record).ok_or(DAMAGED)?;
         if let Some(stream) = value.strip_prefix(&[mark::BATCH]) {
             let batch = Batch::read_arrow(Reader(stream).sized().ok_or(DAMAGED)?)?;
@@ -62,14 +68,17 @@ impl DatasetRows {
             self.gathered.push(batch);
             return Ok(());
         }
+
         if let Some(row) = value.strip_prefix(&[mark::PACKED]) {
             self.give_pairs(to, out)?;
             Reader(row).sized().and_then(|row| self.packed.push(row)).ok_or(DAMAGED)?;
             return if self.packed.is_full() { self.give_packed(to, out) } else { Ok(()) };
         }
+
         if !(self.packed.is_empty() && self.gathered.is_empty()) {
             self.give_packed(to, out)?;
         }
+
         match &mut self.probe {
             Some(probe) => self.n += usize::from(probe.join(key, value, &mut self.pairs)),
             None => {
@@ -82,8 +91,8 @@ impl DatasetRows {
 
     fn give_pairs(&mut self, to: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
         if self.n > 0 && !(to.is_direct() && to.outlet.take_pairs(&self.pairs, out)?) {
-            let (mut head, (kind, items)) =
-                (Vec::new(), if self.probe.is_some() { (Down::Matches, 3) } else { (Down::Pairs, 2) });
+            let mut head = Vec::new();
+            let (kind, items) = if self.probe.is_some() { (Down::Matches, 3) } else { (Down::Pairs, 2) };
             begin(mark::LIST, items * self.n, &mut head);
             frame::append(kind, &[&head, &self.pairs], to.for_code());
         }

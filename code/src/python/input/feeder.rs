@@ -97,7 +97,8 @@ impl Feeder {
     ) -> Self {
         let Settings { pass, reads_pairs, rows, pairs, plan, room, is_exact, shares, read, takes, is_strict, .. } =
             *settings;
-        let (read, skip) = (read.cloned().unwrap_or_default(), if is_strict { 0 } else { attempt.skip_bad_records });
+        let read = read.cloned().unwrap_or_default();
+        let skip = if is_strict { 0 } else { attempt.skip_bad_records };
         let Read { is_raw, opens_files, .. } = read;
         let datasets = pass.map_or(0, |pass| pass.reads.len());
         let kind = match (joining, attempt.format) {
@@ -111,6 +112,7 @@ impl Feeder {
             (_, BATCHES) => Kind::Frames,
             _ => Kind::Records(0),
         };
+
         let name = attempt.split.map_or("", |split| split.name);
         let task = json!({
             "parsed": parsed(attempt.format), "shares": shares, "rows": rows, "skip": attempt.skip_bad_records,
@@ -121,6 +123,7 @@ impl Feeder {
             "isolates": settings.isolates, "opens_files": opens_files, "delivers": settings.delivers,
             "share": attempt.observer.share(),
         });
+
         let mut feeder =
             Self { kind, batch: Vec::new(), router: Router::new(takes, outlet), given: VecDeque::new(), is_strict };
         frame::append(Down::Task, &[task.to_string().as_bytes()], &mut feeder.router.frames);
@@ -142,6 +145,7 @@ impl Feeder {
             Kind::Records(at) => *at = 0,
             _ => {}
         }
+
         self.give(0, self.batch.len(), out)?;
         self.batch.clear();
         frame::append(
@@ -169,12 +173,14 @@ impl Feeder {
             }
             Kind::Lines | Kind::Json(_) | Kind::Records(_) | Kind::Csv(_) => {}
         }
+
         self.batch.extend_from_slice(bytes);
         let mut from = 0;
         while let Some(whole) = self.complete_batch(from) {
             self.give(from, from + whole, out)?;
             from += whole;
         }
+
         self.batch.drain(..from);
         if self.batch.len() > LONGEST { Err(TOO_LONG.into()) } else { Ok(bytes.len()) }
     }
@@ -232,6 +238,7 @@ impl Feeder {
             Kind::Lines | Kind::Json(_) | Kind::Records(_) => self.give(0, self.batch.len(), out)?,
             Kind::Csv(_) | Kind::Frames => {}
         }
+
         self.end();
         Ok(true)
     }

@@ -65,6 +65,7 @@ impl Side {
         if in_runs || self.runs.is_empty() {
             begin(mark::LIST, self.runs.len(), out);
         }
+
         let mut start = 0;
         for run in self.runs.drain(..) {
             if !run.pickled {
@@ -82,7 +83,9 @@ fn take(sides: &mut [Side], in_runs: bool, out: &mut Vec<u8>) {
     if sides.len() > 1 {
         begin(mark::TUPLE, sides.len(), out);
     }
-    sides.iter_mut().for_each(|side| side.take(in_runs, out));
+    for side in sides.iter_mut() {
+        side.take(in_runs, out);
+    }
 }
 
 impl Groups {
@@ -119,9 +122,11 @@ impl Groups {
                 None => key::decode(key, &mut self.marshalled)?,
             }
         }
+
         if self.sides.len() > 1 {
             self.types.add(value.side, &self.marshalled, value.side != self.first_side);
         }
+
         self.sides.get_mut(value.side)?.add(value);
         if self.sides.iter().map(|side| side.values.len()).sum::<usize>() > LARGE {
             self.give(frames);
@@ -147,16 +152,19 @@ impl Groups {
         if self.key.is_none() {
             return;
         }
+
         if self.large {
             self.give_large(frames);
             frame::append(Down::GroupEnd, &[], frames);
             self.large = false;
             return;
         }
+
         let in_runs = self.sides.iter().flat_map(|side| &side.runs).any(|run| run.pickled);
         if in_runs != self.in_runs || self.batch.len() > CACHED {
             self.give(frames);
         }
+
         self.in_runs = in_runs;
         begin(mark::TUPLE, 2, &mut self.batch);
         self.batch.extend_from_slice(&self.marshalled);

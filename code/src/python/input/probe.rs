@@ -60,7 +60,9 @@ impl KeyTypes {
 pub(crate) fn table(parts: &[&[u8]]) -> Option<Table> {
     let pairs = parts.iter().map(|part| records::count(part) as usize).sum();
     let mut table = Builder::with_capacity(pairs, parts.iter().map(|part| part.len()).sum());
-    let (mut encoded, mut types) = (Vec::new(), KeyTypes::default());
+    let mut encoded = Vec::new();
+    let mut types = KeyTypes::default();
+
     for part in parts {
         let mut reader = records::Reader::default();
         reader.push(part, |record| {
@@ -99,7 +101,8 @@ impl Probe {
     /// Prefetches the table entries for the first `AHEAD` records in `bytes`, and returns the total length of these
     /// records. If a record is truncated or escaped, its entry is not prefetched, which only makes its lookup slower.
     pub(crate) fn look_ahead(&mut self, bytes: &[u8]) -> usize {
-        let (mut len, mut ends) = (0, [0; AHEAD + 1]);
+        let mut len = 0;
+        let mut ends = [0; AHEAD + 1];
         self.encoded.clear();
         for end in &mut ends[1..] {
             let record = records::first(&bytes[len..]);
@@ -107,6 +110,7 @@ impl Probe {
             Reader(record).value().and_then(|key| key::encode(key, &mut self.encoded));
             *end = self.encoded.len();
         }
+
         self.table.values.prefetch(ends.windows(2).map(|key| &self.encoded[key[0]..key[1]]));
         len
     }
@@ -119,10 +123,13 @@ impl Probe {
         if matches == 0 && !self.keeps_unmatched {
             return false;
         }
+
         out.extend_from_slice(key);
         out.extend_from_slice(value);
         begin(mark::LIST, matches, out);
-        self.table.values.all(encoded).for_each(|value| out.extend_from_slice(value));
+        for value in self.table.values.all(encoded) {
+            out.extend_from_slice(value);
+        }
         true
     }
 }

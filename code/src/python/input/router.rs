@@ -103,10 +103,12 @@ impl Router {
         if self.take_batch(batch, out)? {
             return Ok(());
         }
+
         if self.takes == Takes::Nothing && self.outlet.accepts(batch) {
             let mut bytes = Vec::new();
             return batch.write_arrow(&mut bytes).map(|()| append(Down::Echo, &[&bytes], &mut self.frames));
         }
+
         let note = match self.takes {
             Takes::Views => views::frame(batch, self.reads.as_deref(), &mut self.frames)?,
             takes => of_batch(batch, takes == Takes::Tables || batch.has_own_rows(), &mut self.frames)?,
@@ -124,8 +126,8 @@ impl Router {
     pub(super) fn fetch(&self, payload: &[u8]) -> Result<(Vec<u8>, Option<&'static str>), String> {
         const INVALID: &str = "its question about a batch is invalid";
         let (as_arrow, view) = payload.split_first().ok_or(INVALID)?;
-        let (batch, mut answer) =
-            (View::read(view, |number| self.held.get(number))?.batch().ok_or(INVALID)?, Vec::new());
+        let batch = View::read(view, |number| self.held.get(number))?.batch().ok_or(INVALID)?;
+        let mut answer = Vec::new();
         views::describe(&batch, None, *as_arrow == 1, &mut answer).map(|note| (answer, note))
     }
 }

@@ -98,7 +98,8 @@ pub(super) fn begin_rows(len: usize, size: usize, out: &mut Vec<u8>) {
 }
 
 fn begin(names: Value<'_>, numbers: [usize; 2], is_arrow: bool, out: &mut Vec<u8>) {
-    let ([len, size], mut head) = (numbers.map(|n| Value::Int(n as i128)), Vec::new());
+    let [len, size] = numbers.map(|n| Value::Int(n as i128));
+    let mut head = Vec::new();
     tags::write(&Value::Tuple(vec![names, len, size, Value::Bool(is_arrow)]), mark::LIST, &mut head);
     out.extend((head.len() as u32).to_le_bytes().into_iter().chain(head));
 }

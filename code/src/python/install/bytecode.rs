@@ -40,7 +40,8 @@ pub(super) fn install(
     python: &str,
     compile: impl FnOnce() -> Option<Vec<u8>>,
 ) -> Option<()> {
-    let (folder, key) = (crate::cache::folder("python")?, key(sources, python)?);
+    let folder = crate::cache::folder("python")?;
+    let key = key(sources, python)?;
     let path = folder.join(Digest::of(key.as_bytes()).to_string());
     let archive = match fs::read(&path).ok().and_then(|stored| archive_in(&stored, &key).map(Vec::from)) {
         Some(archive) => archive,
@@ -87,8 +88,10 @@ fn unpack(archive: &[u8], to: &Path) -> io::Result<()> {
         if !folder.exists() {
             fs::create_dir(folder)?;
         }
+
         let mut bytes = Vec::new();
         io::copy(&mut entry, &mut bytes)?;
+
         // Remove a partly written file, because Python would fail to import it.
         let path = to.join(name);
         fs::write(&path, bytes).or_else(|e| fs::remove_file(&path).and(Err(e)))?;
@@ -101,6 +104,8 @@ fn remove_oldest(folder: &Path) -> io::Result<()> {
     let mut files = Vec::from_iter(fs::read_dir(folder)?.flatten().filter_map(dated));
     files.sort();
     // Ignore errors: another process may have removed these files already.
-    files.iter().rev().skip(MAX_FILES).for_each(|(_, path)| drop(fs::remove_file(path)));
+    for (_, path) in files.iter().rev().skip(MAX_FILES) {
+        drop(fs::remove_file(path));
+    }
     Ok(())
 }

@@ -34,7 +34,8 @@ fn first_in(root: &Path) -> Option<Compiled> {
     let mut installed =
         entries(&root.join("lib")).into_iter().flat_map(|python| entries(&python.join("site-packages")));
     installed.find_map(|folder| {
-        let (package, mut wheel) = (folder.file_name()?.to_str()?.strip_suffix(".dist-info")?, String::new());
+        let package = folder.file_name()?.to_str()?.strip_suffix(".dist-info")?;
+        let mut wheel = String::new();
         File::open(folder.join("WHEEL")).ok()?.take(WHEEL_BYTES).read_to_string(&mut wheel).ok()?;
         Some(Compiled { package: package.into(), processor: wheel.lines().find_map(processor_of)? })
     })

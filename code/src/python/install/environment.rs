@@ -116,7 +116,8 @@ impl Source {
             }
             Self::Packed(first, further) => {
                 let unpacked = if user.is_empty() { Arc::default() } else { WARM.get(user, self, Unpacked::default) };
-                let (real, path) = (unpacked.folder((first, further), parent, room)?, files.join(UNPACKED));
+                let real = unpacked.folder((first, further), parent, room)?;
+                let path = files.join(UNPACKED);
                 symlink(&real, &path).map_err(|source| Error::Write { action: "create", path, source })?;
                 packages = Some((real, unpacked));
                 Path::new(UNPACKED)
@@ -127,6 +128,7 @@ impl Source {
                 _ => return Err(Error::Usage(format!("--python {python}: the archive has no such program"))),
             },
         };
+
         let wrong = |e: String| Error::Usage(format!("cannot use the environment of {python}: {e}"));
         // The archive may link to system files. We read `pyvenv.cfg` outside of the sandbox, so make sure that it is
         // not such a link.
@@ -135,6 +137,7 @@ impl Source {
         if !real.is_ok_and(|real| root.is_ok_and(|root| real.starts_with(root))) {
             return Err(wrong(format!("it has no {CONFIGURATION} of its own")));
         }
+
         let configuration = Configuration::read(&files.join(folder)).map_err(wrong)?;
         let (base, real) = match configuration.interpreter(probe)? {
             // The environment was shipped only because it was active, not because `--python` named it. The job may not
@@ -145,6 +148,7 @@ impl Source {
             }
             found => found.map_err(wrong)?,
         };
+
         let path = files.join(LINKED);
         match configuration.link(&path, folder, &real) {
             Ok(program) => Ok(Python { program: program.to_string_lossy().into_owned(), base, packages }),
@@ -171,6 +175,7 @@ impl Configuration {
         read.map_err(|e| format!("cannot read its {CONFIGURATION}: {e}"))?;
         let pairs = || text.lines().filter_map(|line| line.split_once('='));
         let get = |name: &str| pairs().find(|pair| pair.0.trim() == name).map(|pair| pair.1.trim());
+
         // virtualenv and uv write `version_info`.
         let version = get("version").or(get("version_info")).unwrap_or_default();
         let mut numbers = version.split('.').map(|number| number.parse::<u8>().ok());
@@ -196,6 +201,7 @@ impl Configuration {
                 _ => {}
             }
         }
+
         Ok(Err(format!(
             "it needs Python {}, and this machine has {other}; put {name} into PATH there, or ship an environment that \
              contains its interpreter with --archives",
@@ -212,6 +218,7 @@ impl Configuration {
             // Use a relative link, so that it still works in the saved copy of a failed attempt's files.
             symlink(Path::new("../..").join(folder).join(name), to.join(name))?;
         }
+
         let home = interpreter.parent().unwrap_or(interpreter).display();
         let text = format!("home = {home}\ninclude-system-site-packages = {}\n", self.system_packages);
         fs::write(to.join(CONFIGURATION), text).map(|()| program)

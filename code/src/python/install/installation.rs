@@ -138,7 +138,8 @@ pub(crate) struct Installation {
 impl Installation {
     /// Finds the files that the flags name.
     pub(crate) fn new(flags: &ScriptFlags, programs: Programs, files: Files<'_>) -> Result<Self, String> {
-        let (mut shipped, mut python) = (flags.shipped()?, flags.python.clone());
+        let mut shipped = flags.shipped()?;
+        let mut python = flags.python.clone();
         let source = match (environment::shipped_with(&python, &shipped), files) {
             (Some((file, path)), _) if file.unpack => Source::Archive(path),
             (_, Files::Copies(all)) => {
@@ -147,6 +148,7 @@ impl Installation {
             }
             _ => Source::Machine,
         };
+
         shipped.retain(|file| file.name != PACKED);
         if let Files::Here = files {
             // Interpreters work in other folders, so the path must be absolute.
@@ -156,11 +158,13 @@ impl Installation {
             {
                 python = whole.to_string_lossy().into_owned();
             }
+
             let script = flags.script.display();
             if !std::fs::metadata(&flags.script).map_err(|e| format!("cannot read {script}: {e}"))?.is_file() {
                 return Err(format!("{script} is not a Python file"));
             }
         }
+
         folder::find(&mut shipped, files)?;
         let wheels = match (&flags.requirements, files) {
             (None, _) | (_, Files::Elsewhere) => Vec::new(),
@@ -202,6 +206,7 @@ impl Installation {
         for wheel in &self.wheels {
             archive::unpack("wheel.whl", wheel, &files.join(WHEELS), &mut room)?;
         }
+
         let probe = |python: &str| {
             let folder = here.files.attempt()?;
             let words = [python, "-I", "-c", environment::PROBE].map(String::from).into();
@@ -211,8 +216,10 @@ impl Installation {
                 out => Ok(String::from_utf8_lossy(&out.unwrap_or_default()).into_owned()),
             }
         };
+
         let python =
             self.source.prepare((&self.python, &self.user), (&files, folder), &mut room, &probe, context.observer)?;
+
         // Skip an interpreter that was shipped with the job: its path is temporary, so the cache would never match.
         if self.programs.iter().any(|(name, _)| name.starts_with("gristmill/"))
             && !Path::new(&python.base).starts_with(folder)
@@ -220,6 +227,7 @@ impl Installation {
             let compile = || self.compile(&python.base, sandbox, folder, context.stop);
             bytecode::install((self.programs, &files.join(OURS)), &python.base, compile);
         }
+
         let program = files.join(OURS).join(self.programs.first().map_or("", |program| program.0));
         Ok((here, Launcher { python, program, script: files.join(&self.name) }))
     }
@@ -228,7 +236,8 @@ impl Installation {
     /// result.
     fn compile(&self, python: &str, sandbox: &SandboxFlags, folder: &Path, stop: &AtomicBool) -> Option<Vec<u8>> {
         let place = Place::with_files(sandbox, sandbox.limits(1), &[], folder, stop).ok()?.0;
-        let (ours, attempt) = (place.files.shipped().join(OURS), place.files.attempt().ok()?);
+        let ours = place.files.shipped().join(OURS);
+        let attempt = place.files.attempt().ok()?;
         python_path::write(&ours, self.programs).ok()?;
         let words = [python, "-I", "-S", "-c", bytecode::COMPILE, ours.to_str()?].map(String::from).into();
         let command = place.command(sandbox, words, environment(attempt.path(), &[]), attempt.path());
@@ -268,7 +277,8 @@ fn environment(folder: &Path, variables: &[(String, String)]) -> Vec<(OsString, 
 
 /// Runs a command to completion without input, and returns its output. Fails if the output exceeds `most` bytes.
 pub(crate) fn output(command: &Command, most: usize, stop: &AtomicBool) -> Result<Vec<u8>, AttemptError> {
-    let (mut process, mut out) = (Process::begin(command)?, Vec::new());
+    let mut process = Process::begin(command)?;
+    let mut out = Vec::new();
     while !stop.load(Ordering::Relaxed) {
         let has_ended = process.finish(&mut out)?.is_some();
         if out.len() > most {
@@ -287,7 +297,9 @@ pub(crate) fn unloaded(name: &str, error: AttemptError, context: &Context<'_>) -
         _ if context.stop.load(Ordering::Relaxed) => Error::Interrupted,
         AttemptError::Job(error) => error,
         AttemptError::Code(Failed { what, words }) => {
-            words.iter().for_each(|line| context.observer.log(name, line));
+            for line in words.iter() {
+                context.observer.log(name, line);
+            }
             Error::Usage(format!("{name} cannot be loaded: {what}"))
         }
     }

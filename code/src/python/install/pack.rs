@@ -45,7 +45,8 @@ pub struct Packed {
 /// path.
 pub fn pack(of: &ArgMatches, most_bytes: u64) -> Result<Packed, String> {
     let flags = ScriptFlags::from_arg_matches(of).map_err(|e| e.to_string())?;
-    let (python, path) = (&flags.python, Path::new(&flags.python));
+    let python = &flags.python;
+    let path = Path::new(&flags.python);
     if let Some(root) = active(python).filter(|_| of.value_source("python") == Some(ValueSource::DefaultValue)) {
         let shown = root.display();
         let mut packed = environment_in(&root, most_bytes).unwrap_or_else(|e| left_behind(&shown, &e, most_bytes));
@@ -53,9 +54,11 @@ pub fn pack(of: &ArgMatches, most_bytes: u64) -> Result<Packed, String> {
         packed.notes.extend(packed.archive.is_some().then_some(note));
         return Ok(packed);
     }
+
     if !python.contains('/') || environment::shipped_with(python, &flags.shipped()?).is_some() {
         return Ok(Packed::default());
     }
+
     let whole = std::path::absolute(path).map_err(|e| format!("--python {python}: {e}"))?;
     let Some(root) = whole.ancestors().nth(2).filter(|root| root.join(CONFIGURATION).is_file()) else {
         let advice = "name one that the workers have, or ship a packed environment with --archives";
@@ -64,6 +67,7 @@ pub fn pack(of: &ArgMatches, most_bytes: u64) -> Result<Packed, String> {
             false => Err(format!("--python {python} is not in a virtual environment; {advice}")),
         };
     };
+
     let name = format!("the environment of {python}");
     environment_in(root, most_bytes).or_else(|e| match path.is_absolute() {
         true => Ok(left_behind(&name, &e, most_bytes)),
@@ -92,6 +96,7 @@ pub fn modules_in(entries: Vec<PathBuf>, most_bytes: u64) -> Packed {
     if entries.is_empty() {
         return Packed::default();
     }
+
     let name = format!("the modules of PYTHONPATH ({})", python_path::joined(&entries).display());
     let add = |packer: &mut Packer| {
         packer.notes.push(format!("shipping {name}"));
@@ -112,15 +117,20 @@ pub fn modules_in(entries: Vec<PathBuf>, most_bytes: u64) -> Packed {
 /// installed or removed.
 pub fn stamp(of: &ArgMatches) -> Option<String> {
     static LAST: Mutex<Option<(Digest, Digest)>> = Mutex::new(None);
-    let (python, root) = (ScriptFlags::from_arg_matches(of).ok()?.python, root(of)?);
+    let python = ScriptFlags::from_arg_matches(of).ok()?.python;
+    let root = root(of)?;
     let is_default = of.value_source("python") == Some(ValueSource::DefaultValue);
     let digest = |depth| {
         let mut digester = Digester::default();
         digester.update(format!("{python:?} {root:?} {is_default}").as_bytes());
-        FOLDERS.into_iter().chain([CONFIGURATION]).for_each(|name| look_at(&root.join(name), depth, &mut digester));
+        for name in FOLDERS.into_iter().chain([CONFIGURATION]) {
+            look_at(&root.join(name), depth, &mut digester);
+        }
         digester.finish()
     };
-    let (packages, mut last) = (digest(PACKAGES_DEPTH), lock(&LAST));
+
+    let packages = digest(PACKAGES_DEPTH);
+    let mut last = lock(&LAST);
     let whole = last.filter(|last| last.0 == packages).map_or_else(|| digest(DEPTH), |last| last.1);
     Some(last.insert((packages, whole)).1.to_string())
 }
@@ -138,11 +148,13 @@ pub(super) fn root(of: &ArgMatches) -> Option<PathBuf> {
 fn look_at(path: &Path, depth: usize, digester: &mut Digester) {
     let Some(meta) = fs::metadata(path).ok().filter(|_| !path.ends_with("__pycache__")) else { return };
     digester.update(path.as_os_str().as_encoded_bytes());
+
     // Ignore the ctime of package folders, because importing a package changes it. The ctime of a `dist-info` folder is
     // stable.
     if meta.is_file() || path.extension().is_some_and(|end| end == "dist-info") {
         digester.update(&[meta.size().cast_signed(), meta.ctime(), meta.ctime_nsec()].map(i64::to_le_bytes).concat());
     }
+
     for name in (meta.is_dir() && depth > 0).then(|| names_in(path).ok()).flatten().unwrap_or_default() {
         look_at(&path.join(name), depth - 1, digester);
     }
@@ -206,11 +218,13 @@ impl Packer {
             header.set_entry_type(tar::EntryType::Symlink);
             return self.tar.append_link(&mut header, name, target);
         }
+
         if meta.is_file() {
             self.notes.extend(note_if_editable(path));
             header.set_size(meta.len());
             return self.tar.append_data(&mut header, name, File::open(path).map_err(failed)?.take(meta.len()));
         }
+
         // Skip `__pycache__`: bytecode is valid only with the modification times of its sources, and the archive does
         // not keep those.
         if !meta.is_dir() || name.ends_with("__pycache__") {
@@ -219,6 +233,7 @@ impl Packer {
         if name.components().count() > DEPTH {
             return Err(failed(io::Error::other(format!("it is more than {DEPTH} folders deep"))));
         }
+
         self.folder(name)?;
         names_in(path).map_err(failed)?.iter().try_for_each(|below| self.add(&path.join(below), &name.join(below)))
     }
@@ -235,7 +250,9 @@ impl Packer {
     fn add_modules(&mut self, folder: &Path, name: &Path) -> io::Result<()> {
         // Ignore an unreadable folder, as Python does.
         for below in names_in(folder).unwrap_or_default() {
-            let (path, name, text) = (folder.join(&below), name.join(&below), below.to_string_lossy());
+            let path = folder.join(&below);
+            let name = name.join(&below);
+            let text = below.to_string_lossy();
             let is_identifier = text.chars().all(|c| c.is_alphanumeric() || c == '_');
             if IMPORTED.iter().any(|end| text.ends_with(end)) || (is_identifier && path.join("__init__.py").is_file()) {
                 self.add(&path, &name)?;

@@ -34,9 +34,11 @@ impl<T: Send + Sync> Cache<T> {
                 self.evict();
             }
         };
+
         // If the thread cannot be started, values stay until the worker exits.
         self.tidies.call_once(|| drop(std::thread::Builder::new().name("warm".into()).spawn(tidy)));
-        let (key, mut all) = (format!("{user:?} {depends_on:?}"), lock(&self.values));
+        let key = format!("{user:?} {depends_on:?}");
+        let mut all = lock(&self.values);
         let found = all.iter().position(|(other, ..)| *other == key).map(|at| all.remove(at).1);
         let value = found.unwrap_or_else(|| Arc::new(new()));
         all.insert(0, (key, value.clone(), Instant::now()));
@@ -46,7 +48,8 @@ impl<T: Send + Sync> Cache<T> {
     /// Evicts unused values that have expired, or that exceed `MAX_UNUSED` or the memory limit. More recently used
     /// values have priority.
     fn evict(&self) {
-        let (mut unused, mut memory) = (0, 0);
+        let mut unused = 0;
+        let mut memory = 0;
         let is_evicted = |(_, value, used): &mut (String, Arc<T>, Instant)| {
             if Arc::strong_count(value) > 1 {
                 *used = Instant::now();
@@ -55,6 +58,7 @@ impl<T: Send + Sync> Cache<T> {
             unused += 1;
             used.elapsed() > self.stay || unused > MAX_UNUSED || !(self.fits)(value, &mut memory)
         };
+
         let evicted = Vec::from_iter(lock(&self.values).extract_if(.., is_evicted));
         // Drop the values outside the lock, because dropping them kills processes and removes files.
         drop(evicted);

@@ -87,6 +87,7 @@ impl File {
                 WARM.get(user, &(installation.set_own_apart(), settings), resident)
             }
         };
+
         let planned = flags.plan.clone().map(Defined::of_plan);
         Ok(Self {
             installation,
@@ -121,11 +122,13 @@ impl File {
 
     /// The command of an interpreter that runs the functions in `folder`.
     pub(crate) fn command(&self, loaded: &Loaded, folder: &Path) -> Command {
-        let (place, mut environment) = (&loaded.place, self.installation.environment(folder));
+        let place = &loaded.place;
+        let mut environment = self.installation.environment(folder);
         environment.push(("GRISTMILL_PARAMS".into(), self.flags.params().into()));
         if let Some(trial) = &self.trial {
             environment.push(("GRISTMILL_CHECK".into(), serde_json::json!(trial.variation()).to_string().into()));
         }
+
         let is_first = self.interpreters.loaded.get().is_none();
         let switches = [("RAISES", self.flags.raises), ("FINGERPRINTS", is_first && self.checkpoint.is_some())];
         let set = switches.into_iter().filter(|(_, is_set)| *is_set);
@@ -133,6 +136,7 @@ impl File {
         let command =
             loaded.launcher.command(&[], |words| place.command(&self.flags.sandbox, words, environment, folder));
         let patience = (self.flags.timeout > 0).then(|| Duration::from_secs(self.flags.timeout));
+
         // A job file may report counters on standard error, as scripts do. The output of a Dataset's functions is never
         // parsed.
         Command { patience, prefix: command.prefix.filter(|_| self.flags.plan.is_none()), ..command }
@@ -174,6 +178,7 @@ impl File {
                 once.get_or_init(|| loaded)
             }
         };
+
         if !self.installation.own.is_empty() && self.own.get().is_none() {
             let folder = loaded.place.files.add(&self.installation.own, context.stop)?;
             let path = folder.path().join(&self.installation.name).to_string_lossy().into_owned();
@@ -188,9 +193,11 @@ fn checkpoint_in(folder: &Path, flags: &Flags) -> Checkpoint {
     // Use a fixed name for Datasets. Plan files get a new number each time, so a later run would not find a checkpoint
     // named after one.
     let name = if flags.plan.is_some() { "dataset".into() } else { flags.script.name() };
+
     // Input listing skips folders whose names begin with '_' and contain no '='. With such a name, the checkpoint can
     // safely be inside an input folder.
     let hidden = folder.join(format!("_{}", name.replace('=', "-")));
+
     // A checkpoint of format 3 has no '_' in its name. Keep using its folder: the job reports which of its tasks are
     // out of date, and replaces them.
     let is_earlier = flags.plan.is_none() && !hidden.exists() && folder.join(&name).is_dir();

@@ -106,13 +106,17 @@ impl Flags {
         let is_attached = self.debug || self.attach.is_some();
         let has_folder = self.checkpoint.is_some() || self.deliver.is_some();
         let is_local = is_attached || self.resident || has_folder || self.limit.is_some();
+
         // A job from another machine must not write to this one, or leave the sandbox.
         if is_local && !matches!(files, Files::Here) {
             return Err("--checkpoint, --debug and --limit work only with run".into());
         }
+
         if is_attached {
-            (self.attempts, self.sandbox.sandbox) = (1, SandboxMode::Off);
+            self.attempts = 1;
+            self.sandbox.sandbox = SandboxMode::Off;
         }
+
         self.sandbox.inherits_limits = self.resident;
         if self.params().len() > MAX_PARAMS {
             return Err(format!("the parameters exceed {} KiB; ship large ones with --file", MAX_PARAMS >> 10));

@@ -45,7 +45,9 @@ impl Interpreter {
 
     /// Logs the lines that the interpreter has printed.
     pub(crate) fn log(&mut self, observer: &dyn Observer, task: &str) {
-        self.process().into_iter().flat_map(Process::take_lines).for_each(|line| observer.log(task, &line));
+        for line in self.process().into_iter().flat_map(Process::take_lines) {
+            observer.log(task, &line);
+        }
     }
 
     /// Builds the error for a failure that the code has reported, including the last lines that the code printed.
@@ -62,6 +64,7 @@ impl Interpreter {
             if stop.load(Ordering::Relaxed) {
                 return Err(failed("the job was stopped"));
             }
+
             self.exchange(&[])?;
             self.log(observer, "setup");
             if let Some(frame) = first(&self.inbox).map_err(failed)? {
@@ -73,7 +76,11 @@ impl Interpreter {
                     }
                     _ => return Err(failed(frame.unexpected())),
                 };
-                defined.notes.iter().for_each(|note| observer.note(note));
+
+                for note in defined.notes.iter() {
+                    observer.note(note);
+                }
+
                 self.inbox.drain(..frame.whole.len());
                 return Ok(defined);
             }
@@ -90,12 +97,14 @@ impl Interpreter {
                 failure => (failure, true),
             },
         };
+
         if !has_ended {
             return given;
         }
         if let Channel::Supervised(process) = channel {
             process.drain(inbox);
         }
+
         // If the interpreter sent a `Failed` frame before it exited, let the caller report that. It explains more than
         // the exit status.
         let mut at = 0;
@@ -105,6 +114,7 @@ impl Interpreter {
             }
             at += frame.whole.len();
         }
+
         given?;
         Err(self.failed("it ended before the task was complete".into(), Vec::new()))
     }

@@ -115,7 +115,9 @@ pub(crate) struct Reported {
 
 impl Reported {
     pub(crate) fn add(&mut self, other: Self) {
-        other.counters.into_iter().for_each(|(name, n)| counters::add(&mut self.counters, name, n));
+        for (name, n) in other.counters {
+            counters::add(&mut self.counters, name, n);
+        }
         self.notes.extend(other.notes);
         self.warnings.extend(other.warnings);
         self.lines.extend(other.lines);
@@ -123,8 +125,14 @@ impl Reported {
 
     /// Forwards everything but the counters: notes and warnings to the job's observer, and lines to the observer of task `name`.
     pub(crate) fn tell(&self, (notes, of_job): (&Notes, &dyn Observer), (of_task, name): (&dyn Observer, &str)) {
-        self.notes.iter().for_each(|note| notes.add(note, of_job));
-        self.warnings.iter().for_each(|warning| notes.add_warning(warning, of_job));
-        self.lines.iter().for_each(|line| of_task.log(name, line));
+        for note in self.notes.iter() {
+            notes.add(note, of_job);
+        }
+        for warning in self.warnings.iter() {
+            notes.add_warning(warning, of_job);
+        }
+        for line in self.lines.iter() {
+            of_task.log(name, line);
+        }
     }
 }

@@ -48,6 +48,7 @@ impl Fold {
                 None => Some(()),
             }
         })?;
+
         if self.keys.len() + size_of_val(&self.entries[..]) + self.tuples.bytes > MAX_BYTES {
             self.flush(emit)
         } else {
@@ -65,9 +66,11 @@ impl Fold {
                 keys[range.clone()] == *key && std::mem::discriminant(held) == std::mem::discriminant(&number)
             }
         };
+
         if let Some((_, n)) = table.find(spread(hash), is_same) {
             return entries[*n as usize].1.fold(operation, number);
         }
+
         table.insert_unique(spread(hash), (hash, entries.len() as u32), |(hash, _)| spread(*hash));
         entries.push((keys.len()..keys.len() + key.len(), number));
         keys.extend_from_slice(key);
@@ -103,6 +106,7 @@ impl Tuples {
         if self.read(value).is_none() {
             return emit(&[key, value].concat(), key.len());
         }
+
         self.name.clear();
         self.name.extend_from_slice(key);
         self.name.extend(self.items.iter().map(|item| u8::from(matches!(item, Number::Int(_)))));
@@ -112,6 +116,7 @@ impl Tuples {
             self.entries.push((key.into(), self.items.clone()));
             return Some(());
         };
+
         for (held, item) in self.entries[*n].1.iter_mut().zip(&mut self.items) {
             *item = held.fold(b'+', *item).unwrap_or(Number::Int(0));
         }
@@ -144,7 +149,9 @@ fn emit_rests(key: &[u8], rests: &[Number], emit: &mut Emit<'_>) -> Option<()> {
 fn emit_tuple(key: &[u8], items: &[Number], emit: &mut Emit<'_>) -> Option<()> {
     let mut pair = key.to_vec();
     begin(mark::TUPLE, items.len(), &mut pair);
-    items.iter().for_each(|item| item.write(&mut pair));
+    for item in items.iter() {
+        item.write(&mut pair);
+    }
     emit(&pair, key.len())
 }
 
@@ -199,7 +206,8 @@ impl Number {
                 if !rest.is_finite() {
                     return Some(other);
                 }
-                (*held, *error) = (sum, errors);
+                *held = sum;
+                *error = errors;
                 return (rest != 0.0).then_some(Self::of(rest));
             }
             _ => return Some(other),

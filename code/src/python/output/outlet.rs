@@ -101,6 +101,7 @@ impl Outlet {
         if std::mem::replace(&mut self.metadata, stored) == self.metadata {
             return Ok(());
         }
+
         match (&mut self.encoder, &self.end) {
             (Some(encoder), _) => return encoder.batch(batch, out),
             (_, End::Stream) => return streamed(b'Z', out, |out| batch.write_arrow(out)),
@@ -126,7 +127,8 @@ impl Outlet {
                     continue;
                 }
             };
-            let (first, mut stream) = (group.select(&names).ok_or(INVALID)?.slice(0, 1), Vec::new());
+            let first = group.select(&names).ok_or(INVALID)?.slice(0, 1);
+            let mut stream = Vec::new();
             first
                 .rows()
                 .try_for_each(|row| row.map(|row| self.begin_pair(row.fields().iter().map(|(_, cell)| cell))))?;
@@ -148,6 +150,7 @@ impl Outlet {
                 )
             });
         }
+
         let columns = (0..self.needed().len()).map(|n| keys.cells(n)).collect::<Result<Vec<_>, _>>()?;
         self.pack(batch, |outlet, row| outlet.begin_pair(columns.iter().map(|column| &column[row])), out)
     }
@@ -161,10 +164,13 @@ impl Outlet {
             }
             (None, _) => {}
         }
-        let (rows, mut list) = (view.rows()?, Vec::new());
+
+        let rows = view.rows()?;
+        let mut list = Vec::new();
         if view.keys.is_none() && self.take_rows(&rows, out)? {
             return Ok(());
         }
+
         begin(mark::LIST, 2 * rows.len(), &mut list);
         for (n, row) in rows.iter().enumerate() {
             list.extend_from_slice(view.keys.as_ref().map_or(&[mark::NONE], |keys| keys[n]));
@@ -185,6 +191,7 @@ impl Outlet {
             } else {
                 key(self, row);
             }
+
             begin(mark::PACKED, head.len() + cells.len(), &mut self.record);
             self.record.extend_from_slice(head);
             self.record.extend_from_slice(cells);
@@ -200,7 +207,9 @@ impl Outlet {
         match self.end {
             _ if self.end.keys().is_some() => {
                 begin(mark::TUPLE, cells.len(), &mut self.record);
-                cells.for_each(|cell| tags::write(cell, mark::TUPLE, &mut self.record));
+                for cell in cells {
+                    tags::write(cell, mark::TUPLE, &mut self.record);
+                }
             }
             End::Shuffle(_) => {
                 self.number = self.number.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -217,6 +226,7 @@ impl Outlet {
         if !rows.iter().all(|row| needed.iter().all(|name| row.field(name).is_some())) {
             return Ok(false);
         }
+
         match (&mut self.encoder, &self.end) {
             (Some(encoder), _) if needed.is_empty() => encoder.rows(rows, out)?,
             (Some(encoder), _) => {
@@ -248,7 +258,8 @@ impl Outlet {
 
     /// Writes pairs that bypass the interpreter. Returns `false`, and writes nothing, if any pair needs the interpreter.
     pub(crate) fn take_pairs(&mut self, pairs: &[u8], out: &mut Vec<u8>) -> Result<bool, String> {
-        let (mut reader, mut values) = (Reader(pairs), Vec::new());
+        let mut reader = Reader(pairs);
+        let mut values = Vec::new();
         if self.encoder.is_some() {
             let mut rows = Vec::new();
             while let Some(key) = reader.byte() {
@@ -259,10 +270,12 @@ impl Outlet {
             }
             return self.take_rows(&rows, out);
         }
+
         while let Some(key) = reader.byte() {
             let Some(value) = reader.value().filter(|_| key == mark::NONE) else { return Ok(false) };
             values.push(value);
         }
+
         match self.end {
             _ if self.end == End::Stream || self.end.keys().is_some() => return Ok(false),
             End::Count => self.number += values.len() as u64,
@@ -306,6 +319,7 @@ impl Outlet {
         if matches!(self.end, End::Side(_)) && self.number > 0 {
             counters.insert(Join::MORE_BYTES.into(), self.number as i64);
         }
+
         if self.end == End::Count {
             let mut count = Vec::new();
             tags::write(&Value::Int(self.number.into()), mark::LIST, &mut count);

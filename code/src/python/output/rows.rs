@@ -10,7 +10,9 @@ pub(super) const INVALID: &str = "its rows are invalid";
 /// Parses an interpreter's frame of rows. The frame holds runs of rows with the same field names. Each run is a tuple
 /// of these names, the number of rows, and a list of all cells.
 pub(crate) fn rows_of_frame(frame: &[u8]) -> Result<Vec<Value<'_>>, &'static str> {
-    let (mut from, mut rows, mut why) = (Reader(frame), Vec::new(), INVALID);
+    let mut from = Reader(frame);
+    let mut rows = Vec::new();
+    let mut why = INVALID;
     while !from.0.is_empty() {
         read_run(&mut from, &mut rows, &mut why).ok_or(why)?;
     }
@@ -26,6 +28,7 @@ fn read_run<'m>(from: &mut Reader<'m>, rows: &mut Vec<Value<'m>>, why: &mut &'st
     let names = (0..len(from, mark::TUPLE)?).map(|_| name(from)).collect::<Option<Vec<_>>>()?;
     let n = len(from, mark::INT).filter(|n| *n <= MAX_ROWS)?;
     len(from, mark::LIST).filter(|cells| *cells == n * names.len())?;
+
     for _ in 0..n {
         let mut fields = Vec::with_capacity(names.len());
         for name in &names {

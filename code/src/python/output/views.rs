@@ -79,12 +79,15 @@ impl<'v> View<'v> {
             }
             source => (source, numbers(chosen)),
         };
+
         *why = INVALID;
-        let (rows, mut given) = (count(rows)?, Vec::new());
+        let rows = count(rows)?;
+        let mut given = Vec::new();
         for _ in 0..count(width)? {
             from.byte().filter(|kind| *kind == mark::STR)?;
             given.push((str::from_utf8(from.sized()?).ok()?, tags::read(&mut from, 0, why)?));
         }
+
         *why = INVALID;
         // Select the columns before the rows, so that unused columns are not filtered.
         let kept = given.iter().filter_map(|(name, column)| Some((*name, source.as_ref()?, count(column)?)));
@@ -99,6 +102,7 @@ impl<'v> View<'v> {
             };
             Some((name, column))
         };
+
         let columns = given.into_iter().map(column).collect::<Option<_>>()?;
         let keys = match from.byte() {
             None => None,
@@ -128,7 +132,9 @@ impl<'v> View<'v> {
                     structs.iter().flat_map(Value::fields).map(|(_, cell)| cell.clone()).collect()
                 }
             };
-            rows.iter_mut().zip(cells).for_each(|(row, cell)| row.push((name.as_bytes().into(), cell)));
+            for (row, cell) in rows.iter_mut().zip(cells) {
+                row.push((name.as_bytes().into(), cell));
+            }
         }
         Ok(rows.into_iter().map(Value::Struct).collect())
     }

@@ -24,14 +24,13 @@ impl ByName {
 
     /// Joins the rows of both batches side by side. `has_left` is false if the left rows are blanks for missing matches.
     pub(crate) fn zipped(&self, [left, right]: &[Batch; 2], has_left: bool) -> Result<Batch, String> {
-        let (left, right) = (
-            if self.keeps[RIGHT] { left.nullable()? } else { left.clone() },
-            if self.keeps[LEFT] { right.nullable()? } else { right.clone() },
-        );
+        let left = if self.keeps[RIGHT] { left.nullable()? } else { left.clone() };
+        let right = if self.keeps[LEFT] { right.nullable()? } else { right.clone() };
         let mut columns =
             Vec::from_iter(left.names().into_iter().zip(0..).map(|(name, n)| (name.to_string(), &left, n)));
         let mut numbers = std::collections::BTreeMap::from_iter(columns.iter().map(|(name, _, n)| (name.clone(), *n)));
         let width = columns.len();
+
         for (name, n) in right.names().into_iter().zip(0..) {
             let name = match numbers.get(name).filter(|at| **at < width) {
                 Some(at) if self.is_shared(name) => {
@@ -43,6 +42,7 @@ impl ByName {
                 Some(_) => format!("{name}{}", self.suffix),
                 None => name.into(),
             };
+
             if numbers.insert(name.clone(), columns.len()).is_some() {
                 return Err(format!(
                     "the join would give a row two columns '{name}'; rename one, or choose another suffix"

@@ -159,24 +159,30 @@ impl Plan {
 
     /// Sets the task size, the parts and the input settings of a pass.
     pub(crate) fn set_up(&self, job: &mut RunnerJob, pass: &Pass) {
-        (job.division, job.has_even_tasks, job.parts_by_size) = (Division::default(), true, true);
+        job.division = Division::default();
+        job.has_even_tasks = true;
+        job.parts_by_size = true;
         job.division.least = self.maps_whole_parts(pass).then_some(u64::MAX);
         if let Some(read) = self.read(pass) {
             // Parquet is the only input that has no `format`. Its reader selects the columns; for other formats, our
             // parser does.
             let is_parquet = self.input(pass).is_some_and(|n| self.graph.inputs[n].format.is_none());
-            (job.reads_records, job.columns) =
-                (read.is_stored, if is_parquet { read.columns.clone() } else { Vec::new() });
-            (job.reads_raw, job.opens_files, job.skips_damage) = (read.is_raw, read.opens_files, !self.is_strict);
+            job.reads_records = read.is_stored;
+            job.columns = if is_parquet { read.columns.clone() } else { Vec::new() };
+            job.reads_raw = read.is_raw;
+            job.opens_files = read.opens_files;
+            job.skips_damage = !self.is_strict;
             if self.joins_files && !read.is_stored {
                 job.layout = Layout::JoinsFiles;
             }
+
             let Route { takes, reads, end, batch_rows, keeps_empty, .. } =
                 self.route(pass, Stage::Map).cloned().unwrap_or_default();
-            let (filter, only_counts) =
-                (read.filter().unwrap_or_default(), takes == Takes::Nothing && end == End::Count);
+            let filter = read.filter().unwrap_or_default();
+            let only_counts = takes == Takes::Nothing && end == End::Count;
             let batch_rows = if read.has_no_rows { Some(0) } else { batch_rows };
             job.scan = Scan { filter, only_counts, batch_rows, keeps_empty };
+
             // `keeps_empty` is false if a map builds new rows. The output then depends only on the columns that
             // functions read, so decode only those.
             job.decoded = reads.filter(|_| !keeps_empty);

@@ -30,9 +30,12 @@ impl Descends {
             begin(mark::TUPLE, 1, tuple);
             tuple.extend_from_slice(item);
             key::encode(tuple, out)?;
-            out[start..].iter_mut().filter(|_| descends).for_each(|byte| *byte = !*byte);
+            for byte in out[start..].iter_mut().filter(|_| descends) {
+                *byte = !*byte;
+            }
             Some(())
         };
+
         match (self, plain.strip_prefix(&[mark::TUPLE]).map(Reader)) {
             (Self::Whole(true), _) => alone(plain, true),
             (Self::Items(all), Some(mut items)) => {
@@ -62,13 +65,16 @@ impl App for Sort {
     const SHUFFLE: Shuffle = Shuffle::Sort;
 
     fn map<E: Emit<Bytes>>(&self, chunk: &Chunk<'_>, out: &mut E) {
-        let (mut reader, mut tuple, mut sorted, mut pair) =
-            (records::Reader::default(), Vec::new(), Vec::new(), Vec::new());
+        let mut reader = records::Reader::default();
+        let mut tuple = Vec::new();
+        let mut sorted = Vec::new();
+        let mut pair = Vec::new();
         let read = reader.push(chunk.bytes(), |record| {
             if Batch::is_stored(record) {
                 out.emit(&[&[METADATA][..], &stable_hash(record).to_le_bytes()].concat(), record);
                 return Some(());
             }
+
             let (own, value) = pairs::split(record)?;
             let plain = key::without_original(own);
             [&mut sorted, &mut pair].into_iter().for_each(Vec::clear);
@@ -76,11 +82,13 @@ impl App for Sort {
                 out.bad_record(&chunk.bytes()[..0], pairs::TOO_LARGE);
                 return Some(());
             }
+
             pair.push(mark::NONE);
             pair.extend_from_slice(value);
             out.emit(&sorted, if plain.len() < own.len() && !self.marks_keys { record } else { &pair });
             Some(())
         });
+
         if read.is_none() || !reader.is_complete() {
             out.bad_record(chunk.bytes(), DAMAGED);
         }

@@ -77,6 +77,7 @@ impl Chunks<'_> {
         {
             state.bytes -= first.remove();
         }
+
         let mut before = state.waiting.range(..self.next).map(|(_, bytes)| bytes);
         let pauses = state.bytes > WAITING
             && before.try_fold(NEXT, |room, bytes| room.checked_sub(*bytes)).is_none()
@@ -109,7 +110,8 @@ impl Chunks<'_> {
         state.written.insert(self.next.0);
         state.bytes += bytes;
         self.bytes.clear();
-        (self.next.1, self.due) = (self.next.1 + 1, Instant::now() + PERIOD);
+        self.next.1 = self.next.1 + 1;
+        self.due = Instant::now() + PERIOD;
         Ok(())
     }
 }

@@ -38,7 +38,8 @@ impl Observer for Recorder {
 impl File {
     /// Starts an interpreter, unless one is idle.
     pub(crate) fn prepare_helper(&self, folder: &Path, context: &Context<'_>) -> bool {
-        let (pool, context) = (&self.interpreters.pool, &Context { observer: &(), ..*context });
+        let pool = &self.interpreters.pool;
+        let context = &Context { observer: &(), ..*context };
         let start = || {
             let mut interpreter = self.interpreter(self.interpreters.loaded.get()?).ok()?;
             interpreter.loaded(&(), context.stop).ok().map(|_| interpreter)
@@ -51,14 +52,21 @@ impl File {
     }
 
     pub(crate) fn compute(&self, piece: &[u8], context: &Context<'_>) -> Option<Vec<u8>> {
-        let (pool, notes, recorder) = (&self.interpreters.pool, Notes::default(), Recorder::default());
+        let pool = &self.interpreters.pool;
+        let notes = Notes::default();
+        let recorder = Recorder::default();
+
         // The piece has the plan's path on the task's own machine, so send the local path first.
         let mut frames = Vec::new();
-        self.plan_path().iter().for_each(|path| frame::append(Down::Plan, &[path.as_bytes()], &mut frames));
+        for path in self.plan_path().iter() {
+            frame::append(Down::Plan, &[path.as_bytes()], &mut frames);
+        }
+
         frames.extend_from_slice(piece);
         let interpreter = pool.take().or_else(|| self.interpreter(self.interpreters.loaded.get()?).ok())?;
         let mut task = Task::new((pool, &notes), interpreter, &recorder, Feeder::of_frames(&frames));
         let mut out = Vec::new();
+
         while !context.stop.load(Ordering::Relaxed) {
             if let Some(counters) = task.finish(&mut out).ok()? {
                 let reported = Reported { counters, ..std::mem::take(&mut lock(&recorder.0)) };

@@ -32,7 +32,8 @@ impl Limit {
     }
 
     pub(crate) fn of(&self, attempt: &Attempt<'_>) -> Option<Limited<'_>> {
-        let (task, taken) = (attempt.task, lock(&self.taken));
+        let task = attempt.task;
+        let taken = lock(&self.taken);
         let room = taken.range(..task).fold(self.most, |room, (_, (taken, _))| room.saturating_sub(*taken));
         let is_exact = taken.range(..task).filter(|(_, (_, has_ended))| *has_ended).count() == task as usize;
         (attempt.stage == self.stage).then_some(Limited { limit: self, task, room, left: room, is_exact })

@@ -150,7 +150,9 @@ impl<'t> Task<'t> {
             return Ok(());
         };
         reported.tell(self.notes, (self.observer, &self.name));
-        reported.counters.into_iter().for_each(|(name, n)| counters::add(&mut self.helped, name, n));
+        for (name, n) in reported.counters {
+            counters::add(&mut self.helped, name, n);
+        }
         Ok(())
     }
 
@@ -168,8 +170,10 @@ impl<'t> Task<'t> {
             }
             input = &input[..input.len().min(self.unsent)];
         }
+
         // Do not start sending a frame before its length is known.
-        let (mut end, mut known) = (self.unsent, input.len());
+        let mut end = self.unsent;
+        let mut known = input.len();
         while end < known {
             match input[end..].first_chunk() {
                 Some(len) => end += HEAD + u32::from_le_bytes(*len) as usize,
@@ -179,11 +183,15 @@ impl<'t> Task<'t> {
                 known = known.min(end);
             }
         }
+
         let given = interpreter.exchange(&input[..known])?;
         while self.unsent < given {
             self.unsent += HEAD + input[self.unsent..].first_chunk().map_or(0, |len| u32::from_le_bytes(*len) as usize);
         }
-        (self.sent, self.unsent) = (self.sent + given, self.unsent - given);
+
+        self.sent = self.sent + given;
+        self.unsent = self.unsent - given;
+
         // With a slow interpreter the buffer never becomes empty. Compact it once half of it is sent, so that no more
         // bytes are moved than were sent.
         if 2 * self.sent >= frames.len() {
@@ -239,6 +247,7 @@ impl<'t> Task<'t> {
                 }
             }
         };
+
         inbox.drain(..at);
         if let Some(interpreter) = &mut self.interpreter {
             interpreter.inbox = inbox;
@@ -286,7 +295,9 @@ impl<'t> Task<'t> {
             Up::View => self.feeder.router.write_view(payload, out).map_err(failed),
             Up::Fetch => {
                 let (answer, note) = self.feeder.fetch(payload).map_err(failed)?;
-                note.iter().for_each(|note| self.notes.0.add(note, self.notes.1));
+                for note in note.iter() {
+                    self.notes.0.add(note, self.notes.1);
+                }
                 self.calls.as_mut().map(|calls| calls.reply(&answer)).ok_or_else(|| failed(frame.unexpected()))
             }
             Up::Read => {
@@ -305,7 +316,9 @@ impl<'t> Task<'t> {
             }
             Up::Status => {
                 let process = self.interpreter.as_mut().and_then(Interpreter::process);
-                process.into_iter().for_each(|process| process.set_status(&String::from_utf8_lossy(payload)));
+                for process in process {
+                    process.set_status(&String::from_utf8_lossy(payload));
+                }
                 Ok(())
             }
             Up::Lines => {
@@ -326,7 +339,9 @@ impl<'t> Task<'t> {
                 let mut counters = counters.map_err(|e| failed(format!("its counters are invalid: {e}")))?;
                 self.fold(out, Fold::flush)?;
                 self.feeder.router.outlet.finish(&mut counters, out).map_err(failed)?;
-                self.feeder.router.outlet.warning.iter().for_each(|text| self.notes.0.warn(text, self.notes.1));
+                for text in self.feeder.router.outlet.warning.iter() {
+                    self.notes.0.warn(text, self.notes.1);
+                }
                 self.counters = Some(counters);
                 Ok(())
             }
@@ -336,11 +351,18 @@ impl<'t> Task<'t> {
                 if self.guard.as_ref().zip(precaution).is_some_and(|(guard, precaution)| guard.take(precaution)) {
                     return Err(failed(what));
                 }
+
                 let traceback = if self.logs_traceback { words.clone() } else { Vec::new() };
                 let failed = interpreter.failed(what, words);
                 interpreter.log(self.observer, &self.name);
-                exception.iter().for_each(|data| self.notes.1.exception(&self.name, self.earlier, data));
-                traceback.iter().for_each(|line| self.observer.log(&self.name, line));
+                for data in exception.iter() {
+                    self.notes.1.exception(&self.name, self.earlier, data);
+                }
+
+                for line in traceback.iter() {
+                    self.observer.log(&self.name, line);
+                }
+
                 self.done = done;
                 Err(failed)
             }
@@ -383,11 +405,13 @@ impl Session for Task<'_> {
         if self.has_enough() {
             return Ok(input.len());
         }
+
         self.begin_input(out)?;
         let is_full = self.feeder.router.held.is_full();
         let taken = self.feeder.push(&input[..input.len().min(self.room())], out).map_err(failed)?;
         self.taken += taken as u64;
         self.refuse_unreadable()?;
+
         // Wait for the interpreter only if there is a frame to send, or if it must release held batches first.
         if is_full || !self.feeder.router.frames.is_empty() {
             self.step(out)?;
@@ -403,23 +427,36 @@ impl Session for Task<'_> {
             } else if !self.feeder.finish(out).map_err(failed)? {
                 return self.deliver(out).map(|()| None);
             }
-            self.feeder.note().iter().for_each(|note| self.notes.0.add(note, self.notes.1));
+
+            for note in self.feeder.note().iter() {
+                self.notes.0.add(note, self.notes.1);
+            }
+
             self.finished = true;
             self.refuse_unreadable()?;
         }
+
         self.step(out)?;
         self.deliver(out)?;
         let Some(mut counters) = self.counters.take() else { return Ok(None) };
-        self.limited.iter().for_each(|limited| limited.report(true));
+        for limited in self.limited.iter() {
+            limited.report(true);
+        }
+
         if let Some(mut interpreter) = self.interpreter.take() {
             if let Some(process) = interpreter.process() {
                 process.settle();
-                process.counters().into_iter().for_each(|(name, n)| counters::add(&mut counters, name, n));
+                for (name, n) in process.counters() {
+                    counters::add(&mut counters, name, n);
+                }
             }
             interpreter.log(self.observer, &self.name);
             if self.calls.is_some() { self.pool.put(interpreter) } else { self.pool.keep(interpreter) }
         }
-        std::mem::take(&mut self.helped).into_iter().for_each(|(name, n)| counters::add(&mut counters, name, n));
+
+        for (name, n) in std::mem::take(&mut self.helped) {
+            counters::add(&mut counters, name, n);
+        }
         Ok(Some(counters))
     }
 
@@ -441,7 +478,9 @@ impl Session for Task<'_> {
     }
 
     fn supply(&mut self, bytes: &[u8]) {
-        self.calls.iter_mut().for_each(|calls| calls.reply(bytes));
+        for calls in self.calls.iter_mut() {
+            calls.reply(bytes);
+        }
     }
 
     fn has_enough(&self) -> bool {

@@ -157,6 +157,7 @@ impl Sort {
             }
             keys.push((Part::Bytes(0, usize::MAX), order));
         }
+
         let plain = match keys[..] {
             [(part, order)] if order == Order::default() && !self.header => Some(part),
             _ => None,
@@ -175,7 +176,9 @@ impl App for SortWhole {
 
     #[inline]
     fn map<E: Emit<()>>(&self, chunk: &Chunk<'_>, out: &mut E) {
-        chunk.records().for_each(|record| out.emit(record, ()));
+        for record in chunk.records() {
+            out.emit(record, ());
+        }
     }
 
     fn columns(&self) -> &'static [&'static str] {
@@ -237,10 +240,13 @@ impl App for SortBy {
         if let Format::Csv(csv) = chunk.format() {
             return self.map_rows(csv, chunk, out);
         }
+
         self.check_lines(chunk);
-        let (mut made, mut number) = (Vec::new(), Vec::new());
+        let mut made = Vec::new();
+        let mut number = Vec::new();
         let mut missing = 0;
         let mut header = self.header && chunk.begins_input();
+
         for record in chunk.records() {
             let mut part = |part| {
                 self.part(part, record).unwrap_or_else(|| {
@@ -262,6 +268,7 @@ impl App for SortBy {
             };
             out.emit(key, record);
         }
+
         if missing > 0 {
             out.count("missing fields", missing);
         }

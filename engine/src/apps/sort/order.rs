@@ -102,6 +102,7 @@ impl Order {
             Kind::Size => size(&Number::parse(after_blanks(&key)), out),
             Kind::Version => version::encode(&key, out),
         }
+
         if self.reverse {
             invert(&mut out[from..]);
         }
@@ -112,6 +113,7 @@ fn upper_case(key: &[u8]) -> Cow<'_, [u8]> {
     if key.is_ascii() {
         return key.to_ascii_uppercase().into();
     }
+
     let mut upper = Vec::with_capacity(key.len());
     for part in key.utf8_chunks() {
         // As in GNU sort, a letter stays unchanged if its upper case is several letters, as with ß.

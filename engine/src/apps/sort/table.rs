@@ -19,7 +19,9 @@ impl SortBy {
     #[inline(never)]
     pub(super) fn map_rows<E: Emit<Bytes>>(&self, csv: Csv, chunk: &Chunk<'_>, out: &mut E) {
         let columns = self.columns(csv, chunk);
-        let (mut made, mut number, mut missing) = (Vec::new(), Vec::new(), 0);
+        let mut made = Vec::new();
+        let mut number = Vec::new();
+        let mut missing = 0;
         let mut check_numbers = chunk.may_raise(InputWarning::OddNumbers);
         if self.header {
             chunk.check_header(columns);
@@ -27,6 +29,7 @@ impl SortBy {
         if self.header && !chunk.is_for_rows {
             chunk.check_separator(columns);
         }
+
         let names = (self.header && chunk.is_for_rows).then(|| columns.names(chunk.header()).unwrap_or_default());
         let mut encoded = Vec::new();
         for row in chunk.records() {
@@ -36,6 +39,7 @@ impl SortBy {
                 }
                 continue;
             }
+
             made.clear();
             for (part, order) in &self.keys {
                 let key = match part {
@@ -51,12 +55,14 @@ impl SortBy {
                 }
                 order.encode(key, &mut made);
             }
+
             match &names {
                 None => out.emit(&made, row),
                 Some(_) if columns.is_blank(row) => {}
                 Some(names) => out.emit(&made, encode(names, columns.cells(row), &mut encoded)),
             }
         }
+
         if missing > 0 {
             out.count("missing fields", missing);
         }
@@ -85,9 +91,11 @@ impl SortBy {
                 Part::Bytes(..) => None,
             })
         };
+
         if fields().next().is_none() {
             return;
         }
+
         let is_quoted =
             |line: &[u8]| fields().any(|(n, _)| columns.cells(line).nth(n).as_deref() != self.separator.field(line, n));
         let start = &chunk.bytes()[..chunk.bytes().len().min(SEARCHED)];
@@ -96,6 +104,7 @@ impl SortBy {
         {
             return chunk.raise(InputWarning::QuotedFields);
         }
+
         let mut number = Vec::new();
         let has_odd_number = |line: &[u8]| {
             fields().any(|(n, order)| {

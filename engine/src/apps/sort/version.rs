@@ -23,6 +23,7 @@ pub(super) fn encode(name: &[u8], out: &mut Vec<u8>) {
         [b'.', ..] => 3,
         _ => 4,
     });
+
     let stem = stem(name);
     parts(stem, out);
     out.push(u8::from(stem.len() < name.len()));
@@ -36,6 +37,7 @@ pub(super) fn encode(name: &[u8], out: &mut Vec<u8>) {
 fn stem(name: &[u8]) -> &[u8] {
     let belongs = |b: &u8| b.is_ascii_alphanumeric() || *b == b'~';
     let mut stem = name;
+
     // A leading dot marks a hidden file, not an extension.
     while let Some(dot @ 1..) = memchr::memrchr(b'.', stem)
         && let [first, rest @ ..] = &stem[dot + 1..]
@@ -59,6 +61,7 @@ fn parts(mut name: &[u8], out: &mut Vec<u8>) {
                 other => out.extend_from_slice(&[OTHER, *other]),
             }
         }
+
         let (number, rest) = digits(&name[text..]);
         out.push(NUMBER);
         Number::parse(number).encode(0, out);

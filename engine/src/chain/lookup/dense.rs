@@ -48,12 +48,15 @@ impl Room<'_> {
     /// value lengths, and fill the region exactly.
     #[inline(always)]
     fn fill(&mut self, slice: &[u8], (key_len, value_len): (usize, usize), is_valid: IsValid) {
-        let (mut keys, mut values, mut next) = (&mut *self.keys, &mut *self.values, self.next);
+        let mut keys = &mut *self.keys;
+        let mut values = &mut *self.values;
+        let mut next = self.next;
         let read = dataset::read(
             slice,
             #[inline(always)]
             |pair| {
-                let (key, value) = (pair.key, pair.value());
+                let key = pair.key;
+                let value = pair.value();
                 (key.len() == key_len && value.len() == value_len && is_valid(value)).then_some(())?;
                 keys.split_off_mut(..key_len)?.write_copy_of_slice(key);
                 values.split_off_mut(..value_len)?.write_copy_of_slice(value);
@@ -61,7 +64,8 @@ impl Room<'_> {
                 Some(())
             },
         );
-        (self.is_full, self.next) = (read.is_some() && keys.is_empty(), next);
+        self.is_full = read.is_some() && keys.is_empty();
+        self.next = next;
     }
 }
 
@@ -74,22 +78,26 @@ impl Dense {
         let n: usize = slices.iter().map(|slice| slice.pairs).sum();
         let bytes =
             n.checked_mul(key_len + value_len).filter(|bytes| (1..=8).contains(&key_len) && *bytes as u64 <= most)?;
-        let (mut keys, mut values) = (Pages::zeroed(n * key_len), Pages::zeroed(n * value_len));
-        let (mut keys_left, mut values_left, mut before) = (&mut keys[..], &mut values[..], 0);
+        let mut keys = Pages::zeroed(n * key_len);
+        let mut values = Pages::zeroed(n * value_len);
+        let mut keys_left = &mut keys[..];
+        let mut values_left = &mut values[..];
+        let mut before = 0;
         let mut rooms = Vec::new();
+
         for slice in slices {
-            let (keys, values) = (
-                keys_left.split_off_mut(..slice.pairs * key_len)?,
-                values_left.split_off_mut(..slice.pairs * value_len)?,
-            );
+            let keys = keys_left.split_off_mut(..slice.pairs * key_len)?;
+            let values = values_left.split_off_mut(..slice.pairs * value_len)?;
             rooms.push(Mutex::new(Room { keys, values, next: first.checked_add(before), is_full: false }));
             before += slice.pairs as u64;
         }
+
         in_order(exec, slices.len(), &|i| match (key_len, value_len) {
             // With constant lengths, 32-bit keys and 64-bit values are copied without a call of `memcpy`.
             (4, 8) => lock(&rooms[i]).fill(slices[i].bytes, (4, 8), is_valid),
             lengths => lock(&rooms[i]).fill(slices[i].bytes, lengths, is_valid),
         });
+
         rooms.iter().all(|room| lock(room).is_full).then_some(())?;
         let is_consecutive = rooms.iter().all(|room| lock(room).next.is_some());
         let present = Vec::from_iter((0..n).step_by(64).map(|at| u64::MAX >> (at + 64).saturating_sub(n)));
@@ -104,12 +112,15 @@ impl Dense {
         let (first, last) = numbers().fold((u64::MAX, 0), |(first, last), key| (first.min(key), last.max(key)));
         let range = usize::try_from((last - first).checked_add(1)?).ok()?;
         let bytes = range.checked_mul(self.value_len).filter(|bytes| bytes.saturating_add(range / 8) as u64 <= most)?;
-        let (mut present, mut values) = (vec![0; range.div_ceil(64)], Pages::zeroed(bytes));
+        let mut present = vec![0; range.div_ceil(64)];
+        let mut values = Pages::zeroed(bytes);
+
         for (n, key) in numbers().enumerate() {
             let at = (key - first) as usize;
             if present[at / 64] >> (at % 64) & 1 == 1 {
                 return None;
             }
+
             present[at / 64] |= 1 << (at % 64);
             match (&mut values[at * self.value_len..], self.value(n)?) {
                 // A constant length avoids a call to `memcpy`.

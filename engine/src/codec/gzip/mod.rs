@@ -52,6 +52,7 @@ impl<'s> Codec<'s> for Gzip<'s> {
             crc.update(self.inflater.last(self.unread));
             *len = len.wrapping_add(self.unread as u32);
         }
+
         if self.unread == 0 {
             let trailer = u64::from_le_bytes(next(&mut self.compressed)?);
             if trailer != u64::from(*len) << 32 | u64::from(crc.clone().finalize()) {
@@ -59,6 +60,7 @@ impl<'s> Codec<'s> for Gzip<'s> {
             }
             self.content = None;
         }
+
         let n = self.inflater.last(self.unread).read(out)?;
         self.unread -= n;
         Ok(n)
@@ -71,6 +73,7 @@ fn skip_header(compressed: &mut Compressed<'_>) -> io::Result<()> {
     if !header.starts_with(GZIP_MAGIC) || header[2] != DEFLATE || flags & RESERVED != 0 {
         return Err(corrupt("invalid header"));
     }
+
     if flags & HAS_EXTRA != 0 {
         let len = next(compressed)?;
         header.extend(len);
@@ -78,6 +81,7 @@ fn skip_header(compressed: &mut Compressed<'_>) -> io::Result<()> {
         header.resize(start + usize::from(u16::from_le_bytes(len)), 0);
         compressed.read_exact(&mut header[start..])?;
     }
+
     for _ in 0..(flags & (HAS_NAME | HAS_COMMENT)).count_ones() {
         let len = compressed.take(LONGEST_TEXT).read_until(0, &mut header)? as u64;
         match header.last() {
@@ -86,6 +90,7 @@ fn skip_header(compressed: &mut Compressed<'_>) -> io::Result<()> {
             _ => return Err(io::ErrorKind::UnexpectedEof.into()),
         }
     }
+
     if flags & HAS_CRC != 0 && u16::from_le_bytes(next(compressed)?) != crc32fast::hash(&header) as u16 {
         return Err(corrupt("the header does not match its checksum"));
     }

@@ -8,7 +8,8 @@ use crate::mem::hash::INLINE;
 pub(super) unsafe fn load_within(key: &[u8]) -> [u64; 2] {
     /// For each key length, the masks that keep only the key's bytes in the two words.
     const MASKS: [[u64; INLINE + 1]; 2] = {
-        let (mut masks, mut len) = ([[0; INLINE + 1]; 2], 1);
+        let mut masks = [[0; INLINE + 1]; 2];
+        let mut len = 1;
         while len <= INLINE {
             let mask = u128::MAX >> (8 * (INLINE - len));
             (masks[0][len], masks[1][len]) = (mask as u64, (mask >> 64) as u64);
@@ -16,6 +17,7 @@ pub(super) unsafe fn load_within(key: &[u8]) -> [u64; 2] {
         }
         masks
     };
+
     // SAFETY: guaranteed by the caller.
     let words = unsafe { key.as_ptr().cast::<[u64; 2]>().read_unaligned() };
     [u64::from_le(words[0]) & MASKS[0][key.len()], u64::from_le(words[1]) & MASKS[1][key.len()]]

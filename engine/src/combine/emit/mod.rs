@@ -153,6 +153,7 @@ impl<'j, A: App, M: Slots<Value = Stored<A>>> Mapper<'j, A, M> {
         if A::SHUFFLE == Shuffle::Fold && !self.table.has_room(n) && self.drained.pays(&self.table) {
             self.drained.take(&mut self.table, self.parts as usize);
         }
+
         while !self.table.has_room(n) {
             let homes = self.next_size();
             if self.bytes() + Table::<M::Slot>::bytes_at(homes) <= self.budget || self.table.used < BATCH {
@@ -166,12 +167,14 @@ impl<'j, A: App, M: Slots<Value = Stored<A>>> Mapper<'j, A, M> {
     /// Doubles the table, or grows it further if the remaining input is likely to hold many more keys: the number of
     /// distinct keys grows roughly as the 0.7th power of the input (Heaps' law).
     fn next_size(&self) -> usize {
-        let (now, least) = (self.table.homes(), self.table.homes() * 2);
+        let now = self.table.homes();
+        let least = self.table.homes() * 2;
         let keys = self.table.used as f64 * self.done.clamp(1e-3, 1.0).recip().powf(0.7);
         let may_drain =
             A::SHUFFLE == Shuffle::Fold && (now < DRAINED_HOMES || (self.drained.len() > 0 && now < MAX_DRAINED_HOMES));
         let most = if may_drain { least.max(DRAINED_HOMES) } else { now * 64 };
         let ahead = ((keys * 2.0) as usize).min(most).next_power_of_two().max(least);
+
         // Grow beyond double only within half of the budget, so that a wrong prediction does not cause a spill.
         let fits = |homes: &usize| self.bytes() + Table::<M::Slot>::bytes_at(*homes) <= self.budget / 2;
         std::iter::successors(Some(ahead), |h| Some(h / 2)).take_while(|h| *h > least).find(fits).unwrap_or(least)
@@ -185,6 +188,7 @@ impl<'j, A: App, M: Slots<Value = Stored<A>>> Mapper<'j, A, M> {
         if self.error.is_none() {
             self.error = self.spill.spill(&self.table, &self.drained, &self.slots).err();
         }
+
         self.table.clear();
         self.drained = Drained::new();
         self.slots.clear();
@@ -229,6 +233,7 @@ fn run<A: App, M: Slots<Value = Stored<A>>, const ISA: u8>(
         stable,
         mapper,
     });
+
     app.map(chunk, &mut emitter);
     emitter.flush();
     emitter.0.flush_long();
@@ -261,6 +266,7 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
             // SAFETY: this emitter runs inside a function that enables the CPU features.
             return unsafe { load::load_masked(key) };
         }
+
         if (key.as_ptr() as usize).wrapping_sub(self.0.loads_from) < self.0.loads {
             // SAFETY: all sixteen bytes are within the chunk.
             return unsafe { load::load_within(key) };
@@ -304,26 +310,33 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
         if !mapper.table.has_room(n) || mapper.slots.is_full() || mapper.bytes() > mapper.budget {
             mapper.make_room(n);
         }
+
         let Mapper { table, slots, waiting, .. } = mapper;
-        let (start, shift, last) = (table.start(), table.shift(), table.last());
+        let start = table.start();
+        let shift = table.shift();
+        let last = table.last();
+
         for pending in &waiting.short[..n] {
             // SAFETY: the first `n` pairs of the batch are initialised.
             let home = start.wrapping_add((unsafe { pending.assume_init_ref() }.key.tag >> shift) as usize);
             // Also prefetch the entry after the home, which may lie in the next cache line.
             [home.addr(), home.wrapping_add(2).addr() - 1].into_iter().for_each(prefetch);
         }
+
         if A::SHUFFLE == Shuffle::Group {
             for pending in &waiting.short[..n] {
                 // SAFETY: as above, and the top bits of a tag are a valid index into the table.
                 slots.prefetch_end(unsafe { &(*table.home(pending.assume_init_ref().key.tag)).slot });
             }
         }
+
         let mut used = table.used;
         let mut left = waiting.short[..n].iter();
         let mut careful = self.seed != table.seed;
         while !careful && let Some(pending) = left.as_slice().first() {
             // SAFETY: the first `n` pairs of the batch are initialised.
             let Pending { key, value } = unsafe { pending.assume_init_ref() };
+
             // SAFETY: the top bits of a tag are a valid index into the table, and probes stop at `last`.
             unsafe {
                 let home_of = |key: &Key| start.add((key.tag >> shift) as usize);
@@ -334,10 +347,12 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
                     left.next();
                     continue;
                 }
+
                 let mut at = home;
                 while !(*at).is_empty() && !is_ours(at) {
                     at = at.add(1);
                 }
+
                 if !(*at).is_empty() {
                     slots.add((*at).slot.assume_init_mut(), *value);
                     // Swap the key into its home entry, so that frequent keys take the predictable first branch. The
@@ -357,6 +372,7 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
             }
             left.next();
         }
+
         table.used = used;
         for pending in left {
             // SAFETY: as above.
@@ -401,11 +417,13 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
                 self.flush_long();
                 self.mapper.waiting.long_bytes.reserve_exact(key.len());
             }
+
             let room = &mut self.mapper.waiting.long_bytes;
             let at = room.len();
             room.extend_from_slice(key);
             start = room[at..].as_ptr();
         }
+
         // Store the value and hash the key only after the flush. A flush may change the seed, and may free any value
         // that no buffered pair points to.
         let value = A::Value::store(value, self.stable, &mut self.mapper.values);
@@ -428,6 +446,7 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
         if !mapper.table.has_room(n) || mapper.slots.is_full() || mapper.bytes() > mapper.budget {
             mapper.make_room(n);
         }
+
         let Mapper { table, slots, waiting, .. } = mapper;
         let burst = |n: usize| waiting.long.chunks(BURST).nth(n).unwrap_or_default();
         for step in 0..n.div_ceil(BURST) + 4 {
@@ -435,10 +454,12 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
                 let home = table.home(pending.key.tag).addr();
                 [home, home + LINE].into_iter().for_each(prefetch);
             }
+
             for pending in burst(step.wrapping_sub(2)) {
                 let key = table.likely_equal(pending.key.tag);
                 [key, key + LINE - 1].into_iter().for_each(prefetch);
             }
+
             for PendingLong { key, len, value } in burst(step.wrapping_sub(4)) {
                 let bytes = std::ptr::with_exposed_provenance::<u8>(key.words[0] as usize);
                 // SAFETY: the key's bytes are in the chunk or in `long_bytes`, which is not touched in between.
@@ -446,6 +467,7 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
                 table.add(*key, self.seed, (bytes, self.stable), *value, slots);
             }
         }
+
         waiting.long.clear();
         waiting.long_bytes.clear();
         self.after();
@@ -477,11 +499,13 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emit<A::Value> for Emit
         if key.len() > INLINE {
             return self.0.emit_long(key, value);
         }
+
         let value = A::Value::store(value, self.0.stable, &mut self.0.mapper.values);
         let words = self.load(key);
         let key = Key::short(words, key.len(), self.0.placed(key, hash_short(words, self.0.seed)));
         let n = self.0.waiting;
         self.0.waiting = n + 1;
+
         // SAFETY: `n < BATCH`, because a flush resets `waiting` to zero as soon as it reaches `BATCH`.
         unsafe { self.0.mapper.waiting.short.get_unchecked_mut(n).write(Pending { key, value }) };
         if n + 1 == BATCH {

@@ -17,6 +17,7 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
         if A::Value::REFERS || (A::PARTITIONS && self.0.mapper.has_own_parts) {
             return chunk.runs(class, |run| self.emit(run, value));
         }
+
         let left = chunk.run_batches(
             class,
             #[inline(always)]
@@ -34,8 +35,11 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
         let stored = A::Value::store(value, self.0.stable, &mut self.0.mapper.values);
         let mut loadable = batch.with_room(INLINE);
         while batch.len() > 0 {
-            let (seed, room) = (self.0.seed, &mut self.0.mapper.waiting.short[self.0.waiting..]);
-            let (most, mut n) = (room.len().min(loadable), 0);
+            let seed = self.0.seed;
+            let room = &mut self.0.mapper.waiting.short[self.0.waiting..];
+            let most = room.len().min(loadable);
+            let mut n = 0;
+
             for (pending, word) in room[..most].iter_mut().zip(batch.iter()) {
                 if word.len() > INLINE {
                     break;
@@ -45,6 +49,7 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
                 pending.write(Pending { key: Key::short(words, word.len(), hash_short(words, seed)), value: stored });
                 n += 1;
             }
+
             self.0.waiting += n;
             if self.0.waiting == BATCH {
                 self.flush();
@@ -53,7 +58,9 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
                 self.emit(word, value);
                 n += 1;
             }
-            (batch, loadable) = (batch.skip(n), loadable.saturating_sub(n));
+
+            batch = batch.skip(n);
+            loadable = loadable.saturating_sub(n);
         }
     }
 }

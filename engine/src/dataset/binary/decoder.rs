@@ -38,7 +38,8 @@ impl<'b> Decoder<'b> {
     /// Records that the next value is neither a top-level string nor made of integers only.
     #[inline(always)]
     fn open(&mut self) -> &mut Self {
-        (self.is_whole, self.has_only_integers) = (false, false);
+        self.is_whole = false;
+        self.has_only_integers = false;
         self
     }
 
@@ -48,6 +49,7 @@ impl<'b> Decoder<'b> {
         if self.is_whole {
             return Ok(std::mem::take(&mut self.rest).into());
         }
+
         let mut unescaped = Vec::new();
         while let Some(at) = memchr::memchr(0, self.rest) {
             let bytes = &self.rest[..=at];

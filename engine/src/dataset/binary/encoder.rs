@@ -105,11 +105,13 @@ impl<W: Write> ser::Serializer for &mut Encoder<W> {
         if self.is_whole {
             return self.put(bytes);
         }
+
         while let Some(at) = memchr::memchr(0, bytes) {
             self.put(&bytes[..=at])?;
             self.put(&[ESCAPED])?;
             bytes = &bytes[at + 1..];
         }
+
         self.put(bytes)?;
         self.put(&[0, END])
     }

@@ -83,12 +83,14 @@ pub(super) fn with_encoded<T: Item + ?Sized, R>(value: &T, f: impl FnOnce(&[u8])
     if let Some(bytes) = value.encoded() {
         return Ok(f(bytes));
     }
+
     let mut short = [0; SHORT];
     let mut room = &mut short[..];
     if encode(value, &mut room).is_ok() {
         let len = SHORT - room.len();
         return Ok(f(&short[..len]));
     }
+
     let mut long = Vec::with_capacity(4 * SHORT);
     encode(value, &mut long)?;
     Ok(f(&long))

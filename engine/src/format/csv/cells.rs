@@ -16,9 +16,11 @@ impl<'r> Cells<'r> {
     /// The next cell, still quoted and escaped, but without the spaces that follow a separator. Also returns the length
     /// of the quoted section at the start of the cell, or 0 if it has none.
     fn next_raw(&mut self) -> Option<(&'r [u8], usize)> {
-        let (csv, rest) = (self.csv, self.left?);
+        let csv = self.csv;
+        let rest = self.left?;
         let rest = &rest[rest.iter().take_while(|byte| csv.spaced && **byte == b' ').count()..];
-        let (quoted, separator) = (csv.quoted(rest), csv.separator.unwrap_or(ONE_COLUMN));
+        let quoted = csv.quoted(rest);
+        let separator = csv.separator.unwrap_or(ONE_COLUMN);
         let end = rest[quoted..].iter().position(|byte| *byte == separator).map(|n| quoted + n);
         self.left = end.map(|end| &rest[end + 1..]);
         Some((&rest[..end.unwrap_or(rest.len())], quoted))
@@ -57,7 +59,8 @@ impl Csv {
     /// Length of the quoted section at the start of `rest`, including the quotes; 0 if there is none.
     fn quoted(self, rest: &[u8]) -> usize {
         let Some(quote) = self.quote.filter(|quote| rest.first() == Some(quote)) else { return 0 };
-        let (escape, mut at) = (if self.backslash { b'\\' } else { quote }, 1);
+        let escape = if self.backslash { b'\\' } else { quote };
+        let mut at = 1;
         while let Some(found) = rest.get(at..).and_then(|rest| memchr::memchr2(quote, escape, rest)).map(|n| at + n) {
             if rest[found] == quote && rest.get(found + 1) != Some(&quote) {
                 return found + 1;
@@ -75,12 +78,15 @@ impl Csv {
         if after.is_empty() && memchr::memchr2(*quote, escape, inner).is_none() {
             return inner.into();
         }
-        let (mut text, mut bytes) = (Vec::with_capacity(cell.len()), inner.iter().copied().peekable());
+
+        let mut text = Vec::with_capacity(cell.len());
+        let mut bytes = inner.iter().copied().peekable();
         while let Some(byte) = bytes.next() {
             // A backslash escapes only a quote or a backslash. Keep any other backslash, as in a Windows path.
             let is_escape = byte == *quote || byte == escape;
             text.push(bytes.next_if(|next| is_escape && (next == quote || *next == byte)).unwrap_or(byte));
         }
+
         text.extend_from_slice(after);
         text.into()
     }
@@ -109,7 +115,8 @@ impl Table {
 
     /// The rows of a block, each with its offset in the block.
     pub fn rows<'b>(&self, block: &'b [u8]) -> impl Iterator<Item = (usize, Cells<'b>)> + use<'b> {
-        let (csv, mut rest) = (self.csv, block);
+        let csv = self.csv;
+        let mut rest = block;
         let rows = std::iter::from_fn(move || csv.next(&mut rest)).filter(move |row| !csv.is_blank(row));
         rows.map(move |row| (row.as_ptr().addr() - block.as_ptr().addr(), csv.cells(row)))
     }

@@ -95,6 +95,7 @@ impl FromStr for Csv {
         if options.next() != Some("") {
             return Self::separated_by(0);
         }
+
         options.try_fold(csv, |csv, option| {
             csv.with_option(option).ok_or_else(|| {
                 format!(
@@ -113,11 +114,13 @@ impl fmt::Display for Csv {
             Some(b'\t') => f.write_str("csv:\\t"),
             Some(separator) => write!(f, "csv:{}", char::from(separator)),
         }?;
+
         match self.header {
             HeaderRow::Guessed => Ok(()),
             HeaderRow::None => f.write_str(",header=none"),
             HeaderRow::Number(n) => write!(f, ",header={n}"),
         }?;
+
         match self.quote {
             Some(b'"') => Ok(()),
             Some(_) => f.write_str(",quote=single"),

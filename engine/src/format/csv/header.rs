@@ -30,13 +30,16 @@ impl Csv {
             && let Ok(named) = Self::separated_by(self.separator.unwrap_or(separator))
         {
             self.separator = named.separator;
-            (at, above) = (self.row_at(start, at).end, 1);
+            at = self.row_at(start, at).end;
+            above = 1;
         }
+
         match self.header {
             HeaderRow::Guessed => return self.guess(start, at),
             HeaderRow::Number(n) => (above + 1..n).for_each(|_| at = self.row_at(start, at).end),
             HeaderRow::None => {}
         }
+
         at += start[at..].iter().take_while(|byte| matches!(byte, b'\n' | b'\r')).count();
         let csv = self.detect(&start[self.row_at(start, at)]);
         Header { csv, row: csv.row_at(start, at) }
@@ -53,17 +56,22 @@ impl Csv {
     fn guess(self, start: &[u8], mut at: usize) -> Header {
         let text = &start[..start.len().min(START)];
         let mut first: Option<Header> = None;
-        let (mut rows, mut after_empty) = (0, false);
+        let mut rows = 0;
+        let mut after_empty = false;
+
         while at < text.len() && rows < FIRST_ROWS {
             let end = self.row_at(text, at).end;
             let row = without_end(&text[at..end]);
             if row.is_empty() {
-                (at, after_empty) = (end, true);
+                at = end;
+                after_empty = true;
                 continue;
             }
+
             let csv = self.detect(row);
             let whole = || Header { csv, row: csv.row_at(start, at) };
             let has_names = csv.cells(row).skip(1).any(|cell| !cell.trim_ascii().is_empty());
+
             // Most rows must have as many cells as this row. After an empty line, exactly half suffices, so that a
             // title followed by a header without data rows is recognised.
             let usual = || csv.balance(text, 2 * rows + FIRST_ROWS, csv.width(row)) + isize::from(after_empty) > 0;
@@ -72,8 +80,11 @@ impl Csv {
             if has_names && !is_comment && (first.is_none() || follows_titles()) {
                 return whole();
             }
+
             first.get_or_insert_with(whole);
-            (at, rows, after_empty) = (end, rows + 1, false);
+            at = end;
+            rows = rows + 1;
+            after_empty = false;
         }
         first.unwrap_or(Header { csv: self.detect(b""), row: at..at })
     }
@@ -118,10 +129,12 @@ impl Csv {
         if self.separator == Some(ONE_COLUMN) && header.contains(&b'|') {
             return Some(InputWarning::PipeInHeader);
         }
+
         let mut names = self.filled(header);
         if self.header == HeaderRow::Guessed && names.iter().any(|name| is_number(name)) {
             return Some(InputWarning::NumbersInHeader);
         }
+
         let n = names.len();
         names.sort_unstable();
         names.dedup();

@@ -84,6 +84,7 @@ impl Csv {
                     open => Ok(open),
                 };
             };
+
             at = found + 1;
             match open {
                 // Skip an escape sequence in a quoted cell: a doubled quote, or a backslash and the next byte.
@@ -114,6 +115,7 @@ impl Csv {
             if from == 0 {
                 return (outside.unwrap_or_default(), false);
             }
+
             match (outside, self.follow(text, from..at, Some(from))) {
                 (Ok(open), Err(_)) | (Err(_), Ok(open)) => return (open, true),
                 (Ok(open), Ok(same)) if open.is_some() == same.is_some() => return (open, true),
@@ -147,6 +149,7 @@ impl Csv {
         if at == 0 {
             return 0;
         }
+
         let before = self.between_escapes(text, at - 1);
         let (from, open) = match row {
             Some(row) if row >= before => (row, None),

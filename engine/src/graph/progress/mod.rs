@@ -183,11 +183,13 @@ impl Progress {
     pub fn advance(&mut self, graph: &Graph, outcome: &Outcome) {
         let calls = self.calls(graph);
         let Some(Call { pass, input, folder, .. }) = calls.get(self.round.passes) else { return };
-        let (step, round) = (&graph.steps[pass.step], &mut self.round);
+        let step = &graph.steps[pass.step];
+        let round = &mut self.round;
         for (name, n) in outcome.counters.iter().filter(|(name, _)| *name != Join::MORE_BYTES) {
             let sum = self.counters.entry(name.clone()).or_default();
             *sum = sum.saturating_add(*n);
         }
+
         self.input_bytes.extend(input.map(|n| (graph.inputs[n].name.clone(), outcome.input_bytes)));
         if pass.writes == Writes::Dataset || folder == ROWS {
             self.stored.insert(folder.clone());
@@ -200,9 +202,11 @@ impl Progress {
                 self.sizes.insert(folder.clone(), size);
             }
         }
+
         if let Some(side) = pass.broadcast() {
             round.broadcast = Some(step.sources[side].name.clone());
         }
+
         if pass.work == Work::Compare {
             round.changes = Some((outcome.records > 0).into());
         } else if pass.round > 0 {
@@ -213,6 +217,7 @@ impl Progress {
                 round.changes = Some(n.saturating_add(round.changes.unwrap_or(0)));
             }
         }
+
         round.passes += 1;
         if round.passes == calls.len() {
             self.end_round(step, pass.writes, pass.step + 1 == graph.own_steps().len());
@@ -233,7 +238,8 @@ impl Progress {
         } else if self.repeats(step, before.saturating_add(1), changes) {
             self.round.before = before + 1;
         } else {
-            let (name, rounds) = (step.name.clone(), before.saturating_add(1));
+            let name = step.name.clone();
+            let rounds = before.saturating_add(1);
             self.steps.push(StepReport { name, rounds, records, bytes, broadcast });
             let needs_text = writes == Writes::Dataset && (is_last || self.keeps);
             self.step += usize::from(!needs_text);
@@ -253,6 +259,7 @@ impl Progress {
             }
             _ => None,
         };
+
         self.notes.extend(note.map(|note| (self.step, note)));
         round < *most && !has_converged
     }
@@ -283,16 +290,20 @@ impl Progress {
             calls.add_conversion(format, &step.name);
             return calls.all;
         }
+
         if let Some(report) = self.steps.get(self.step) {
-            let (result, label) = (result(self.step, report.rounds), format!("step {}, as text", step.name));
+            let result = result(self.step, report.rounds);
+            let label = format!("step {}, as text", step.name);
             let writes = if is_last { Writes::Output } else { Writes::Kept };
             calls.add((0, label), (Work::Write, 0), &[Data::Dataset(result)], (writes, step.name.clone()));
             return calls.all;
         }
+
         let mut sources = Vec::from_iter(step.sources.iter().map(|source| self.source(graph, &source.name)));
         if let Some(last) = sources.last_mut().filter(|_| self.round.before > 0) {
             *last = Data::Dataset(result(self.step, self.round.before));
         }
+
         // A repeated step never writes the output directly, because only after a round is it known whether that round
         // was the last.
         let writes = if is_last && step.repeat.is_none() { Writes::Output } else { Writes::Dataset };
@@ -322,7 +333,8 @@ struct Calls<'c> {
 
 impl Calls<'_> {
     fn add_round(&mut self, round: u64, mut sources: Vec<Data>, writes: Writes) {
-        let (step, folder) = (&self.graph.steps[self.progress.step], result(self.progress.step, round));
+        let step = &self.graph.steps[self.progress.step];
+        let folder = result(self.progress.step, round);
         let label = |round: u64, more: &str| match step.repeat {
             Some(_) if round > 0 => (round, format!("step {}, round {round}{more}", step.name)),
             _ => (round, format!("step {}{more}", step.name)),
@@ -332,6 +344,7 @@ impl Calls<'_> {
             Some(source) => (if step.reduces { Work::MapReduce } else { Work::Map }, source),
             None => (Work::Reduce, 0),
         };
+
         let joined = step.sources.iter().enumerate().filter(|(_, source)| source.maps && work.0 == Work::Reduce);
         for (n, source) in joined {
             let is_constant = n + 1 < sources.len();
@@ -343,6 +356,7 @@ impl Calls<'_> {
                 self.add(label, (Work::Map, n), &[unmapped], (Writes::Dataset, mapped));
             }
         }
+
         let (work, with) = match self.broadcast(step, &sources, writes) {
             Some(side) => ((Work::Probe, 1 - side), format!(", with {} in memory", step.sources[side].name)),
             None => (work, String::new()),
@@ -383,13 +397,15 @@ impl Calls<'_> {
         data: &[Data],
         (writes, folder): (Writes, String),
     ) {
-        let (mut input, mut reads) = (None, Vec::new());
+        let mut input = None;
+        let mut reads = Vec::new();
         for data in data {
             match data {
                 Data::Input(n) => input = Some(*n),
                 Data::Dataset(name) => reads.push(name.clone()),
             }
         }
+
         let pass = Pass { step: self.progress.step, round, work, source, reads, writes, graph: None };
         let has_rows = writes == Writes::Output && pass.step + 1 < self.graph.steps.len();
         let folder = if has_rows { ROWS.into() } else { folder };

@@ -34,6 +34,7 @@ impl Glob {
         if !spec.as_bytes().iter().any(|b| b"*?[{".contains(b)) {
             return Ok(None);
         }
+
         let (root, pattern) = cut(spec);
         let Some(pattern) = pattern.to_str() else {
             return Err(Error::PatternNotUtf8 { glob: spec.into() });
@@ -55,7 +56,9 @@ impl Glob {
     /// Appends all files that match the pattern. Fails if there are none.
     pub(super) fn list(&self, hidden: Hidden, listing: &mut Listing) -> Result<(), Error> {
         let mut walk = Walk::new(hidden, listing);
-        let (mut folders, mut links) = (vec![(self.root.clone(), 0)], BTreeSet::new());
+        let mut folders = vec![(self.root.clone(), 0)];
+        let mut links = BTreeSet::new();
+
         // Symbolic links can make a folder reachable by many paths. Search each folder only once per level of the
         // pattern, and prefer a path without links.
         let mut searched = HashSet::new();
@@ -65,6 +68,7 @@ impl Glob {
             {
                 continue;
             }
+
             for entry in self.entries(&folder)? {
                 match self.visit(&folder, &entry, level, &mut walk)? {
                     Some(link) if entry.file_type().is_ok_and(|kind| kind.is_symlink()) => {
@@ -74,6 +78,7 @@ impl Glob {
                 }
             }
         }
+
         if walk.end()? == 0 {
             let glob = self.spec.clone();
             return Err(Error::NoMatch { glob });
@@ -102,6 +107,7 @@ impl Glob {
         if walk.hidden.hides(name.as_bytes()) && !self.spells_out(&name) {
             return Ok(None);
         }
+
         let path = folder.join(&name);
         // The root is a prefix of every path that was found by walking from it.
         let below = path.strip_prefix(&self.root).unwrap_or(&path);
@@ -136,7 +142,8 @@ fn cut(spec: &OsStr) -> (&OsStr, &OsStr) {
         return (OsStr::new(""), spec);
     };
     let root = literal[..slash].iter().rposition(|&b| b != b'/').map_or(1, |at| at + 1);
-    let (root, pattern) = (&bytes[..root], &bytes[slash + 1..]);
+    let root = &bytes[..root];
+    let pattern = &bytes[slash + 1..];
     (OsStr::from_bytes(root), OsStr::from_bytes(pattern))
 }
 

@@ -281,6 +281,7 @@ pub fn listing_without(specs: &[OsString], hidden: Hidden) -> Result<Listing, Er
     if specs.iter().filter(|spec| *spec == STDIN).count() > 1 {
         return Err(Error::StdinTwice);
     }
+
     let (ours, others) = specs.split_at(if specs.len() < MANY_SPECS { specs.len() } else { specs.len() / 2 });
     let mut listing = thread::scope(|scope| {
         let spawn = || thread::Builder::new().spawn_scoped(scope, || list_specs(others, hidden)).ok();
@@ -293,6 +294,7 @@ pub fn listing_without(specs: &[OsString], hidden: Hidden) -> Result<Listing, Er
         listing.extend(more);
         Ok(listing)
     })?;
+
     // `Path` compares by components, which would put `a/b` before `a-b`.
     listing.inputs.sort_by(|a, b| bytes(&a.path).cmp(bytes(&b.path)));
     listing.outputs.sort();
@@ -325,6 +327,7 @@ fn list_spec(spec: &OsStr, hidden: Hidden, inputs: &mut Listing) -> Result<(), E
     if spec.is_empty() {
         return Err(Error::Nameless);
     }
+
     match fs::metadata(path) {
         Ok(metadata) => list_existing(path, &metadata, hidden, inputs),
         Err(error) if is_absent(&error) => {
@@ -354,6 +357,7 @@ fn list_existing(path: &Path, metadata: &Metadata, hidden: Hidden, listing: &mut
     if kind.is_socket() {
         return Err(Error::Socket { path: path.into() });
     }
+
     listing.inputs.push(match kind.is_file() {
         true => Input::sized(path.into(), metadata.len(), Source::File),
         false => Input::new(path.into(), 0, Source::Stream),

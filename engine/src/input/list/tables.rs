@@ -27,9 +27,11 @@ pub(super) fn committed(spec: &Path, list: impl Fn() -> Result<Listing, Error>) 
             }
             listing => listing?,
         };
+
         if !listing.inputs.iter().any(|input| input.path != spec && is_versioned(&file_name(input))) {
             return Ok(listing);
         }
+
         let (now, places) = Tables::of(&listing.inputs);
         // Choose manifests whose parts are all in the listing. The manifests read before this attempt qualify if none
         // of their parts has been replaced since, because a listing finds every part that exists from its start to its
@@ -42,6 +44,7 @@ pub(super) fn committed(spec: &Path, list: impl Fn() -> Result<Listing, Error>) 
                 continue;
             }
         };
+
         let mut places = places.into_iter();
         listing
             .inputs
@@ -64,7 +67,8 @@ struct Tables(BTreeMap<PathBuf, Listed>);
 impl Tables {
     /// Reads the nearest manifest above each input.
     fn of(inputs: &[Input]) -> (Self, Vec<Place>) {
-        let (mut tables, mut folders) = (Self(BTreeMap::new()), BTreeMap::<&Path, Place>::new());
+        let mut tables = Self(BTreeMap::new());
+        let mut folders = BTreeMap::<&Path, Place>::new();
         let mut places = Vec::new();
         for input in inputs {
             let folder = input.path.parent().unwrap_or(Path::new(""));

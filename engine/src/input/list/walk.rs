@@ -93,6 +93,7 @@ impl<'l> Walk<'l> {
                 let outputs = part.outputs.into_iter().filter(|folder| named.as_ref() != Some(folder));
                 self.listing.outputs.extend(outputs);
             }
+
             named = None;
             self.folders.append(&mut level);
             if !self.seen.is_empty() {
@@ -115,6 +116,7 @@ impl<'l> Walk<'l> {
         let folders = std::mem::take(&mut self.folders);
         self.unseen(folders)?;
         let mut files = Vec::new();
+
         // Follow links to folders first: the folders may contain the targets of links to files.
         while !self.links.is_empty() {
             let mut links = std::mem::take(&mut self.links);
@@ -130,9 +132,11 @@ impl<'l> Walk<'l> {
                 }
             }
         }
+
         for input in &self.listing.inputs[self.before..] {
             self.seen.insert(id(&lookup(&input.path)?));
         }
+
         for (link, target) in files {
             if !target.is_file() {
                 let Entry::Other(path, kind) = of_other_kind(link, target.file_type()) else { continue };
@@ -191,12 +195,14 @@ fn list_level(level: &[PathBuf], hidden: Hidden) -> Vec<Result<Found, Error>> {
         }
         Ok(found)
     };
+
     thread::scope(|scope| {
         let others = if level.len() < FOLDERS_MIN { 0 } else { THREADS - 1 };
         // If a thread cannot be started, the others do its share.
         let others: Vec<_> =
             (0..others).filter_map(|_| thread::Builder::new().spawn_scoped(scope, list_some).ok()).collect();
         let mut parts = vec![list_some()];
+
         for other in others {
             match other.join() {
                 Ok(part) => parts.push(part),
@@ -217,6 +223,7 @@ fn list_entries(folder: &Path, hidden: Hidden, found: &mut Found) -> Result<(), 
             }
             continue;
         }
+
         match classify(folder.join(name), &entry)? {
             Entry::Folder(path) => found.folders.push(path),
             Entry::File(input) => found.inputs.push(input),
@@ -244,6 +251,7 @@ fn classify(path: PathBuf, entry: &DirEntry) -> Result<Entry, Error> {
     if kind.is_symlink() {
         return Ok(Entry::Link(path));
     }
+
     if kind.is_file() {
         // The lookup is relative to the open folder, so that the system need not resolve the whole path.
         let metadata = entry.metadata();

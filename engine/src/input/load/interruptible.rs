@@ -50,6 +50,7 @@ impl Read for Awaited<'_> {
                 Ok(_) => {}
                 Err(e) => return Err(e.into()),
             }
+
             match self.file.read(out) {
                 // Another process read the bytes first.
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}

@@ -19,22 +19,30 @@ impl Sources {
     pub(crate) fn splits_of_lines(&mut self, lines: u64, stop: &AtomicBool) -> Result<Vec<Split>, Error> {
         let mut splits = LineSplits { all: Vec::new(), lines, input: 0, start: 0, count: 0 };
         for (i, input) in (0..).zip(&self.inputs) {
-            (splits.input, splits.start, splits.count) = (i, 0, 0);
+            splits.input = i;
+            splits.start = 0;
+            splits.count = 0;
             self.read_line_ends(i, &mut splits, stop)?;
             splits.cut(input.len)?;
         }
+
         self.exact = !splits.all.is_empty();
         Ok(if self.exact { splits.all } else { self.splits(u64::MAX) })
     }
 
     /// Passes the offset after each line end of an input to `splits`. Lines end at LF, CR or CRLF.
     fn read_line_ends(&self, i: u32, splits: &mut LineSplits, stop: &AtomicBool) -> Result<(), Error> {
-        let (input, name) = (&self.inputs[i as usize], &self.names[i as usize]);
+        let input = &self.inputs[i as usize];
+        let name = &self.names[i as usize];
         if !input.source.lasts() {
             return Err(indivisible(name));
         }
+
         let mut file = input.reader().map_err(|e| self.open_error(i, e))?.take(input.len);
-        let (mut block, mut at, mut ends) = (vec![0; BLOCK], 0, LineEnds::default());
+        let mut block = vec![0; BLOCK];
+        let mut at = 0;
+        let mut ends = LineEnds::default();
+
         while !stop.load(Ordering::Relaxed) {
             let n = match file.read(&mut block) {
                 Ok(0) => return ends.after_cr.map_or(Ok(()), |end| splits.line(end)),
@@ -45,6 +53,7 @@ impl Sources {
             if at == 0 && self.reading.access(name, &block[..n.min(HEAD)])? != Access::Ranges {
                 return Err(indivisible(name));
             }
+
             ends.find(&block[..n], at, |end| splits.line(end))?;
             at += n as u64;
         }
@@ -68,7 +77,10 @@ pub(crate) fn splits_of_contents(
         if reading.access(name, &content[..content.len().min(HEAD)])? != Access::Ranges {
             return Err(indivisible(name));
         }
-        (splits.input, splits.start, splits.count) = (i, 0, 0);
+
+        splits.input = i;
+        splits.start = 0;
+        splits.count = 0;
         let mut ends = LineEnds::default();
         ends.find(content, 0, |end| splits.line(end))?;
         ends.after_cr.map_or(Ok(()), |end| splits.line(end))?;
@@ -127,7 +139,9 @@ impl LineSplits {
             }
             self.all.push(Split { input: self.input, start: self.start, end });
         }
-        (self.start, self.count) = (end, 0);
+
+        self.start = end;
+        self.count = 0;
         Ok(())
     }
 }

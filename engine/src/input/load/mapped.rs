@@ -27,10 +27,12 @@ impl Sources {
         if self.inputs[i as usize].source != Source::File {
             return Ok(None);
         }
+
         let mut all = lock(&self.mapped);
         if let Some(mapped) = all.get(&i).and_then(Weak::upgrade) {
             return Ok(Some(mapped));
         }
+
         let mapped = Arc::new(self.open(i)?);
         all.insert(i, Arc::downgrade(&mapped));
         Ok(Some(mapped))
@@ -44,6 +46,7 @@ impl Sources {
         if now.len() < input.len {
             return Err(self.shrank(i, now.len()));
         }
+
         let of = (now.dev(), now.ino());
         // SAFETY: others may write to the file while it is mapped. Bytes are read through plain loads that make no
         // assumption about their values, a file that shrinks is caught by the guard, and a writer can at worst make
@@ -62,6 +65,7 @@ impl Sources {
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => end,
             Err(e) => return Err(self.read_error(i, 0, e)),
         };
+
         // Check the length as well as the guard: within the last page of a truncated file, reads beyond the end return
         // zeros without a fault.
         if now < end || mapped.guard.was_hit() { Err(self.shrank(i, now)) } else { Ok(()) }

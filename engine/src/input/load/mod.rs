@@ -182,6 +182,7 @@ impl Sources {
                 }
             }
         }
+
         let mut all = Self {
             inputs,
             names,
@@ -196,6 +197,7 @@ impl Sources {
             turns: BTreeMap::new(),
             footer: LastFooter::default(),
         };
+
         all.lay_out();
         Ok(all)
     }
@@ -206,7 +208,8 @@ impl Sources {
 
     /// Whether an input is a Parquet file. For a small file this reads its first bytes.
     pub(crate) fn is_parquet(&self, i: u32) -> bool {
-        let (input, name) = (&self.inputs[i as usize], &self.names[i as usize]);
+        let input = &self.inputs[i as usize];
+        let name = &self.names[i as usize];
         input.source.lasts() && input.head().is_ok_and(|head| self.reading.is_parquet(name, &head))
     }
 
@@ -215,9 +218,11 @@ impl Sources {
     }
 
     fn lay_out(&mut self) {
-        let (format, chunk) = (self.reading.format, self.reading.chunk as u64);
+        let format = self.reading.format;
+        let chunk = self.reading.chunk as u64;
         let mut units = 0;
         let mut bytes = 0;
+
         for (i, input) in self.inputs.iter().enumerate() {
             let i = i as u32;
             let (kind, n) = if self.is_stream(i) {
@@ -231,6 +236,7 @@ impl Sources {
                     bytes += input.len;
                     continue;
                 }
+
                 bytes = input.len;
                 (Kind::Small(i, i), 1)
             } else if format == Format::Whole {
@@ -238,6 +244,7 @@ impl Sources {
             } else {
                 (Kind::Chunks(i), input.len.div_ceil(chunk))
             };
+
             self.pieces.push(Piece { first_unit: units, units: n, kind });
             units += n;
         }
@@ -381,6 +388,7 @@ impl Sources {
         if self.access[i as usize] == Access::Parquet {
             return self.load_parquet(i, start..end, loader, visit);
         }
+
         if let Source::Memory(all) = &self.inputs[i as usize].source {
             let range = self.cut(i, all, start..end, loader);
             let bytes = &all[range.clone()];
@@ -389,6 +397,7 @@ impl Sources {
             }
             return Ok(end - start);
         }
+
         let mapped = match &loader.current {
             Some((current, mapped)) if *current == i => mapped.clone(),
             _ => match self.map(i)? {
@@ -401,6 +410,7 @@ impl Sources {
         if pin {
             lock(&self.pinned).entry(i).or_insert_with(|| mapped.clone());
         }
+
         let range = self.cut(i, &mapped.map, start..end, loader);
         if !range.is_empty() {
             let bytes = &mapped.map[range.clone()];
@@ -409,6 +419,7 @@ impl Sources {
             self.check(i, &mapped, range.end as u64)?;
             result?;
         }
+
         loader.used = if loader.used.end == start { loader.used.start..end } else { start..end };
         if !pin && (self.release || end - loader.used.start >= RELEASED) {
             // Also release the huge page before the range. The search for the chunk's first record read the bytes just
@@ -421,7 +432,8 @@ impl Sources {
 
     /// The bytes of the records that begin in a range of input `i`. `all` is the whole input.
     fn cut(&self, i: u32, all: &[u8], Range { start, end }: Range<u64>, loader: &mut Loader) -> Range<usize> {
-        let (start, end) = (start as usize, end as usize);
+        let start = start as usize;
+        let end = end as usize;
         if self.exact { start..end } else { self.reading.cut(i, all, (start, end), &mut loader.last) }
     }
 
@@ -446,14 +458,18 @@ impl Sources {
             let offset = range.start;
             return Ok((0..self.read_range(i, range, loader)?.len(), offset));
         }
+
         let Input { len, source, .. } = &self.inputs[i as usize];
-        let (len, most) = (*len, stream::LONGEST_RECORD as u64);
+        let len = *len;
+        let most = stream::LONGEST_RECORD as u64;
         let mut margin = if self.reading.format.looks_back() { u64::MAX } else { MARGIN };
+
         loop {
             let is_long = margin > most || (self.reading.format == Format::Whole && len > most);
             if is_long && *source != Source::File {
                 return Err(self.read_error(i, range.start, stream::too_long()));
             }
+
             let from = range.start.saturating_sub(margin);
             let bytes = self.read_range(i, from..len.min(range.end.saturating_add(margin)), loader)?;
             if let Some(records) = (Window { bytes, from, len }).cut(self.reading.format, range.clone()) {
@@ -488,6 +504,7 @@ impl Sources {
         if loader.buffer.len() < n {
             loader.buffer.resize(n.next_power_of_two(), 0);
         }
+
         let mut done = 0;
         let read = self.inputs[i as usize].open().map_err(|e| self.open_error(i, e))?;
         while done < n {
@@ -512,6 +529,7 @@ impl Sources {
             // job must also decide by the extension alone to get the same parts.
             stream: !input.source.lasts() || ReadOptions::is_packed_by_name(&self.names[i]),
         };
+
         let stretches: Vec<Stretch> = self.inputs.iter().enumerate().map(stretch).collect();
         sample(&stretches, &self.reading, extent, self)
     }
@@ -579,6 +597,7 @@ fn access(reading: &ReadOptions, input: &Input, name: &str) -> Result<Access, Er
     if input.len < SMALL.min(reading.chunk as u64) && !named {
         return Ok(Access::Ranges);
     }
+
     match input.head() {
         Ok(head) => reading.access(name, &head),
         // Ignore the error here: it occurs again when the input is loaded.

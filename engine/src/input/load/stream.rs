@@ -26,6 +26,7 @@ impl Sources {
         {
             return Ok(0);
         }
+
         std::thread::scope(|scope| {
             let (full, chunks) = std::sync::mpsc::sync_channel::<Result<Vec<u8>, Error>>(AHEAD);
             let (empty, spare) = std::sync::mpsc::channel::<Vec<u8>>();
@@ -35,6 +36,7 @@ impl Sources {
                     let _ = full.send(Err(e));
                 }
             };
+
             std::thread::Builder::new().spawn_scoped(scope, reader).map_err(|e| self.open_error(i, e))?;
             let mut given = Chunks::new(&self.reading);
             for chunk in chunks {
@@ -54,7 +56,8 @@ impl Sources {
         spare: &std::sync::mpsc::Receiver<Vec<u8>>,
         mut give: impl FnMut(Vec<u8>) -> bool,
     ) -> Result<(), Error> {
-        let (mut stream, mut cutter) = (self.open_stream(i, stop)?, Cutter::new(&self.reading));
+        let mut stream = self.open_stream(i, stop)?;
+        let mut cutter = Cutter::new(&self.reading);
         loop {
             let mut buffer = spare.try_recv().unwrap_or_default();
             let len = cutter.next(&mut stream, &mut buffer, &self.names[i as usize])?;
@@ -93,12 +96,14 @@ impl Sources {
         if self.inputs[i as usize].source != Source::File {
             return Ok(0);
         }
+
         let file = File::open(&self.inputs[i as usize].path).map_err(|e| self.open_error(i, e))?;
         loader.buffer.clear();
         let read = file.take(SMALL).read_to_end(&mut loader.buffer).map_err(|e| self.read_error(i, 0, e))?;
         if read as u64 == SMALL {
             return self.load_stream(i, stop, visit);
         }
+
         if let Format::Fixed(size) = self.reading.format
             && !read.is_multiple_of(size)
         {
@@ -134,9 +139,11 @@ impl Cutter {
     pub(crate) fn next(&mut self, stream: &mut dyn Read, buffer: &mut Vec<u8>, name: &str) -> Result<usize, Error> {
         let Some(mut rest) = self.rest.take() else { return Ok(0) };
         let failed = |offset, source| Error::Read { name: name.into(), offset, source };
-        let (mut len, mut format) = (rest.len(), self.format);
+        let mut len = rest.len();
+        let mut format = self.format;
         buffer.resize(buffer.len().max(len), 0);
         buffer[..len].copy_from_slice(&rest);
+
         loop {
             let before = len;
             match fill(stream, buffer, &mut len, before.saturating_add(self.chunk.max(before))) {
@@ -146,6 +153,7 @@ impl Cutter {
                 Err(e) if e.kind() == std::io::ErrorKind::WouldBlock => {}
                 Err(e) => return Err(failed(self.offset + before as u64, e)),
             }
+
             let bytes = &buffer[..len];
             if self.offset == 0 && len <= LONGEST_RECORD {
                 if !self.format.is_known(bytes) {
@@ -153,6 +161,7 @@ impl Cutter {
                 }
                 format = self.format.of(bytes);
             }
+
             match format.complete(bytes) {
                 0 if len > LONGEST_RECORD => return Err(failed(self.offset, too_long())),
                 // A quote is never closed. Return the buffer as the last chunk, so that the check for bad quotes
@@ -161,11 +170,14 @@ impl Cutter {
                 0 => {}
                 whole => {
                     bytes[whole..].clone_into(&mut rest);
-                    (self.format, self.offset, self.rest) = (format, self.offset + whole as u64, Some(rest));
+                    self.format = format;
+                    self.offset = self.offset + whole as u64;
+                    self.rest = Some(rest);
                     return Ok(whole);
                 }
             }
         }
+
         match self.format {
             Format::Fixed(size) if len > 0 => {
                 Err(Error::Ragged { name: name.into(), len: self.offset + len as u64, size })
@@ -183,6 +195,7 @@ fn fill(stream: &mut (dyn Read + '_), buffer: &mut Vec<u8>, len: &mut usize, wan
         if *len == buffer.len() {
             buffer.resize(want.min(*len + GROWTH), 0);
         }
+
         let end = want.min(buffer.len());
         match stream.read(&mut buffer[*len..end]) {
             Ok(0) => break,

@@ -65,7 +65,10 @@ impl Sources {
     /// Reads and checks the next chunk, then unlocks the file for the next thread and calls `visit`. Returns the
     /// chunk's length, or 0 if there is none.
     fn take_turn(&self, i: u32, turns: &Turns, buffer: &mut Vec<u8>, visit: &mut Visit<'_>) -> Result<usize, Error> {
-        let (reading, named, mut state) = (&self.reading, self.named(i), lock(&turns.state));
+        let reading = &self.reading;
+        let named = self.named(i);
+        let mut state = lock(&turns.state);
+
         // Mark the file as ended. It is set back to open only if a chunk is passed to `visit`.
         let mut open = match std::mem::replace(&mut *state, State::Ended) {
             State::Unopened => Box::new((self.open_file(i)?, Cutter::new(reading), Chunks::new(reading))),
@@ -78,6 +81,7 @@ impl Sources {
             chunks.finish(reading, i);
             return Ok(0);
         }
+
         let (offset, start) = chunks.advance(reading, &buffer[..len]);
         let mut turn = Some((state, open));
         reading.give(named, (&buffer[..len], offset, Stable::NONE), &start, &mut |loaded| {

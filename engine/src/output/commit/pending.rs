@@ -39,6 +39,7 @@ impl Pending {
         let (parent, prefix) = neighbours(&target);
         let parents = Parents::make(&parent)?;
         clear_dead(&parent, &prefix);
+
         for _ in 0..TRIES {
             // Call `create_dir` directly instead of `tempdir_in`: that would create a private folder, and put the
             // random name into error messages.
@@ -49,6 +50,7 @@ impl Pending {
                 Err(e) if e.kind() == io::ErrorKind::NotFound && parents.again().is_ok() => continue,
                 Err(e) => return Err(Error::write("create a folder in", &parent)(e)),
             };
+
             match held(&hidden) {
                 Ok(held) if hidden.exists() => {
                     return Ok(Self { target, hidden, overwrite, _held: held, published: false, parents });
@@ -59,6 +61,7 @@ impl Pending {
                 Err(e) => return Err(Error::write("lock folder", hidden)(e)),
             }
         }
+
         let e = io::Error::other("another process keeps removing it");
         Err(Error::write("create a folder in", &parent)(e))
     }
@@ -109,7 +112,8 @@ impl Pending {
     pub(crate) fn publish_inner(self, earlier: &[u8], sync: bool) -> Result<(), Error> {
         let inner = self.inner();
         let move_up = || {
-            let (manifest, bad) = (Manifest::read(&inner)?, super::bad_records(&inner)?);
+            let manifest = Manifest::read(&inner)?;
+            let bad = super::bad_records(&inner)?;
             for entry in fs::read_dir(&inner)?.collect::<io::Result<Vec<_>>>()? {
                 if entry.file_name() != SUCCESS && !Path::new(BAD_RECORDS).starts_with(entry.file_name()) {
                     fs::rename(entry.path(), self.hidden.join(entry.file_name()))?;
@@ -117,6 +121,7 @@ impl Pending {
             }
             fs::remove_dir_all(&inner).map(|()| (manifest, bad))
         };
+
         let (mut manifest, own) = move_up().map_err(Error::write("publish", &self.target))?;
         manifest.bad_records += memchr::memchr_iter(b'\n', earlier).count() as u64;
         self.write(BAD_RECORDS, |file| file.write_all(earlier).and_then(|()| file.write_all(&own)), sync)?;
@@ -131,12 +136,14 @@ impl Pending {
                 synced.map_err(Error::write("write", self.target.join(name)))?;
             }
         }
+
         let json = manifest.to_bytes().map_err(Error::write("write", SUCCESS))?;
         self.write(SUCCESS, |file| file.write_all(&json), sync)?;
         let fail = || Error::write("publish", &self.target);
         if sync {
             File::open(&self.hidden).and_then(|d| d.sync_all()).map_err(fail())?;
         }
+
         match renameat_with(CWD, &self.hidden, CWD, &self.target, RenameFlags::NOREPLACE) {
             Ok(()) => {}
             Err(rustix::io::Errno::EXIST) if self.overwrite => self.exchange()?,
@@ -146,6 +153,7 @@ impl Pending {
             Err(rustix::io::Errno::INVAL) => fs::rename(&self.hidden, &self.target).map_err(fail())?,
             Err(e) => return Err(fail()(e.into())),
         }
+
         self.published = true;
         if sync {
             let (parent, _) = neighbours(&self.target);
@@ -161,12 +169,14 @@ impl Pending {
         let _held = crate::output::table::folder::lock(&self.target);
         let swap = || renameat_with(CWD, &self.hidden, CWD, &self.target, RenameFlags::EXCHANGE);
         swap().map_err(|e| Error::write("publish", &self.target)(e.into()))?;
+
         // Check the old output only after the exchange: until then, other processes could still add files to it.
         if fs::symlink_metadata(&self.hidden).is_ok_and(|meta| is_replaceable(&self.hidden, &meta)) {
             // The new output is already published, so ignore a failure. `leftover` finds the old output later.
             let _ = fs::remove_dir_all(&self.hidden);
             return Ok(());
         }
+
         if let Err(e) = swap() {
             // The hidden folder now holds the old output: do not remove it on drop.
             self.published = true;

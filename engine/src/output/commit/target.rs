@@ -26,6 +26,7 @@ pub fn check(target: &Path, overwrite: bool) -> Result<(), Error> {
     if target.as_os_str().is_empty() {
         return Err(Error::Usage("the output has an empty name; name a folder, or - for standard output".into()));
     }
+
     let shown = target.display();
     let meta = match fs::symlink_metadata(target) {
         Ok(meta) => meta,
@@ -40,15 +41,18 @@ pub fn check(target: &Path, overwrite: bool) -> Result<(), Error> {
         // The target is absent or cannot be examined. In the second case, creating the hidden folder will fail.
         Err(_) => return own_name(target),
     };
+
     if !overwrite {
         return Err(Error::OutputExists(target.into()));
     }
+
     own_name(target)?;
     if meta.is_symlink() {
         let to = fs::read_link(target).unwrap_or_default();
         let to = to.display();
         return Err(Error::Usage(format!("output {shown} is a symbolic link to {to}; name the folder itself")));
     }
+
     match is_replaceable(target, &meta) {
         true => Ok(()),
         false => Err(Error::NotAnOutput(target.into())),
@@ -92,6 +96,7 @@ pub(super) fn neighbours(target: &Path) -> (PathBuf, OsString) {
         prefix.extend_from_slice(&name[..room - sum.len()]);
         prefix.extend_from_slice(sum.as_bytes());
     }
+
     prefix.extend_from_slice(MARK.as_bytes());
     (parent, OsString::from_vec(prefix))
 }

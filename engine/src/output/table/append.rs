@@ -38,7 +38,8 @@ impl Append {
     /// # Errors
     /// Fails if the table has recorded another version of the file, or may have recorded the file under another name.
     pub fn admit(&mut self, table: Option<&Table>, name: &str, (len, version): (u64, &str)) -> Result<bool, String> {
-        let (new, stamp) = (self.inputs.get_or_insert_default(), format!("{len} {version}"));
+        let new = self.inputs.get_or_insert_default();
+        let stamp = format!("{len} {version}");
         let had = table.map(|table| &table.log.inputs);
         match had.and_then(|had| had.get(name)) {
             Some(old) if *old == stamp => return Ok(false),
@@ -50,6 +51,7 @@ impl Append {
             }
             None => {}
         }
+
         if let Some(other) =
             had.filter(|_| new.is_empty()).and_then(|had| had.keys().find(|old| may_be_alias(old, name)))
         {
@@ -58,6 +60,7 @@ impl Append {
                  or without one"
             ));
         }
+
         new.insert(name.into(), stamp);
         Ok(true)
     }

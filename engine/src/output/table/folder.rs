@@ -30,6 +30,7 @@ pub fn read(folder: &Path) -> Result<Option<Table>, Error> {
     if fs::read_dir(folder).map_or_else(|e| e.kind() == io::ErrorKind::NotFound, |mut all| all.next().is_none()) {
         return Ok(None);
     }
+
     match fs::read(folder.join(SUCCESS)) {
         Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
             Err(refused(folder)(FOREIGN.into()))
@@ -104,8 +105,10 @@ impl Staging {
     /// # Errors
     /// Fails if the table rejects the output, or cannot be written.
     pub fn commit(&self, append: &Append, job: &str) -> Result<(), Error> {
-        let (own, folder) = (self.folder(), self.pending.target());
-        let (refused, failed) = (refused(&self.shown), || Error::write("add to", &self.shown));
+        let own = self.folder();
+        let folder = self.pending.target();
+        let refused = refused(&self.shown);
+        let failed = || Error::write("add to", &self.shown);
         let manifest = Manifest::read(&own).map_err(failed())?;
         let schema = sample(&manifest).map(|part| schema_of(&own, &part.name)).transpose().map_err(&refused)?;
         let mut files = std::collections::BTreeMap::from_iter(Folder::new(&own).list("")?);
@@ -113,12 +116,14 @@ impl Staging {
             files.remove(&part.name);
             File::open(own.join(&part.name)).and_then(|file| file.sync_all()).map_err(failed())?;
         }
+
         let addition =
             Addition::new((append, job), &manifest, schema.unwrap_or_default(), files.keys().map(String::as_str));
         let addition = addition.map_err(&refused)?;
         if let Some(partition) = addition.partitions().into_iter().find(|one| folder.join(one).join(SUCCESS).exists()) {
             return Err(refused(separate_output(partition)));
         }
+
         self.create(&folder).map_err(failed())?;
         let (mut held, mut bytes) = (lock(&folder).map_err(failed())?, Vec::new());
         held.read_to_end(&mut bytes).map_err(failed())?;
@@ -126,8 +131,11 @@ impl Staging {
         let commit = parsed(&folder, &bytes)?.commit(&addition).map_err(&refused)?;
         self.carry_out(&commit, &manifest, job).map_err(failed())?;
         intents.push(folder.join(&commit.intent.0));
+
         // The commit has succeeded, so ignore errors here. The next commit deletes any garbage that is left.
-        intents.iter().for_each(|intent| drop(sweep(&folder, &commit.table, intent)));
+        for intent in intents.iter() {
+            drop(sweep(&folder, &commit.table, intent));
+        }
         Ok(())
     }
 
@@ -144,7 +152,9 @@ impl Staging {
     }
 
     fn carry_out(&self, commit: &Commit, manifest: &Manifest, job: &str) -> io::Result<()> {
-        let (own, folder) = (self.folder(), self.pending.target());
+        let own = self.folder();
+        let folder = self.pending.target();
+
         // Write the manifest and the intent before moving any part. Tools that ignore the manifest can see uncommitted
         // parts, and this limits that window to the renames and folder syncs.
         let next = self.written("manifest", &commit.manifest)?;
@@ -152,6 +162,7 @@ impl Staging {
         moves.extend((manifest.bad_records > 0).then(|| (own.join(BAD_RECORDS), folder.join(bad_records_of(job)))));
         moves.extend(commit.parts.iter().map(|(n, name)| (own.join(&manifest.parts[*n].name), folder.join(name))));
         let mut parents = std::collections::BTreeSet::new();
+
         for (from, to) in &moves {
             let parent = to.parent().unwrap_or(&folder);
             if parents.insert(parent) {
@@ -159,6 +170,7 @@ impl Staging {
             }
             fs::rename(from, to)?;
         }
+
         parents.into_iter().try_for_each(|parent| sync_folders(parent, &folder))?;
         fs::rename(next, folder.join(SUCCESS))?;
         sync_folders(&folder, &folder)

@@ -53,6 +53,7 @@ impl Table {
         if base == self.digest {
             return Garbage::default();
         }
+
         let listed = BTreeSet::from_iter(self.manifest.parts.iter().map(|part| &part.name));
         let has_committed = adds.iter().all(|name| listed.contains(name));
         let parts = adds.into_iter().chain(removes).filter(|name| is_part(name) && !listed.contains(name)).collect();

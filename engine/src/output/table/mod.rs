@@ -153,11 +153,13 @@ impl Table {
         struct OnlyLog {
             table: Option<Log>,
         }
+
         if bytes.is_empty() {
             return Err(format!(
                 "its {SUCCESS} is empty, so another tool has written it; copy its rows to a new table"
             ));
         }
+
         let damaged = |e: &dyn std::fmt::Display| format!("its {SUCCESS} cannot be read: {e}");
         let manifest = Manifest::from_bytes(bytes).map_err(|e| damaged(&e))?;
         if manifest.segments {
@@ -166,6 +168,7 @@ impl Table {
         if let Some(part) = manifest.parts.iter().find(|part| !is_part(&part.name)) {
             return Err(damaged(&format!("'{}' is not a valid name of a part", part.name)));
         }
+
         let log = serde_json::from_slice::<OnlyLog>(bytes).map_err(|e| damaged(&e))?.table;
         let log = log.unwrap_or_else(|| Log { jobs: Vec::from_iter(manifest.job.clone()), ..Log::default() });
         Ok(Self { manifest, log, digest: hex(bytes) })
@@ -216,6 +219,7 @@ impl Table {
         if kept.is_empty() && new.is_empty() {
             new.extend(added.parts.first().map(|part| (0, part)));
         }
+
         let parts = Vec::from_iter(new.iter().map(|(n, part)| (*n, versioned(&part.name, version, tag))));
         let entries = parts.iter().map(|(n, name)| PartEntry { name: name.clone(), ..added.parts[*n] });
         let mut all = Vec::from_iter(kept.into_iter().cloned().chain(entries));
@@ -226,6 +230,7 @@ impl Table {
         if all.len().max(inputs.len()) > MAX_ENTRIES {
             return Err(format!("it would have more than {MAX_ENTRIES} parts or recorded inputs; begin another table"));
         }
+
         let earlier = &self.log.jobs[self.log.jobs.len().saturating_sub(KEPT_JOBS - 1)..];
         let jobs = earlier.iter().cloned().chain([job.to_string()]).collect();
         let log = Log { version, schema: self.log.schema.with(schema)?, jobs, inputs };
@@ -235,6 +240,7 @@ impl Table {
         if bytes.len() as u64 > MAX_MANIFEST {
             return Err(format!("its {SUCCESS} would have more than {} MiB; begin another table", MAX_MANIFEST >> 20));
         }
+
         let intent = Intent {
             base: self.digest.clone(),
             version,
@@ -259,6 +265,7 @@ impl Table {
                 columns => format!("{format} partitioned by {}", columns.join(", ")),
             })
         };
+
         match layout(&self.manifest).zip(layout(added)) {
             Some((own, other)) if own != other => Err(format!("it has {own}, but the job writes {other}")),
             _ => Ok(()),
@@ -271,6 +278,7 @@ impl Table {
         if let Some(input) = inputs.find(|input| self.log.inputs.contains_key(*input)) {
             return Err(format!("another job has added {input} meanwhile; run this job again"));
         }
+
         let is_newer = |name: &str| self.log.version < append.version || version_of(name) > Some(append.version);
         let mut names = self.manifest.parts.iter().map(|part| part.name.as_str());
         match names.find(|name| is_newer(name) && is_replaced(name)) {

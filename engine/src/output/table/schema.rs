@@ -73,11 +73,13 @@ impl Schema {
             .take(WINDOWS[2])
             .read_to_end(&mut text);
         let mut rows = csv::Reader::from_reader(&text[..]);
+
         // Strip the quote that `--escape-formulas` adds.
         let plain = |name: &'_ str| {
             name.strip_prefix('\'').filter(|rest| rest.starts_with(['=', '+', '-', '@'])).unwrap_or(name).into()
         };
         let columns = rows.headers().ok()?.iter().map(plain).collect();
+
         // The header is known to be complete only if more text follows it. Otherwise the window may have truncated it.
         (rows.position().byte() < text.len() as u64).then_some(Self { columns, arrow: None })
     }
@@ -123,7 +125,8 @@ impl Schema {
     /// Encodes these columns as a part file of `columns`, the dataset in which the conversion to the output format
     /// collects columns. A cluster passes the schema to its tasks in this form.
     pub fn to_part(&self) -> Vec<u8> {
-        let (mut record, mut part) = (Vec::new(), Vec::new());
+        let mut record = Vec::new();
+        let mut part = Vec::new();
         self.to_columns().to_value().encode(&mut record);
         records::write(&record, &mut part);
         part

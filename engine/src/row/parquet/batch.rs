@@ -128,7 +128,10 @@ impl Batch {
     /// Builds a batch. Columns whose type passes `is_checked` must read back exactly as they were given.
     fn built(rows: &[Value<'_>], is_checked: fn(&Type) -> bool) -> Option<Self> {
         let mut fields = Fields::default();
-        rows.iter().for_each(|row| fields.add(row, true));
+        for row in rows.iter() {
+            fields.add(row, true);
+        }
+
         let arrays: usize = fields.all.iter().map(|(_, of)| of.arrays()).sum();
         let is_kept = fields.all.iter().all(|(_, of)| of.is_read_back()) && (1..MAX_FIELDS).contains(&fields.all.len());
         (is_kept && arrays.saturating_mul(rows.len()) <= 4 * MAX_CELLS).then_some(())?;
@@ -138,6 +141,7 @@ impl Batch {
             let are_kept = !is_checked(of) || values::cells(&field, &array).ok()?.iter().zip(cells).all(is_same);
             are_kept.then_some((field, array))
         };
+
         let columns = fields.all.iter().zip(build::transposed(&fields, rows.iter())).map(column);
         let (own, arrays): (Vec<_>, Vec<_>) = columns.collect::<Option<_>>()?;
         assembled(Schema::new(own).into(), arrays, rows.len()).ok().map(Self::new)

@@ -86,6 +86,7 @@ fn scaled(value: &Value<'_>, scale: usize) -> Option<i128> {
         }
         _ => return None,
     };
+
     let scaled = digits.checked_mul(10i128.pow(scale.checked_sub(own)? as u32))?;
     (scaled.unsigned_abs() < 10u128.pow(MAX_DIGITS as u32)).then_some(scaled)
 }
@@ -98,7 +99,9 @@ pub(super) fn transposed<'r, 'v>(
     let mut columns = vec![vec![&Value::Null; structs.len()]; fields.all.len()];
     for (row, value) in structs.enumerate() {
         for (n, (name, cell)) in value.fields().iter().enumerate() {
-            fields.find(name, n).into_iter().for_each(|column| columns[column][row] = cell);
+            for column in fields.find(name, n) {
+                columns[column][row] = cell;
+            }
         }
     }
     columns
@@ -137,6 +140,7 @@ pub(super) fn column(name: &str, of: &Type, values: &[&Value<'_>]) -> Result<(Fi
             })
         };
     }
+
     macro_rules! times {
         ($unit:expr, $kind:ident, $micros:ty, $nanos:ty $(, $zone:expr)?) => {{
             let counts = each!(Value::$kind(nanos) => (i128::from(*nanos) / $unit) as i64);
@@ -146,6 +150,7 @@ pub(super) fn column(name: &str, of: &Type, values: &[&Value<'_>]) -> Result<(Fi
             }
         }};
     }
+
     let array: ArrayRef = match of {
         Type::Null => Arc::new(NullArray::new(values.len())),
         Type::Bool => Arc::new(BooleanArray::from_iter(each!(Value::Bool(is) => *is))),
@@ -179,6 +184,7 @@ pub(super) fn column(name: &str, of: &Type, values: &[&Value<'_>]) -> Result<(Fi
         }
         Type::Struct(fields) => Arc::new(structs(fields, values)?),
     };
+
     let field = Field::new(name, array.data_type().clone(), true);
     Ok((if *of == Type::Uuid { field.with_extension_type(extension::Uuid) } else { field }, array))
 }

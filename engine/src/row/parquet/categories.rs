@@ -28,6 +28,7 @@ impl Categories {
                 count += 1;
                 self.0.resize_with(self.0.len().max(count), BTreeSet::new);
                 let seen = &mut self.0[count - 1];
+
                 // A `DictionaryChunk` keeps a dictionary's unused values if the index type can address them all. In
                 // that case count them too.
                 let is_whole =
@@ -47,9 +48,13 @@ fn add_values(field: &Field, array: &dyn Array, is_whole: bool, seen: &mut BTree
     if dictionary.values().is_empty() {
         return Ok(());
     }
+
     let mut is_added = vec![is_whole; dictionary.values().len()];
     let used = dictionary.normalized_keys().into_iter().enumerate().filter(|(row, _)| array.is_valid(*row));
-    used.for_each(|(_, index)| is_added[index] = true);
+    for (_, index) in used {
+        is_added[index] = true;
+    }
+
     for index in (0..is_added.len()).filter(|index| is_added[*index]) {
         let mut encoded = Vec::new();
         values::cell(field, &**dictionary.values(), index, 1)?.encode(&mut encoded);
@@ -81,6 +86,7 @@ fn narrow_dictionaries(field: &Field, array: &dyn Array, visit: &mut Visit<'_>) 
     fn span<T: ArrowNativeType>(offsets: &[T]) -> Range<usize> {
         offsets[0].as_usize()..offsets[offsets.len() - 1].as_usize()
     }
+
     let mut items = |item: &Field, all: &dyn Array, used: Range<usize>| {
         narrow_dictionaries(item, &all.slice(used.start, used.len()), visit)
     };

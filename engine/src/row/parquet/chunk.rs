@@ -53,7 +53,8 @@ impl DictionaryChunk {
     /// Adds rows. `most` is the number of values that the column's index type can address. If the array's dictionary
     /// has more values than that, its unused values are dropped.
     pub(super) fn add(&mut self, field: &Field, array: &dyn Array, most: usize) -> Result<()> {
-        let (dictionary, nulls) = (array.as_any_dictionary(), array.logical_nulls());
+        let dictionary = array.as_any_dictionary();
+        let nulls = array.logical_nulls();
         let cells = values::cells(field, dictionary.values()).map_err(ParquetError::General)?;
         let keys = if cells.is_empty() { vec![0; array.len()] } else { dictionary.normalized_keys() };
         let keys =
@@ -64,10 +65,12 @@ impl DictionaryChunk {
             Value::Text(bytes) | Value::Bytes(bytes) if is_kept => Some(self.number_of(bytes)),
             _ => None,
         };
+
         let numbers = Vec::from_iter(cells.iter().zip(is_kept).map(number));
         if !field.is_nullable() && array.logical_null_count() > 0 {
             return Err(ParquetError::General(format!("column {} has a missing value, but allows none", field.name())));
         }
+
         self.rows.extend(keys().map(|key| numbers[key?]));
         Ok(())
     }
@@ -111,12 +114,15 @@ impl DictionaryChunk {
         codec: Codec,
         group: &mut SerializedRowGroupWriter<'_, impl Write + Send>,
     ) -> Result<()> {
-        let (mut bytes, mut index) = (TrackedWrite::new(Vec::new()), OffsetIndexBuilder::new());
+        let mut bytes = TrackedWrite::new(Vec::new());
+        let mut index = OffsetIndexBuilder::new();
         let mut pages = SerializedPageWriter::new(&mut bytes);
-        let (buf, num_values) = (compressed(&self.page, codec)?, self.numbers.len() as u32);
+        let buf = compressed(&self.page, codec)?;
+        let num_values = self.numbers.len() as u32;
         let page = Page::DictionaryPage { buf, num_values, encoding: Encoding::PLAIN, is_sorted: false };
         let first = pages.write_page(CompressedPage::new(page, self.page.len()))?;
         let mut plain_size = first.uncompressed_size;
+
         for rows in self.rows.chunks(PAGE_ROWS) {
             let data = self.data_of(rows, column.max_def_level() > 0);
             let page = Page::DataPage {
@@ -127,12 +133,15 @@ impl DictionaryChunk {
                 rep_level_encoding: Encoding::RLE,
                 statistics: None,
             };
+
             let written = pages.write_page(CompressedPage::new(page, data.len()))?;
             plain_size += written.uncompressed_size;
             index.append_row_count(rows.len() as i64);
             index.append_offset_and_size(written.offset as i64, written.compressed_size as i32);
         }
-        let (bytes, (statistics, text)) = (Bytes::from(bytes.into_inner()?), self.summary());
+
+        let bytes = Bytes::from(bytes.into_inner()?);
+        let (statistics, text) = self.summary();
         let metadata = ColumnChunkMetaData::builder(column)
             .set_compression(codec)
             .set_encodings(vec![Encoding::PLAIN, Encoding::RLE, Encoding::RLE_DICTIONARY])
@@ -144,8 +153,9 @@ impl DictionaryChunk {
             .set_statistics(statistics)
             .set_unencoded_byte_array_data_bytes(Some(text))
             .build()?;
-        let (bytes_written, rows_written, offset_index) =
-            (bytes.len() as u64, self.rows.len() as u64, Some(index.build()));
+        let bytes_written = bytes.len() as u64;
+        let rows_written = self.rows.len() as u64;
+        let offset_index = Some(index.build());
         let close = ColumnCloseResult {
             bytes_written,
             rows_written,
@@ -168,13 +178,17 @@ fn write_runs(numbers: &[u32], width: u32, out: &mut Vec<u8>) {
             out.extend_from_slice(&run[0].to_le_bytes()[..width.div_ceil(8) as usize]);
             continue;
         }
+
         out.push(2 * run.len().div_ceil(8) as u8 + 1);
-        let (mut held, mut bits) = (0u64, 0);
+        let mut held = 0u64;
+        let mut bits = 0;
         for n in run.iter().chain(&[0; 7]).take(run.len().next_multiple_of(8)) {
-            (held, bits) = (held | u64::from(*n) << bits, bits + width);
+            held = held | u64::from(*n) << bits;
+            bits = bits + width;
             while bits >= 8 {
                 out.push(held as u8);
-                (held, bits) = (held >> 8, bits - 8);
+                held = held >> 8;
+                bits = bits - 8;
             }
         }
     }

@@ -33,7 +33,9 @@ pub(super) fn rows_of(columns: &[ArrayRef]) -> Result<Rows, ArrowError> {
 /// first row with each id.
 pub(super) fn numbered(columns: &[ArrayRef]) -> Result<(Vec<u32>, Vec<u32>), ArrowError> {
     const FREE: u32 = u32::MAX;
-    let (rows, seed, mut firsts) = (rows_of(columns)?, Seed::random(), Vec::new());
+    let rows = rows_of(columns)?;
+    let seed = Seed::random();
+    let mut firsts = Vec::new();
     let mut slots = vec![FREE; (2 * rows.num_rows()).next_power_of_two()];
     let mask = slots.len() - 1;
     let number = |(n, row): (u32, arrow_row::Row<'_>)| {
@@ -47,6 +49,7 @@ pub(super) fn numbered(columns: &[ArrayRef]) -> Result<(Vec<u32>, Vec<u32>), Arr
         }
         slots[at]
     };
+
     let numbers = (0..).zip(&rows).map(number).collect();
     Ok((numbers, firsts))
 }
@@ -77,8 +80,10 @@ pub(super) fn encoded(plain: &ArrayRef, index: &DataType, known: Option<&ArrayRe
         let keys = PrimitiveArray::<K>::from_iter(indices.map(|n| K::Native::from_usize(n? as usize)));
         Ok(Arc::new(DictionaryArray::try_new(keys, values)?))
     }
+
     let all = known.map_or_else(|| Ok(plain.clone()), |known| concat(&[&**known, &**plain]))?;
     let (numbers, mut firsts) = numbered(std::slice::from_ref(&all))?;
+
     // Null gets no dictionary entry.
     let missing = firsts.iter().position(|row| all.is_null(*row as usize)).inspect(|at| _ = firsts.remove(*at));
     let missing = missing.map_or(u32::MAX, |number| number as u32);

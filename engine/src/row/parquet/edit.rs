@@ -28,7 +28,9 @@ fn bits(len: usize, set: &[u32]) -> Result<BooleanBuffer, ArrowError> {
         .ok_or_else(invalid)?;
     let mut bits = BooleanBufferBuilder::new(len);
     bits.append_n(len, false);
-    set.iter().for_each(|n| bits.set_bit(*n as usize, true));
+    for n in set.iter() {
+        bits.set_bit(*n as usize, true);
+    }
     Ok(bits.finish())
 }
 
@@ -55,6 +57,7 @@ fn nested(kind: &str, bytes: &[u8], levels: &[Level], nulls: Option<NullBuffer>)
         };
         return of_kind(bytes, nulls);
     };
+
     let items = nested(kind, bytes, inner, None)?;
     let item = Arc::new(Field::new_list_field(items.data_type().clone(), true));
     Ok(match level {
@@ -111,7 +114,8 @@ impl Batch {
     /// # Errors
     /// Fails if a type cannot have missing values.
     pub fn blank(like: &[Self], rows: usize) -> Result<Self, String> {
-        let (mut columns, mut numbers) = (Vec::<(&FieldRef, &ArrayRef)>::new(), std::collections::BTreeMap::new());
+        let mut columns = Vec::<(&FieldRef, &ArrayRef)>::new();
+        let mut numbers = std::collections::BTreeMap::new();
         for column in like.iter().flat_map(|batch| batch.0.schema_ref().fields().iter().zip(batch.0.columns())) {
             let number = *numbers.entry(column.0.name()).or_insert(columns.len());
             match columns.get_mut(number) {
@@ -120,6 +124,7 @@ impl Batch {
                 Some(_) => {}
             }
         }
+
         let blank = |(field, array): &(&FieldRef, &ArrayRef)| match field.data_type() {
             // Use `take` with null indices instead of `new_null_array`, so that the column keeps its categories.
             DataType::Dictionary(..) => take(array, &UInt32Array::new_null(rows), None),

@@ -21,7 +21,8 @@ impl Batch {
     /// An empty batch with this batch's columns, followed by the columns that only `later` has. Fails if the two
     /// batches have incompatible types for a column.
     pub(crate) fn evolved(&self, later: &Self) -> Result<Self, String> {
-        let (own, later) = (self.0.schema_ref(), later.0.schema_ref());
+        let own = self.0.schema_ref();
+        let later = later.0.schema_ref();
         let schema = Schema::new_with_metadata(all_evolved(own.fields(), later.fields(), "")?, later.metadata.clone());
         Ok(Self::new(RecordBatch::new_empty(schema.into())))
     }
@@ -59,6 +60,7 @@ fn all_evolved(own: &Fields, later: &Fields, above: &str) -> Result<Fields, Stri
             others.remove(field.name()).map_or_else(|| Ok(nullable(field)), |later| evolved(field, later, &path))?,
         );
     }
+
     all.extend(later.iter().filter(|field| others.contains_key(field.name())).map(nullable));
     Ok(all.into())
 }

@@ -42,9 +42,14 @@ impl Batch {
                     .collect(),
             );
         }
+
         let mut groups = vec![Vec::new(); firsts.len()];
-        (0..).zip(numbers).for_each(|(row, number)| groups[number as usize].push(row));
-        let (sorted, mut end) = (self.take(&groups.concat()).ok()?, 0);
+        for (row, number) in (0..).zip(numbers) {
+            groups[number as usize].push(row);
+        }
+
+        let sorted = self.take(&groups.concat()).ok()?;
+        let mut end = 0;
         let group = |rows: &Vec<u32>| {
             end += rows.len();
             sorted.slice(end - rows.len(), rows.len())

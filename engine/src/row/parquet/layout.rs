@@ -32,7 +32,8 @@ impl PartialEq for Declared {
 
 impl Declared {
     pub(super) fn of(field: &FieldRef, array: &dyn Array) -> Option<Self> {
-        let (of, categories) = (field.data_type(), categories(field, array));
+        let of = field.data_type();
+        let categories = categories(field, array);
         let categories = categories
             .filter(|all| DictionaryChunk::takes(of) && narrow_limit(of).is_none_or(|most| all.len() <= most))
             .cloned();
@@ -55,10 +56,12 @@ impl Declared {
     /// Merges two declared types; `None` if they differ. The result is ordered only if both are, and their categories
     /// are equal or one list is empty.
     pub(crate) fn agreed(&self, other: &Self) -> Option<Self> {
-        let (a, b) = (&self.0, &other.0);
+        let a = &self.0;
+        let b = &other.0;
         if *a.data_type() == DataType::Null && a.data_type() != b.data_type() {
             return Some(other.nullable());
         }
+
         let is_same = a.data_type() == b.data_type() && a.extension_type_name() == b.extension_type_name();
         (is_same && a.extension_type_metadata() == b.extension_type_metadata()).then_some(())?;
         let categories = match self.1.as_ref().zip(other.1.as_ref()) {
@@ -71,7 +74,8 @@ impl Declared {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let (schema, mut bytes) = (Schema::new([self.field()]), Vec::new());
+        let schema = Schema::new([self.field()]);
+        let mut bytes = Vec::new();
         let template =
             empty_column(&self.0, self.1.as_ref()).and_then(|array| assembled(schema.into(), vec![array], 0));
         // On failure `bytes` stays empty, and `decode` rejects it later.
@@ -192,6 +196,7 @@ impl Layout {
             Some(declared) => Ok(declared.field()),
             None => build::column(&String::from_utf8_lossy(name), of, &[]).map(|(field, _)| field.into()),
         };
+
         let all: Result<Vec<FieldRef>, _> = fields.all.iter().enumerate().map(field).collect();
         let schema = restored(all.map_err(|e| e.to_string())?, Metadata::from_iter(columns.metadata()));
         let most_rows = (MAX_CELLS / schema.flattened_fields().len().max(1)).max(1);
@@ -224,7 +229,8 @@ impl Layout {
 
     /// Converts a batch to this schema. The error holds the index of a row that does not fit, and the reason.
     pub(crate) fn fit(&self, batch: &Batch) -> Result<Batch, (usize, String)> {
-        let (rows, wanted) = (batch.len(), self.schema.fields());
+        let rows = batch.len();
+        let wanted = self.schema.fields();
         let mut arrays: Vec<Option<ArrayRef>> = vec![None; wanted.len()];
         for (at, (field, array)) in batch.0.schema_ref().fields().iter().zip(batch.0.columns()).enumerate() {
             let name = field.name();
@@ -234,6 +240,7 @@ impl Layout {
                 arrays[n] = Some(conformed(array, wanted[n].data_type()).map_err(|e| (0, e.to_string()))?);
                 continue;
             }
+
             let cells = values::cells(field, &**array).map_err(|why| (0, why))?;
             for (row, cell) in cells.iter().enumerate() {
                 let below = |path: &str| [name, path].join(if path.is_empty() { "" } else { "." });
@@ -242,6 +249,7 @@ impl Layout {
             }
             arrays[n] = Some(self.array(n, &Vec::from_iter(&cells)).map_err(|e| (0, e.to_string()))?);
         }
+
         let filled =
             |(array, field): (Option<_>, &FieldRef)| array.unwrap_or_else(|| new_null_array(field.data_type(), rows));
         let arrays = arrays.into_iter().zip(wanted).map(filled).collect();

@@ -61,9 +61,11 @@ fn add_extras(extras: &Value<'_>, fields: &mut [Field], arrays: &mut [ArrayRef])
     fn bytes<'v>(value: &'v Value<'_>) -> &'v [u8] {
         if let Value::Bytes(own) = value { own } else { &[] }
     }
+
     let Value::Tuple(items) = extras else { return None };
     let [Value::Int(n), metadata, cells] = &items[..] else { return None };
-    let (n, text) = (usize::try_from(*n).ok()?, |own: &[u8]| String::from_utf8_lossy(own).into_owned());
+    let n = usize::try_from(*n).ok()?;
+    let text = |own: &[u8]| String::from_utf8_lossy(own).into_owned();
     let field = fields.get_mut(n)?;
     *field.metadata_mut() = metadata.fields().iter().map(|(key, value)| (text(key), text(bytes(value)))).collect();
     if let (Value::List(cells), DataType::Dictionary(_, of)) = (cells, field.data_type()) {
@@ -75,26 +77,31 @@ fn add_extras(extras: &Value<'_>, fields: &mut [Field], arrays: &mut [ArrayRef])
 
 /// Reverses [`Batch::description`].
 fn described(description: &[u8]) -> Option<Batch> {
-    let (mut extras, mut rest) = (Vec::new(), description);
+    let mut extras = Vec::new();
+    let mut rest = description;
     if let Some((len, after)) = rest.strip_prefix(b"x").and_then(<[u8]>::split_first_chunk) {
         let list;
         (list, rest) = after.split_at_checked(u32::from_le_bytes(*len) as usize)?;
         let Value::List(all) = Value::decode(list)? else { return None };
         extras = all;
     }
+
     let kind = *rest.split_off_first()?;
     if kind == b'A' {
         return Batch::read_arrow(rest).ok();
     }
+
     let mut fields = Vec::new();
     while !rest.is_empty() {
         let mut word = || {
             let (text, end) = rest.split_off(..=rest.iter().position(|byte| *byte <= 1)?)?.split_last_chunk::<1>()?;
             Some((str::from_utf8(text).ok()?, end[0] == 1))
         };
-        let ((name, _), (of, is_nullable)) = (word()?, word()?);
+        let (name, _) = word()?;
+        let (of, is_nullable) = word()?;
         fields.push(Field::new(name, of.parse().ok()?, is_nullable));
     }
+
     let mut arrays =
         guarded(|| fields.iter().map(|field| empty_column(field, None)).collect::<Result<Vec<_>, _>>()).ok()?;
     extras.iter().try_for_each(|one| add_extras(one, &mut fields, &mut arrays))?;
@@ -136,10 +143,12 @@ impl Batch {
     pub fn unpack(&self, cells: &[u8], ends: &[usize]) -> Result<Self, String> {
         let rows = std::iter::once(&0).chain(ends).zip(ends).map(|(start, end)| &cells[*start..*end]);
         let schema = self.0.schema_ref();
+
         // `arrow-row` decodes dictionaries as plain arrays, so encode them again. A column stays plain if the values
         // from several inputs overflow its index type.
         let restored = |(n, plain): (usize, ArrayRef)| {
-            let (field, own) = (schema.field(n), self.0.column(n));
+            let field = schema.field(n);
+            let own = self.0.column(n);
             let array = match field.data_type() {
                 DataType::Dictionary(index, _) => encoded(&plain, index, categories(field, own)),
                 of => conformed(&plain, of),
@@ -147,6 +156,7 @@ impl Batch {
             let array = array.unwrap_or(plain);
             (field.clone().with_data_type(array.data_type().clone()), array)
         };
+
         guarded(|| {
             let arrays = columns_of(&Vec::from_iter(self.0.columns().iter().map(Array::data_type)), rows)?;
             let (fields, arrays): (Vec<_>, Vec<_>) = arrays.into_iter().enumerate().map(restored).unzip();
@@ -157,20 +167,24 @@ impl Batch {
 
     /// Encodes the batch's template compactly, without the schema's metadata.
     fn description(&self) -> Result<Vec<u8>, String> {
-        let (own, mut text) = (self.without_metadata(), Vec::new());
+        let own = self.without_metadata();
+        let mut text = Vec::new();
         let all = own.0.schema_ref().fields().iter().zip(own.0.columns()).enumerate();
         let extras = Vec::from_iter(all.filter_map(|(n, (field, array))| extras_of(n, field, array)));
         if !extras.is_empty() {
             Value::List(extras).encode(&mut text);
             text = [&b"x"[..], &(text.len() as u32).to_le_bytes(), &text].concat();
         }
+
         text.push(if self.has_own_rows() { b'R' } else { b'r' });
         for field in own.0.schema_ref().fields() {
             text.extend(format!("{}\0{}", field.name(), field.data_type()).bytes().chain([field.is_nullable().into()]));
         }
+
         if described(&text).is_some_and(|template| template.0.schema_ref() == own.0.schema_ref()) {
             return Ok(text);
         }
+
         let mut bytes = vec![b'A'];
         own.template()?.write_arrow(&mut bytes).map(|()| bytes)
     }
@@ -230,6 +244,7 @@ impl Unpacker {
             kind.cells.extend_from_slice(cells);
             kind.ends.push(kind.cells.len());
         }
+
         self.bytes += cells.len();
         Some(())
     }
@@ -263,7 +278,10 @@ impl Unpacker {
 
 fn merged(batches: &[Batch], order: &[(usize, usize)]) -> Option<Batch> {
     let mut columns = Columns::default();
-    batches.iter().for_each(|batch| columns.merge(&batch.columns()));
+    for batch in batches.iter() {
+        columns.merge(&batch.columns());
+    }
+
     let layout = Layout::of(&columns).ok().filter(|_| columns.are_read_back())?;
     let fitted = batches.iter().map(|batch| layout.fit(batch).ok()).collect::<Option<Vec<_>>>()?;
     let starts = Vec::from_iter(fitted.iter().scan(0, |end, batch| Some(std::mem::replace(end, *end + batch.len()))));

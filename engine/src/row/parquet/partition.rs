@@ -15,7 +15,8 @@ use crate::row::{FolderColumn, Value};
 pub(super) const KEY: &str = "gristmill.partition";
 
 pub(super) fn encoded(row: &Batch) -> Result<String, String> {
-    let (mut row, mut bytes) = (row.clone(), Vec::new());
+    let mut row = row.clone();
+    let mut bytes = Vec::new();
     row.0.schema_metadata_mut().clear();
     row.write_arrow(&mut bytes).map(|()| STANDARD.encode(bytes))
 }
@@ -40,7 +41,8 @@ impl Partition {
     fn find(&self, (name, value, _): &FolderColumn) -> Option<(usize, Value<'_>)> {
         let row = self.0.as_ref()?;
         let n = row.names().iter().position(|own| own == name)?;
-        let (stored, mut text) = (row.cells(n).ok()?.pop()?, Vec::new());
+        let stored = row.cells(n).ok()?.pop()?;
+        let mut text = Vec::new();
         stored.plain(&mut text).ok()?;
         let is_same = match value {
             Value::Int(number) => str::from_utf8(&text).ok()?.parse() == Ok(*number),

@@ -86,16 +86,19 @@ pub(super) fn cell<'a>(field: &Field, array: &'a dyn Array, row: usize, depth: u
             array.as_primitive::<$type>().value(row)
         };
     }
+
     macro_rules! decimal {
         ($type:ty, $scale:expr) => {
             Value::Decimal(with_point(of!($type), *$scale).into())
         };
     }
+
     macro_rules! between {
         ($list:expr) => {
             $list.value_offsets()[row] as usize..$list.value_offsets()[row + 1] as usize
         };
     }
+
     macro_rules! nanos {
         ($unit:expr, $second:ty, $milli:ty, $micro:ty, $nano:ty) => {
             match $unit {
@@ -106,6 +109,7 @@ pub(super) fn cell<'a>(field: &Field, array: &'a dyn Array, row: usize, depth: u
             }
         };
     }
+
     Ok(match array.data_type() {
         _ if depth > MAX_DEPTH => return Err(format!("a column has more than {MAX_DEPTH} levels")),
         _ if array.is_null(row) => Value::Null,
@@ -199,14 +203,17 @@ fn with_point(integer: impl Display, scale: i8) -> String {
     let mut text = String::with_capacity(24);
     // Writing to a string cannot fail.
     let _ = write!(text, "{integer}");
-    let (sign, places) = (usize::from(text.starts_with('-')), usize::from(scale.unsigned_abs()));
+    let sign = usize::from(text.starts_with('-'));
+    let places = usize::from(scale.unsigned_abs());
     if scale <= 0 {
         text.extend(std::iter::repeat_n('0', places));
         return text;
     }
+
     while text.len() <= sign + places {
         text.insert(sign, '0');
     }
+
     text.insert(text.len() - places, '.');
     text
 }

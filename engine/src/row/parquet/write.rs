@@ -102,11 +102,13 @@ impl<W: Write + Send> Writer<W> {
             WriterProperties::builder().set_compression(codec).set_dictionary_page_size_limit(DICTIONARY_BYTES).build();
         let file = ArrowWriter::try_new(Destination::new(to), layout.schema.clone(), Some(properties.clone()));
         let (mut file, _) = file.and_then(ArrowWriter::into_serialized_writer).map_err(failed)?;
+
         // The `parquet` crate stores the metadata only inside its serialised Arrow schema, which readers without Arrow
         // ignore. So also write each entry on its own.
         for (key, value) in &layout.schema.metadata {
             file.append_key_value_metadata(KeyValue::new(key.clone(), value.clone()));
         }
+
         let (chunks, group_rows, waiting, rows, ends, group, categories) = Default::default();
         Ok(Self { layout, file, properties, chunks, group_rows, waiting, rows, ends, group, categories })
     }
@@ -160,8 +162,10 @@ impl<W: Write + Send> Writer<W> {
         if self.group_rows + batch.num_rows() > GROUP_ROWS {
             self.end_group()?;
         }
+
         let Err(full) = self.categories.add(batch) else { return self.append(batch).map_err(failed) };
-        let (was_empty, half) = (self.group_rows == 0, batch.num_rows() / 2);
+        let was_empty = self.group_rows == 0;
+        let half = batch.num_rows() / 2;
         self.end_group()?;
         match (was_empty, half) {
             (false, _) => self.encode(batch),
@@ -181,9 +185,11 @@ impl<W: Write + Send> Writer<W> {
             self.waiting.push(batch.clone());
             return Ok(());
         }
+
         if self.chunks.is_empty() {
             self.chunks = fields.iter().map(|field| Chunks::new(field, &self.properties)).collect::<Result<_, _>>()?;
         }
+
         self.chunks
             .iter_mut()
             .zip(fields)
@@ -196,6 +202,7 @@ impl<W: Write + Send> Writer<W> {
         if self.ends.is_empty() {
             return Ok(());
         }
+
         let ranges = std::iter::once(&0).chain(&self.ends).zip(&self.ends);
         let rows = Vec::from_iter(ranges.filter_map(|(start, end)| Value::decode(&self.rows[*start..*end])));
         self.encode(&self.layout.batch(&rows).map_err(io::Error::other)?)?;
@@ -210,7 +217,9 @@ impl<W: Write + Send> Writer<W> {
         if std::mem::take(&mut self.group_rows) == 0 {
             return Ok(());
         }
-        let (mut open, waiting) = (self.chunks.drain(..), std::mem::take(&mut self.waiting));
+
+        let mut open = self.chunks.drain(..);
+        let waiting = std::mem::take(&mut self.waiting);
         let mut group = self.file.next_row_group().map_err(failed)?;
         let closed = self.layout.schema.fields().iter().enumerate().try_for_each(|(n, field)| {
             let mut own = open.next().map_or_else(|| Chunks::new(field, &self.properties), Ok)?;

@@ -98,12 +98,15 @@ impl<C: Cursor> Merge<C> {
         for (index, cursor) in cursors.iter_mut().enumerate() {
             winners.push(contend(index, cursor)?);
         }
+
         let mut losers = winners[..k].to_vec();
         for node in (1..k).rev() {
-            let (left, right) = (winners[2 * node], winners[2 * node + 1]);
+            let left = winners[2 * node];
+            let right = winners[2 * node + 1];
             let left_wins = beats(&cursors, &left, &right);
             (winners[node], losers[node]) = if left_wins { (left, right) } else { (right, left) };
         }
+
         // The root, or the only leaf.
         let winner = winners.get(1).copied();
         Ok(Self { cursors, losers, winner, spent: false })

@@ -106,7 +106,8 @@ impl<R: ReadAt> Maps<R> {
         &mut self,
         mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        let (raw, mut at) = (self.reader.value(), 0);
+        let raw = self.reader.value();
+        let mut at = 0;
         self.key.clear();
         while at < raw.len() {
             let record = lengths(raw, at).and_then(|(suffix, [shared, suffix_len, value_len])| {

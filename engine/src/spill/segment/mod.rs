@@ -122,6 +122,7 @@ impl Totals {
         for (field, count) in footer.chunks_exact_mut(8).zip(counts) {
             field.copy_from_slice(&count.to_le_bytes());
         }
+
         footer[CRC_AT - 4..CRC_AT].copy_from_slice(&self.blocks_crc.to_le_bytes());
         let crc = crc32c::crc32c(&footer[..CRC_AT]);
         footer[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_le_bytes());
@@ -135,14 +136,18 @@ impl Totals {
         if footer[CRC_AT + 8..] != MAGIC {
             return Err(Fault::Magic);
         }
+
         let version = u32_at(footer, CRC_AT + 4);
         if version != VERSION {
             return Err(Fault::Version { found: version });
         }
-        let (stored, computed) = (u32_at(footer, CRC_AT), crc32c::crc32c(&footer[..CRC_AT]));
+
+        let stored = u32_at(footer, CRC_AT);
+        let computed = crc32c::crc32c(&footer[..CRC_AT]);
         if stored != computed {
             return Err(Fault::Checksum { stored, computed });
         }
+
         Ok(Self {
             records: u64_at(footer, 0),
             keys: u64_at(footer, 8),

@@ -64,6 +64,7 @@ impl<R: ReadAt> Reader<R> {
             let fault = Fault::Length { found: footer.blocks_len, room };
             return Err(damaged(&name, Part::Footer, offset + room, fault));
         }
+
         Ok(Self {
             src,
             name,
@@ -133,12 +134,14 @@ impl<R: ReadAt> Reader<R> {
         };
         let suffix = &self.raw[record.suffix.clone()];
         let before = &self.key[record.shared..];
+
         // The first byte after the shared prefix decides the order, except at the start of a block, where `shared` is
         // 0.
         let order = suffix.first().cmp(&before.first()).then_with(|| suffix.cmp(before));
         if order == Ordering::Less {
             return false;
         }
+
         self.key.truncate(record.shared);
         append_range(&self.raw, record.suffix, &mut self.key);
         self.at = record.value.end;
@@ -180,6 +183,7 @@ impl<R: ReadAt> Reader<R> {
         if room == 0 {
             return self.check_totals().map(|()| false);
         }
+
         self.block_at = self.offset + self.seen.blocks_len;
         let (header, fields) = self.read_header(room)?;
         let crc = self.read_stored(&header, &fields)?;
@@ -198,6 +202,7 @@ impl<R: ReadAt> Reader<R> {
         if room < HEADER_LEN as u64 {
             return Err(self.block_error(Fault::Length { found: HEADER_LEN as u64, room }));
         }
+
         read(&self.src, &mut bytes, self.block_at, &self.name)?;
         let header = Header::decode(&bytes);
         let Header { raw_len, stored_len, compressed, records } = header;
@@ -247,7 +252,8 @@ impl<R: ReadAt> Reader<R> {
     }
 
     fn check_totals(&self) -> Result<(), Error> {
-        let (footer, seen) = (&self.footer, &self.seen);
+        let footer = &self.footer;
+        let seen = &self.seen;
         let totals = [
             ("number of blocks", footer.blocks, seen.blocks),
             ("checksum of the blocks", footer.blocks_crc.into(), seen.blocks_crc.into()),

@@ -108,8 +108,10 @@ impl<W: Write> Writer<W> {
         let torn = || io::Error::other("a key-value pair is incomplete; report this as a bug");
         self.raw.reserve(bytes.len().min(BLOCK_TARGET - self.raw.len().min(BLOCK_TARGET)));
         let last_key = std::mem::take(&mut self.last_key);
+
         // A slice that begins with the previous key and may extend past it, and that key's length.
-        let (mut before, mut before_len) = (&last_key[..], last_key.len());
+        let mut before = &last_key[..];
+        let mut before_len = last_key.len();
         while !bytes.is_empty() {
             let (head, from_key) = bytes.split_first_chunk::<8>().ok_or_else(torn)?;
             let (key, rest) = from_key.split_at_checked(u32_at(head, 0) as usize).ok_or_else(torn)?;
@@ -119,8 +121,11 @@ impl<W: Write> Writer<W> {
             let common = common_prefix(before, &from_key[..from_key.len().min(most + 8)]).min(most);
             let shared = self.begin_record(key, value, common, before_len)?;
             append_range(from_key, shared..key.len() + value.len(), &mut self.raw);
-            (before, before_len, bytes) = (from_key, key.len(), rest);
+            before = from_key;
+            before_len = key.len();
+            bytes = rest;
         }
+
         self.last_key = before[..before_len].to_vec();
         Ok(())
     }
@@ -172,11 +177,13 @@ impl<W: Write> Writer<W> {
             self.pass_over -= 1;
             return Ok(None);
         }
+
         fit(&mut self.packed, get_maximum_output_size(raw_len))?;
         let packed_len = self.table.get_or_insert_default().compress(&self.raw, &mut self.packed)?;
         if packed_len + saved <= raw_len {
             return Ok(Some(packed_len));
         }
+
         self.pass_over = PASS_OVER;
         Ok(None)
     }
@@ -186,6 +193,7 @@ impl<W: Write> Writer<W> {
         if self.records == 0 {
             return Ok(());
         }
+
         let raw_len = self.raw.len();
         let packed_len = self.compress()?;
         let compressed = packed_len.is_some();
@@ -272,6 +280,7 @@ fn put_lengths(out: &mut Vec<u8>, lengths: [usize; 3]) {
         out.extend_from_slice(&lengths.map(|len| len as u8));
         return;
     }
+
     for mut len in lengths {
         while len >= 0x80 {
             out.push(len as u8 | 0x80);

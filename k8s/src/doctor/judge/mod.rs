@@ -101,6 +101,7 @@ pub(super) fn clock(date: Option<&str>, before: Timestamp, after: Timestamp) -> 
             "make sure that all nodes run NTP",
         );
     };
+
     // The `Date` header is truncated to whole seconds, so the server's time is in `[server, server + 1 s)`.
     let early = before.duration_since(server.saturating_add(SignedDuration::from_secs(1)).unwrap_or(Timestamp::MAX));
     let late = server.duration_since(after);
@@ -116,6 +117,7 @@ pub(super) fn rights(rights: &Rights, name: &str) -> Finding {
     if rights.all.is_empty() {
         return Finding::good("rights", "masters need no rights: they create no pods and run no MapReduceJobs");
     }
+
     let account = if rights.own { "this user".to_string() } else { format!("service account {}", rights.account) };
     let missing: Vec<String> =
         rights.all.iter().filter(|(_, may)| *may == Lookup::Found(false)).map(|(right, _)| right.to_string()).collect();
@@ -126,6 +128,7 @@ pub(super) fn rights(rights: &Rights, name: &str) -> Finding {
         // A user who only runs the doctor does not need a master's rights.
         return if rights.own { Finding::warning("rights", what, next) } else { Finding::bad("rights", what, next) };
     }
+
     if unknown > 0 {
         let what = format!("cannot check {unknown} of {} rights of {account}", rights.all.len());
         return Finding::warning("rights", what, "run the doctor again, or as an administrator");
@@ -221,6 +224,7 @@ fn provisioner(claim: &PersistentVolumeClaim, classes: &Lookup<Vec<StorageClass>
     if phase(claim) != "Pending" {
         return Ok(claim.metadata.annotations.as_ref().and_then(|all| all.get(PROVISIONER)).cloned());
     }
+
     let Some(classes) = classes.there() else { return Ok(None) };
     let wanted = claim.spec.as_ref().and_then(|spec| spec.storage_class_name.as_deref());
     let is_default = |class: &&StorageClass| {
@@ -257,6 +261,7 @@ fn shared_store(claim: &PersistentVolumeClaim, provisioner: Option<&str>) -> Fin
         let what = format!("claim {name} has access mode {}: only one node can write to it", modes.join(", "));
         return Finding::bad("store", what, format!("use access mode ReadWriteMany and a {classes}"));
     }
+
     // Being bound does not prove that the volume can be shared. Kubernetes checks the access modes, but some
     // provisioners of node-local volumes accept ReadWriteMany anyway.
     match (phase(claim), provisioner.filter(|provisioner| is_one_nodes(provisioner))) {
@@ -300,6 +305,7 @@ pub(super) fn service(
     if let Err(finding) = found.or_tell(check, &format!("Service {service}"), missing) {
         return finding;
     }
+
     let slices = match slices.or_tell(check, &format!("the endpoints of Service {service}"), missing) {
         Ok(slices) => slices,
         Err(finding) => return finding,
@@ -309,6 +315,7 @@ pub(super) fn service(
         let all = slice.endpoints.as_deref().unwrap_or_default();
         all.iter().filter(|one| is_ready(one.conditions.as_ref().and_then(|conditions| conditions.ready))).count()
     };
+
     match slices.iter().map(ready).sum::<usize>() {
         0 if service.strip_prefix(name) != Some("-workers") => {
             let next = format!("see the masters' logs: `kubectl logs {name}-0`");
@@ -335,15 +342,14 @@ pub(super) fn network(policies: BTreeMap<String, Lookup<()>>) -> Finding {
     let of = |wanted: &dyn Fn(&Lookup<()>) -> bool| -> Vec<&str> {
         policies.iter().filter(|(_, lookup)| wanted(lookup)).map(|(name, _)| name.as_str()).collect()
     };
-    let (missing, unknown) = (
-        of(&|lookup| *lookup == Lookup::Missing),
-        of(&|lookup| matches!(lookup, Lookup::Forbidden | Lookup::Unknown(_))),
-    );
+    let missing = of(&|lookup| *lookup == Lookup::Missing);
+    let unknown = of(&|lookup| matches!(lookup, Lookup::Forbidden | Lookup::Unknown(_)));
     if !missing.is_empty() {
         let what =
             format!("there is no NetworkPolicy {}: any pod can connect to masters and workers", missing.join(", "));
         return Finding::warning(check, what, "set networkPolicy.enabled in the chart's values");
     }
+
     if !unknown.is_empty() {
         let what = format!("cannot read NetworkPolicy {}", unknown.join(", "));
         return Finding::warning(check, what, "run the doctor as a user who may read the namespace");
@@ -360,6 +366,7 @@ pub(super) fn masters(found: Lookup<StatefulSet>, name: &str) -> Finding {
             "install the chart, or name the installation with --name",
         )
     };
+
     let set = match found.or_tell(check, &format!("StatefulSet {name}"), missing) {
         Ok(set) => set,
         Err(finding) => return finding,
@@ -382,6 +389,7 @@ pub(super) fn pods(found: Lookup<Vec<Pod>>) -> Vec<Finding> {
         Err(finding) => return vec![finding],
     };
     let mut all = Vec::new();
+
     for pod in &pods {
         let name = pod.metadata.name.as_deref().unwrap_or_default();
         let next = format!("see `kubectl describe pod {name}`");
@@ -408,9 +416,11 @@ pub(super) fn pods(found: Lookup<Vec<Pod>>) -> Vec<Finding> {
             _ => {}
         }
     }
+
     if all.is_empty() {
         return vec![Finding::good(check, format!("no problem in {}", counted(pods.len(), "pod", "pods")))];
     }
+
     let more = all.len().saturating_sub(MAX_NAMED);
     all.truncate(MAX_NAMED);
     if more > 0 {
@@ -438,9 +448,11 @@ pub(super) fn quota(found: Lookup<Vec<ResourceQuota>>) -> Finding {
     };
     let next = "raise the quota, or lower max of the pools: Kubernetes creates no pods beyond the quota";
     let mut nearly = None;
+
     for quota in &quotas {
         let status = quota.status.clone().unwrap_or_default();
-        let (hard, used) = (status.hard.unwrap_or_default(), status.used.unwrap_or_default());
+        let hard = status.hard.unwrap_or_default();
+        let used = status.used.unwrap_or_default();
         for (resource, hard) in hard {
             let used_quantity = used.get(&resource).map_or("0", |quantity| quantity.0.as_str());
             let (Some(limit), Some(used_amount)) = (number(&hard), number(&Quantity(used_quantity.into()))) else {
@@ -456,6 +468,7 @@ pub(super) fn quota(found: Lookup<Vec<ResourceQuota>>) -> Finding {
             }
         }
     }
+
     match nearly {
         Some(what) => Finding::warning(check, what, next),
         None if quotas.is_empty() => none(),
@@ -474,6 +487,7 @@ fn number(quantity: &Quantity) -> Option<f64> {
     if let Ok(number) = text.parse::<f64>() {
         return Some(number);
     }
+
     let at = text.find(|c: char| c.is_ascii_alphabetic())?;
     let (number, unit) = text.split_at(at);
     let factor = match unit {

@@ -65,6 +65,7 @@ pub(super) fn next_status(
             if outcome.0 == Phase::Suspended { clear_job(&mut new) } else { begun(&mut new, job, outcome) }
         }
     };
+
     let message = cut(message, MESSAGE_BYTES);
     if phase.has_ended() && new.completion_time.is_none() {
         new.completion_time = Some(Time(seconds(now)));
@@ -72,6 +73,7 @@ pub(super) fn next_status(
     if phase != Phase::Pending && phase != Phase::Running {
         new.notices.clear();
     }
+
     new.phase = Some(phase);
     new.message = Some(message.clone()).filter(|message| !message.is_empty());
     let accepted = match stand {
@@ -82,9 +84,11 @@ pub(super) fn next_status(
     let mut set = |kind: &str, status: &str, reason: &str, message: &str| {
         put(&mut new.conditions, (kind, status, reason, message), generation, now);
     };
+
     if let Some((status, reason)) = accepted {
         set("Accepted", status, reason, if status == "True" { "" } else { &message });
     }
+
     let is = |wanted: bool| if wanted { "True" } else { "False" };
     set("Running", is(phase == Phase::Running), &reason, &message);
     set("Complete", is(phase == Phase::Completed), &reason, if phase == Phase::Completed { &message } else { "" });
@@ -107,7 +111,11 @@ pub(super) fn differ_in_progress_alone(old: &MapReduceJobStatus, new: &MapReduce
 
 /// Clears the fields of a suspended object's status that describe its cancelled job.
 fn clear_job(new: &mut MapReduceJobStatus) -> (Phase, String, String) {
-    (new.job_id, new.progress, new.start_time, new.maps, new.reduces) = (None, None, None, None, None);
+    new.job_id = None;
+    new.progress = None;
+    new.start_time = None;
+    new.maps = None;
+    new.reduces = None;
     (Phase::Suspended, "Suspended".into(), "the job is submitted once spec.suspend is false".into())
 }
 
@@ -116,7 +124,8 @@ fn begun(new: &mut MapReduceJobStatus, job: &JobStatus, outcome: (Phase, String,
     new.start_time = time(job.submitted_ms).or_else(|| new.start_time.take());
     new.completion_time = time(job.ended_ms).filter(|_| outcome.0.has_ended());
     new.progress = Some(progress(job));
-    (new.maps, new.reduces) = (job.maps.as_ref().map(tasks), job.reduces.as_ref().map(tasks));
+    new.maps = job.maps.as_ref().map(tasks);
+    new.reduces = job.reduces.as_ref().map(tasks);
     new.notices = job.notices.iter().take(16).map(|notice| cut(notice.clone(), MESSAGE_BYTES)).collect();
     outcome
 }
@@ -134,6 +143,7 @@ fn of(job: &JobStatus) -> (Phase, String, String) {
         JobState::Mapping | JobState::Shuffling | JobState::Reducing => !has_workers(job),
         _ => false,
     };
+
     match job.state() {
         _ if waits => match job.notices.first() {
             None => (Phase::Pending, "Queued".into(), String::new()),
@@ -141,7 +151,8 @@ fn of(job: &JobStatus) -> (Phase, String, String) {
         },
         JobState::Completed => {
             let counted = |n: u64, thing: &str| format!("{n} {thing}{}", if n == 1 { "" } else { "s" });
-            let (records, bytes) = (counted(job.output_records, "record"), counted(job.output_bytes, "byte"));
+            let records = counted(job.output_records, "record");
+            let bytes = counted(job.output_bytes, "byte");
             let line = format!("{records}, {bytes} before compression");
             (Phase::Completed, "Completed".into(), line)
         }
@@ -189,6 +200,7 @@ fn progress(job: &JobStatus) -> String {
     if !job.steps.is_empty() {
         return format!("steps {}/{}", job.steps.iter().filter(|step| step.done).count(), job.steps.len());
     }
+
     let whole = job.state() == JobState::Completed;
     let percent = |counts: Option<&TaskCounts>| match counts {
         _ if whole => 100,
@@ -227,6 +239,7 @@ fn put(
         status: status.into(),
         type_: kind.into(),
     };
+
     match old {
         Some(at) => conditions[at] = condition,
         None => conditions.push(condition),

@@ -81,26 +81,31 @@ impl Download {
             header.bytes = meta.len;
         }
 
-        let (mut at, end) = (offset, meta.len.min(offset.saturating_add(length)));
+        let mut at = offset;
+        let end = meta.len.min(offset.saturating_add(length));
         let changed =
             |how: &str| status(Error::new(Kind::Changed, format!("{name} {how} while it was read; read it again")));
+
         while at < end {
             self.check_access().await?;
             if self.memory.is_none() && end - at > SMALL_READ {
                 self.memory = self.data.budgets.memory.take(&self.who.name, 2 * READ);
             }
+
             let most = if self.memory.is_some() { READ } else { SMALL_READ };
             let read = patiently(|| store.get(name, at..end.min(at + most))).await.0.map_err(status)?;
             let mut bytes = Bytes::from(read);
             if bytes.is_empty() {
                 return Err(changed("became shorter"));
             }
+
             at += bytes.len() as u64;
             while !bytes.is_empty() {
                 let content = bytes.split_to(PIECE.min(bytes.len()));
                 self.send_chunk(content, header.take()).await?;
             }
         }
+
         if header.is_some() {
             self.send_chunk(Bytes::new(), header).await?;
         }
@@ -150,7 +155,9 @@ impl Data {
 
     fn start_download(&self, who: &Principal, content: Content) -> Result<Pieces, Status> {
         let stream = self.budgets.streams.take(&who.name, 1).ok_or_else(|| busy("sends too many files at a time"))?;
-        let ((to, receive), data, who) = (mpsc::channel(WAITING), self.clone(), who.clone());
+        let (to, receive) = mpsc::channel(WAITING);
+        let data = self.clone();
+        let who = who.clone();
         let download = Download { data, who, checked_at: Instant::now(), to, memory: None, _stream: stream };
         tokio::spawn(download.run(content));
         Ok(Box::pin(ReceiverStream::new(receive)))
@@ -173,6 +180,7 @@ impl Data {
             let state = job.state().as_str_name().trim_start_matches("JOB_STATE_").to_lowercase();
             return Err(Status::failed_precondition(format!("job {} is {state}, and has no result", job.id)));
         }
+
         let output = job.spec.as_ref().map(|spec| spec.output.clone()).unwrap_or_default();
         let output = Name::new(output).map_err(status)?;
         let gone = |why: &str| Status::not_found(format!("the result of job {} in {output} {why}", job.id));
@@ -183,6 +191,7 @@ impl Data {
             Err(e) if e.kind == Kind::NotFound => return Err(gone("has been removed")),
             manifest => manifest.map_err(status)?,
         };
+
         // Fail if another job has since written the output. Appending jobs are exempt: their result is the table's
         // current content, including later appends.
         if manifest.job.as_ref() != Some(&job.id)
@@ -190,6 +199,7 @@ impl Data {
         {
             return Err(gone("has been replaced by another output, or added to"));
         }
+
         let parts = match part {
             None => &manifest.parts[..],
             Some(part) => {
@@ -198,6 +208,7 @@ impl Data {
                 std::slice::from_ref(manifest.parts.get(part as usize).ok_or_else(none)?)
             }
         };
+
         let paths = parts.iter().map(|part| part.name.clone()).collect();
         self.start_download(who, Content::Parts { output, paths, concatenation: concatenation(parts) })
     }
@@ -229,9 +240,11 @@ async fn manifest(store: &Shared, name: &Name) -> Result<Manifest, Error> {
                 false => Ok(()),
             }
         });
+
         whole.await?;
         Ok(all)
     });
+
     let bytes = bytes.await.0?;
     Manifest::from_bytes(&bytes).map_err(|e| Error::new(Kind::Corrupt, format!("{name}: {e}")))
 }

@@ -129,6 +129,7 @@ impl Data {
         if quota.stored_bytes == 0 || who.prefix.is_empty() {
             return Ok(None);
         }
+
         let counted = || self.stored.lock().unwrap_or_else(PoisonError::into_inner);
         let known = counted().get(&who.prefix).filter(|(at, _)| at.elapsed() < COUNTED).map(|(_, bytes)| *bytes);
         let stored = match known {
@@ -142,6 +143,7 @@ impl Data {
                 bytes
             }
         };
+
         match quota.stored_bytes.checked_sub(stored).filter(|left| *left > 0) {
             Some(left) => Ok(Some(left)),
             None => Err(Status::resource_exhausted(format!(
@@ -178,12 +180,16 @@ impl Data {
             "" => None,
             token => Some(Name::new(token).map_err(|_| Status::invalid_argument("the page token is invalid"))?),
         };
-        let (mut files, mut left_out, mut scanned) = (Vec::new(), Vec::new(), 0);
+        let mut files = Vec::new();
+        let mut left_out = Vec::new();
+        let mut scanned = 0;
+
         loop {
             let page = patiently(|| self.store.list(pattern.prefix(), after.as_ref())).await.0.map_err(status)?;
             let last = page.objects.last().map(|(name, _)| name.clone());
             left_out.extend(page.left_out.into_iter().take(LEFT_OUT.saturating_sub(left_out.len())));
             scanned += page.objects.len();
+
             for (name, meta) in &page.objects {
                 if pattern.matches(name) && !is_ours(name.as_str()) {
                     files.push(info(name, meta));
@@ -194,6 +200,7 @@ impl Data {
                     return Ok(api::ListDataResponse { files, next_page_token, left_out });
                 }
             }
+
             match last {
                 Some(last) if page.more && scanned < MAX_SCANNED => after = Some(last),
                 last => {
@@ -225,6 +232,7 @@ impl Data {
                 }
             };
         }
+
         let below = &name.below();
         let found = patiently(|| list_all(&self.store, below)).await.0.map_err(status)?;
         let mut all: Vec<Name> = found.into_iter().map(|(name, _)| name).collect();
@@ -234,6 +242,7 @@ impl Data {
         if all.is_empty() {
             return Err(gone());
         }
+
         // Delete the success markers first, so that a half-deleted output never looks complete.
         let (success, rest): (Vec<Name>, Vec<Name>) =
             all.into_iter().partition(|name| name.as_str().rsplit('/').next() == Some(SUCCESS));
@@ -244,7 +253,8 @@ impl Data {
     }
 
     async fn delete_all(&self, names: Vec<Name>) -> Result<(), Error> {
-        let (mut names, mut deleting) = (names.into_iter(), JoinSet::new());
+        let mut names = names.into_iter();
+        let mut deleting = JoinSet::new();
         loop {
             while deleting.len() < DELETIONS
                 && let Some(name) = names.next()
@@ -252,6 +262,7 @@ impl Data {
                 let store = self.store.clone();
                 deleting.spawn(async move { patiently(|| store.delete(&name, None)).await.0 });
             }
+
             match deleting.join_next().await {
                 None => return Ok(()),
                 Some(Err(e)) => return Err(Error::new(Kind::Retryable, e.to_string())),
@@ -265,16 +276,19 @@ impl api::data_server::Data for Data {
     type GetStream = Pieces;
 
     async fn list(&self, request: Request<api::ListDataRequest>) -> Result<Response<api::ListDataResponse>, Status> {
-        let (who, mut request) = (who(&request)?, request.into_inner());
+        let who = who(&request)?;
+        let mut request = request.into_inner();
         if request.pattern.is_empty() && !self.node.may_read(&who, "") {
             request.pattern = who.prefix.to_string();
         }
+
         let pattern = Pattern::new(&request.pattern).map_err(|e| Status::invalid_argument(e.text))?;
         // Also accept the name of the user's own folder without its trailing slash.
         let own = |prefix: &str| self.node.may_read(&who, prefix) || self.node.may_read(&who, &format!("{prefix}/"));
         if !own(pattern.prefix()) {
             return Err(self.refuse(&who, "Data/List", &request.pattern));
         }
+
         let mut page = self.page(&request).await?;
         page.files.retain(|file| self.node.may_read(&who, &file.name));
         page.left_out.retain(|key| self.node.may_read(&who, key));
@@ -282,7 +296,8 @@ impl api::data_server::Data for Data {
     }
 
     async fn put(&self, request: Request<Streaming<api::PutRequest>>) -> Result<Response<api::FileInfo>, Status> {
-        let (who, mut messages) = (who(&request)?, request.into_inner());
+        let who = who(&request)?;
+        let mut messages = request.into_inner();
         let first = timeout(bounds().silence, messages.message()).await;
         let first = first.map_err(|_| Status::deadline_exceeded("received no file name"))??;
         let Some(Part::Begin(begin)) = first.and_then(|first| first.part) else {
@@ -292,6 +307,7 @@ impl api::data_server::Data for Data {
         if !self.node.may_write(&who, name.as_str()) {
             return Err(self.refuse(&who, "Data/Put", name.as_str()));
         }
+
         let quota = self.node.who_am_i(&who).quota.unwrap_or_default();
         let max_bytes = self.has_room(&who, quota).await?.unwrap_or(u64::MAX);
         let full = || Status::resource_exhausted("this master receives too many files at a time; try again");
@@ -299,9 +315,12 @@ impl api::data_server::Data for Data {
         if !begin.overwrite && patiently(|| self.store.head(&name)).await.0.is_ok() {
             return Err(Status::already_exists(format!("{name} exists; choose another name or pass --overwrite")));
         }
+
         let received = self.receive(&who, &name, max_bytes, &mut messages).await?;
-        let (bytes, crc32c) = (received.bytes, received.crc32c);
+        let bytes = received.bytes;
+        let crc32c = received.crc32c;
         let mapped = map_file(&received.path).map_err(|e| Status::internal(format!("{name}: {e}")))?;
+
         // The upload may have taken hours: check again that the user has access.
         self.node.is_still_here(&who).await.map_err(of_api)?;
         self.store(&name, mapped, begin.overwrite).await.map_err(status)?;
@@ -311,11 +330,13 @@ impl api::data_server::Data for Data {
     }
 
     async fn get(&self, request: Request<api::GetDataRequest>) -> Result<Response<Pieces>, Status> {
-        let (who, request) = (who(&request)?, request.into_inner());
+        let who = who(&request)?;
+        let request = request.into_inner();
         let name = named(&request.name)?;
         if !self.node.may_read(&who, name.as_str()) {
             return Err(self.refuse(&who, "Data/Get", name.as_str()));
         }
+
         // Check that the file exists before streaming, so that a missing file fails the call itself and not the stream.
         patiently(|| self.store.head(&name)).await.0.map_err(status)?;
         let length = if request.length == 0 { u64::MAX } else { request.length };
@@ -326,7 +347,8 @@ impl api::data_server::Data for Data {
         &self,
         request: Request<api::RemoveDataRequest>,
     ) -> Result<Response<api::RemoveDataResponse>, Status> {
-        let (who, request) = (who(&request)?, request.into_inner());
+        let who = who(&request)?;
+        let request = request.into_inner();
         named(request.name.trim_end_matches('/'))?;
         if !self.node.may_write(&who, &request.name) {
             return Err(self.refuse(&who, "Data/Remove", &request.name));
@@ -334,6 +356,7 @@ impl api::data_server::Data for Data {
         if let Some(inner) = self.node.locked_within(&who, &request.name).filter(|_| request.recursive) {
             return Err(self.refuse(&who, "Data/Remove", inner));
         }
+
         let files = Self::remove(self, &request).await?;
         self.node.done(&who, "Data/Remove", &request.name);
         Ok(Response::new(api::RemoveDataResponse { files }))

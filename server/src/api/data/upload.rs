@@ -43,14 +43,19 @@ impl Received {
         // Check and write under one lock, so that concurrent uploads do not claim the same free space.
         static WRITING: Mutex<()> = Mutex::new(());
         let _writing = lock(&WRITING);
-        let (volume, len) = (rustix::fs::fstatvfs(file)?, piece.len() as u64);
-        let (size, free) = (volume.f_blocks * volume.f_frsize, volume.f_bavail * volume.f_frsize);
+        let volume = rustix::fs::fstatvfs(file)?;
+        let len = piece.len() as u64;
+        let size = volume.f_blocks * volume.f_frsize;
+        let free = volume.f_bavail * volume.f_frsize;
+
         // Skip the check on file systems that report a size of 0.
         if size > 0 && free < len + reserve(size, self.disk.grow(len)) {
             return Err(io::Error::other(format!("its disk has no room for more than {} of it", Size(self.bytes))));
         }
+
         file.write_all(piece)?;
-        (self.bytes, self.crc32c) = (self.bytes + len, crc32c::crc32c_append(self.crc32c, piece));
+        self.bytes = self.bytes + len;
+        self.crc32c = crc32c::crc32c_append(self.crc32c, piece);
         Ok(())
     }
 }
@@ -89,7 +94,9 @@ impl Data {
             }
             Ok(received)
         });
-        let (mut received, silence) = (0, bounds().silence);
+
+        let mut received = 0;
+        let silence = bounds().silence;
         let end = loop {
             let message = timeout(silence, messages.next()).await;
             let message = message.map_err(|_| Status::deadline_exceeded(format!("{name}: no data for {silence:?}")))?;
@@ -112,6 +119,7 @@ impl Data {
                 None => return Err(Status::cancelled(format!("{name}: the client disconnected too early"))),
             }
         };
+
         drop(send);
         let written = writer.await.map_err(|e| Status::internal(e.to_string()))?;
         let file = written.map_err(failed)?;
@@ -130,6 +138,7 @@ impl Data {
                 Err(e) if e.kind == Kind::AlreadyExists && overwrite => {}
                 done => return done,
             }
+
             let version = match patiently(|| self.store.head(name)).await.0 {
                 Err(e) if e.kind == Kind::NotFound => continue,
                 meta => meta?.version,
@@ -148,7 +157,8 @@ impl Data {
     async fn holds(&self, name: &Name, bytes: &Arc<dyn Mapping>) -> Result<bool, Error> {
         let bytes = bytes.bytes();
         let is_there = patiently(|| self.store.head(name)).await.0?.len == bytes.len() as u64;
-        let (mut at, mut same) = (0, is_there);
+        let mut at = 0;
+        let mut same = is_there;
         while same && at < bytes.len() as u64 {
             let piece = patiently(|| self.store.get(name, at..at + READ)).await.0?;
             same = !piece.is_empty() && bytes[at as usize..].starts_with(&piece);

@@ -75,6 +75,7 @@ pub(crate) fn beside(services: Routes, has: bool, login: bool) -> Routes {
     if !has {
         return services;
     }
+
     let mut router = services.clone().into_axum_router();
     let services = services.prepare();
     for route in ROUTES {
@@ -88,9 +89,11 @@ pub(crate) fn beside(services: Routes, has: bool, login: bool) -> Routes {
             let done = answered(route, &call, services, &path, query.as_deref(), request).await;
             done.unwrap_or_else(|status| refusal(&status))
         };
+
         router =
             router.route(route.path, on(MethodFilter::try_from(route.verb()).unwrap_or(MethodFilter::GET), answer));
     }
+
     router = router.route("/v1/openapi.json", get(|| async { json_of(&openapi::document()) }));
     Routes::from(router)
 }
@@ -117,12 +120,14 @@ async fn answered(
         let answer = client.client_streaming(inward(&head, upload(message, file)), at, Raw).await?;
         return Ok(json_of(&value(call, answer.into_inner())?));
     }
+
     let request = inward(&head, message);
     if route.answer == Answer::Once {
         // No timeout here: the services apply a default deadline.
         let answer = client.unary(request, at, Raw).await?;
         return Ok(json_of(&value(call, answer.into_inner())?));
     }
+
     // Wait for the first message before responding. An error up to that point can still set the HTTP status, whereas a
     // later error can only be reported in the body.
     let mut answers = client.server_streaming(request, at, Raw).await?.into_inner();
@@ -149,6 +154,7 @@ fn inward<T>(head: &Parts, message: T) -> tonic::Request<T> {
             request.metadata_mut().append("authorization", bearer);
         }
     }
+
     if let Some(shown) = head.extensions.get::<PeerIdentity>() {
         request.extensions_mut().insert(*shown);
     }
@@ -187,6 +193,7 @@ fn from_here(request: &Request) -> Result<(), Status> {
     if origin_host.is_some_and(|origin_host| !origin_host.is_empty() && origin_host == host) {
         return Ok(());
     }
+
     Err(Status::permission_denied(
         "requests from pages of other origins are rejected; call from a program, without the header Origin",
     ))
@@ -210,8 +217,10 @@ fn upload(begin: Bytes, file: Body) -> impl Stream<Item = Bytes> + Send + 'stati
         let put = |part| Bytes::from(api::PutRequest { part: Some(part) }.encode_to_vec());
         let Ok(begin) = api::PutBegin::decode(begin) else { return };
         let mut sent = send.send(put(Part::Begin(begin))).await;
-        let (mut bytes, mut crc32c) = (0, 0);
+        let mut bytes = 0;
+        let mut crc32c = 0;
         let mut data = file.into_data_stream();
+
         loop {
             let piece = tokio::select! {
                 piece = data.next() => piece,
@@ -220,16 +229,19 @@ fn upload(begin: Bytes, file: Body) -> impl Stream<Item = Bytes> + Send + 'stati
             };
             let Some(piece) = piece else { break };
             let Ok(mut piece) = piece else { return };
+
             while !piece.is_empty() {
                 let content = piece.split_to(piece.len().min(PIECE));
                 bytes += content.len() as u64;
                 crc32c = crc32c::crc32c_append(crc32c, &content);
                 sent = sent.and(send.send(put(Part::Content(content))).await);
             }
+
             if sent.is_err() {
                 return;
             }
         }
+
         // Ignore the error: the service may have rejected the file.
         let _ = send.send(put(Part::End(api::PutEnd { bytes, crc32c }))).await;
     });
@@ -257,6 +269,7 @@ fn message(
             Kind::Enum(names) => Value::from(full_name(&names, &text)),
             _ => serde_json::from_str(&text).unwrap_or(Value::from(text)),
         };
+
         let one = if field.is_list() { json!({name.as_str(): [&value]}) } else { json!({name.as_str(): &value}) };
         let wrong = |e| Status::invalid_argument(format!("parameter '{name}': {e}; see /v1/openapi.json"));
         DynamicMessage::deserialize(input.clone(), one).map_err(wrong)?;
@@ -269,11 +282,13 @@ fn message(
             fields.insert(name, value);
         }
     }
+
     if input.get_field_by_name("key").is_some() && !fields.contains_key("key") {
         // Use the `Idempotency-Key` header. A caller that sends no key does not intend to retry, so a random key is
         // enough.
         fields.insert("key".into(), idempotency.unwrap_or_else(|| format!("{:032x}", rand::random::<u128>())).into());
     }
+
     let wrong =
         |e| Status::invalid_argument(format!("the request is not a valid {}: {e}; see /v1/openapi.json", input.name()));
     let message = DynamicMessage::deserialize(input.clone(), Value::Object(fields)).map_err(wrong)?;
@@ -302,6 +317,7 @@ async fn body(headers: &HeaderMap, body: Body) -> Result<Map<String, Value>, Sta
         let what = "the body must be JSON, with the header 'Content-Type: application/json'";
         return Err(Status::invalid_argument(what));
     }
+
     let too_large =
         |_| Status::resource_exhausted(format!("the body is larger than {MAX_BODY_BYTES} bytes, or incomplete"));
     let within = bounds().body;

@@ -25,13 +25,16 @@ pub(super) fn document() -> Value {
         let of_path = paths.entry(route.told_path()).or_insert_with(|| json!({}));
         of_path[route.verb().as_str().to_lowercase()] = operation(route, &call);
     }
+
     let mut schemas = Map::new();
     for message in POOL.iter().flat_map(|pool| pool.all_messages()).filter(|message| !message.is_map_entry()) {
         schemas.insert(short(message.full_name()), of_message(&message));
     }
+
     for names in POOL.iter().flat_map(|pool| pool.all_enums()) {
         schemas.insert(short(names.full_name()), of_enum(&names));
     }
+
     let text = |about: &str| json!({"type": "string", "description": about});
     schemas.insert(
         "Error".into(),
@@ -85,6 +88,7 @@ fn operation(route: &Route, call: &MethodDescriptor) -> Value {
         }),
         Answer::Bytes => json!({"application/octet-stream": {}}),
     };
+
     let file = call.parent_file();
     let mut operation = json!({
         "operationId": call.full_name().trim_start_matches("gristmill.v1."),
@@ -96,6 +100,7 @@ fn operation(route: &Route, call: &MethodDescriptor) -> Value {
             "default": {"description": "The error.", "content": {"application/json": {"schema": reference("Error")}}},
         },
     });
+
     if matches!(rights::needs(&format!("gristmill.v1.{}", route.call)), Some(Needs::Nothing)) {
         operation["security"] = json!([]);
     }
@@ -137,6 +142,7 @@ fn of_field(field: &FieldDescriptor) -> Value {
     } else {
         of_kind(&field.kind())
     };
+
     let file = field.parent_message().parent_file_descriptor_proto().clone();
     schema["description"] = about(&file, field.path()).into();
     schema

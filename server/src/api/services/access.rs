@@ -8,17 +8,21 @@ use super::{Master, ReceivedCall, guard, of_api, who};
 
 impl Access for Master {
     async fn login(&self, request: Request<api::LoginRequest>) -> Result<Response<api::TokenResponse>, Status> {
-        let (received, from) = (&ReceivedCall::of(&request), guard::from(&request));
+        let received = &ReceivedCall::of(&request);
+        let from = guard::from(&request);
         self.here_or(received, self.node.login(&from, request.into_inner())).await
     }
 
     async fn refresh(&self, request: Request<api::RefreshRequest>) -> Result<Response<api::TokenResponse>, Status> {
-        let (received, from) = (&ReceivedCall::of(&request), guard::from(&request));
+        let received = &ReceivedCall::of(&request);
+        let from = guard::from(&request);
         self.here_or(received, self.node.refresh(&from, request.into_inner())).await
     }
 
     async fn logout(&self, request: Request<api::LogoutRequest>) -> Result<Response<api::LogoutResponse>, Status> {
-        let (received, who, request) = (&ReceivedCall::of(&request), who(&request)?, request.into_inner());
+        let received = &ReceivedCall::of(&request);
+        let who = who(&request)?;
+        let request = request.into_inner();
         self.here_or(received, self.node.logout(&who, request)).await
     }
 
@@ -30,7 +34,8 @@ impl Access for Master {
         &self,
         request: Request<api::ChangePasswordRequest>,
     ) -> Result<Response<api::ChangePasswordResponse>, Status> {
-        let (received, who) = (&ReceivedCall::of(&request), who(&request)?);
+        let received = &ReceivedCall::of(&request);
+        let who = who(&request)?;
         self.here_or(received, self.node.change_password(&who, request.into_inner())).await
     }
 
@@ -38,7 +43,8 @@ impl Access for Master {
         &self,
         request: Request<api::RegisterRequest>,
     ) -> Result<Response<api::RegisterResponse>, Status> {
-        let (received, from) = (&ReceivedCall::of(&request), guard::from(&request));
+        let received = &ReceivedCall::of(&request);
+        let from = guard::from(&request);
         self.here_or(received, self.node.register_user(&from, request.into_inner())).await
     }
 

@@ -63,9 +63,11 @@ impl Archive {
                 && let Ok(status) = api::JobStatus::decode(status)
                 && status.id == row.id
             {
-                (*row, room) = (status, left);
+                *row = status;
+                room = left;
             }
         };
+
         let mut unread = Vec::new();
         // A row without task counts is a summary.
         for (at, row) in jobs.iter_mut().enumerate().filter(|(_, row)| row.maps.is_none()) {
@@ -75,12 +77,14 @@ impl Archive {
                 None => unread.extend(history(&row.id).map(|name| (at, name))),
             }
         }
+
         for batch in unread.chunks(READS) {
             let mut reads = JoinSet::new();
             for (at, name) in batch.iter().cloned() {
                 let store = store.clone();
                 reads.spawn(async move { (at, stored_status(&store, &name).await) });
             }
+
             while !reads.is_empty() {
                 let Ok(read) = timeout_at(until, reads.join_next()).await else { return };
                 let (at, status) = match read {

@@ -35,6 +35,7 @@ impl Master {
             Err(ApiError::NotLeader { leader: Some(leader) }) if !received.passed_on => leader,
             Err(e) => return Err(of_api(e)),
         };
+
         let channel = self.channels.to(&leader, Lane::Calls).map_err(|e| Status::internal(e.to_string()))?;
         let late = |_| Status::deadline_exceeded(format!("the leader at {leader} did not answer"));
         let mut client = JobsClient::new(channel);
@@ -70,8 +71,10 @@ impl Master {
                         return;
                     }
                 };
+
                 loop {
-                    let (_stream, mut memory) = (master.files.budgets.streams.one(&who.name).await, None);
+                    let _stream = master.files.budgets.streams.one(&who.name).await;
+                    let mut memory = None;
                     let may_hold = |bytes| master.files.memory(&who, bytes * LOG_GROWTH).map(|it| memory = it).is_ok();
                     let lines = logs.next_if(may_hold).await.map_err(of_api);
                     let none = lines.as_ref().is_ok_and(Vec::is_empty);
@@ -82,6 +85,7 @@ impl Master {
                             return;
                         }
                     }
+
                     if failed {
                         return;
                     }
@@ -89,6 +93,7 @@ impl Master {
                         break;
                     }
                 }
+
                 if over || send.is_closed() {
                     return;
                 }

@@ -25,6 +25,7 @@ impl Master {
             let client = client.showing(received.bearer.clone());
             answers.spawn(async move { Some((at, client.status().await.ok()?)) });
         }
+
         while let Some(answer) = answers.join_next().await {
             let Ok(Some((at, NodeStatus { id, log_bytes, log_entries, snapshot_bytes, .. }))) = answer else {
                 continue;

@@ -91,6 +91,7 @@ pub(crate) fn of_api(e: ApiError) -> Status {
         Kind::Unavailable => (Code::Unavailable, grpc_status::UNAVAILABLE),
         Kind::Unknown => (Code::Unknown, "UNKNOWN"),
     };
+
     let next_step = Some(("next_step".to_string(), next_step)).filter(|(_, step)| !step.is_empty());
     let details = ErrorDetails::with_error_info(reason, DOMAIN, next_step.into_iter().collect::<HashMap<_, _>>());
     Status::with_error_details(code, text, details)
@@ -241,18 +242,24 @@ impl Jobs for Master {
     type HistoryStream = Answers<api::JobEvent>;
 
     async fn submit(&self, request: Request<api::SubmitRequest>) -> Result<Response<api::SubmitResponse>, Status> {
-        let (received, who, request) = (&ReceivedCall::of(&request), who(&request)?, request.into_inner());
+        let received = &ReceivedCall::of(&request);
+        let who = who(&request)?;
+        let request = request.into_inner();
         self.files.has_room(&who, self.quota(&who)).await?;
         self.here_or(received, self.node.submit(&who, request)).await
     }
 
     async fn get(&self, request: Request<api::GetJobRequest>) -> Result<Response<api::JobStatus>, Status> {
-        let (received, who, request) = (&ReceivedCall::of(&request), who(&request)?, request.into_inner());
+        let received = &ReceivedCall::of(&request);
+        let who = who(&request)?;
+        let request = request.into_inner();
         self.job(received, &who, request.job).await.map(Response::new)
     }
 
     async fn list(&self, request: Request<api::ListJobsRequest>) -> Result<Response<api::ListJobsResponse>, Status> {
-        let (received, who, request) = (&ReceivedCall::of(&request), who(&request)?, request.into_inner());
+        let received = &ReceivedCall::of(&request);
+        let who = who(&request)?;
+        let request = request.into_inner();
         let mut found = self.here_or(received, self.node.jobs(&who, &request)).await?;
         // The master that the client called fills in the archived jobs, so the leader skips this for a forwarded call.
         if !received.passed_on {
@@ -262,7 +269,9 @@ impl Jobs for Master {
     }
 
     async fn watch(&self, request: Request<api::WatchJobRequest>) -> Result<Response<Self::WatchStream>, Status> {
-        let (received, who, job) = (ReceivedCall::of(&request), who(&request)?, request.into_inner().job);
+        let received = ReceivedCall::of(&request);
+        let who = who(&request)?;
+        let job = request.into_inner().job;
         let (send, receive) = tokio::sync::mpsc::channel(2);
         let master = self.clone();
         tokio::spawn(async move {
@@ -277,6 +286,7 @@ impl Jobs for Master {
                         return;
                     }
                 };
+
                 let over = now.state() >= api::JobState::Completed;
                 if sent.as_ref() != Some(&now) {
                     sent = Some(now.clone());
@@ -284,9 +294,11 @@ impl Jobs for Master {
                         return;
                     }
                 }
+
                 if over || send.is_closed() {
                     return;
                 }
+
                 tokio::select! {
                     _ = async { tokio::join!(change, tokio::time::sleep(WATCH_EVERY)) } => {}
                     () = master.node.ended(&job) => {}
@@ -297,20 +309,26 @@ impl Jobs for Master {
     }
 
     async fn cancel(&self, request: Request<api::CancelJobRequest>) -> Result<Response<api::JobStatus>, Status> {
-        let (received, who, request) = (&ReceivedCall::of(&request), who(&request)?, request.into_inner());
+        let received = &ReceivedCall::of(&request);
+        let who = who(&request)?;
+        let request = request.into_inner();
         self.here_or(received, self.node.cancel(&who, &request.job, request.reason)).await
     }
 
     async fn retry(&self, request: Request<api::RetryJobRequest>) -> Result<Response<api::SubmitResponse>, Status> {
-        let (received, who, request) = (&ReceivedCall::of(&request), who(&request)?, request.into_inner());
+        let received = &ReceivedCall::of(&request);
+        let who = who(&request)?;
+        let request = request.into_inner();
         self.files.has_room(&who, self.quota(&who)).await?;
         self.here_or(received, self.node.retry(&who, &request.job, request.key)).await
     }
 
     async fn result(&self, request: Request<api::ResultRequest>) -> Result<Response<Self::ResultStream>, Status> {
-        let (received, who) = (&ReceivedCall::of(&request), who(&request)?);
+        let received = &ReceivedCall::of(&request);
+        let who = who(&request)?;
         let api::ResultRequest { job, part } = request.into_inner();
         let job = self.job(received, &who, job).await?;
+
         // The right to see a job does not include the right to read its result.
         if !who.may(Right::JobsRead, Right::DataReadAny, &job.principal) {
             let what = format!(
@@ -324,17 +342,21 @@ impl Jobs for Master {
     }
 
     async fn read(&self, request: Request<api::ReadRequest>) -> Result<Response<api::ReadResponse>, Status> {
-        let (received, who, request) = (&ReceivedCall::of(&request), who(&request)?, request.into_inner());
+        let received = &ReceivedCall::of(&request);
+        let who = who(&request)?;
+        let request = request.into_inner();
         self.here_or(received, self.node.read(&who, &request)).await
     }
 
     async fn logs(&self, request: Request<api::LogsRequest>) -> Result<Response<Self::LogsStream>, Status> {
-        let (received, who) = (ReceivedCall::of(&request), who(&request)?);
+        let received = ReceivedCall::of(&request);
+        let who = who(&request)?;
         self.task_logs(received, who, request.into_inner()).await
     }
 
     async fn history(&self, request: Request<api::HistoryRequest>) -> Result<Response<Self::HistoryStream>, Status> {
-        let (received, who) = (ReceivedCall::of(&request), who(&request)?);
+        let received = ReceivedCall::of(&request);
+        let who = who(&request)?;
         self.events(&received, &who, request.into_inner()).await
     }
 }
@@ -377,13 +399,17 @@ impl Cluster for Master {
     }
 
     async fn drain(&self, request: Request<api::DrainRequest>) -> Result<Response<api::DrainResponse>, Status> {
-        let (received, who, request) = (&ReceivedCall::of(&request), who(&request)?, request.into_inner());
+        let received = &ReceivedCall::of(&request);
+        let who = who(&request)?;
+        let request = request.into_inner();
         let here = async { self.node.drain(&who, &request.worker).await.map(|()| api::DrainResponse {}) };
         self.here_or(received, here).await
     }
 
     async fn backup(&self, request: Request<api::BackupRequest>) -> Result<Response<api::BackupInfo>, Status> {
-        let (received, who, request) = (&ReceivedCall::of(&request), who(&request)?, request.into_inner());
+        let received = &ReceivedCall::of(&request);
+        let who = who(&request)?;
+        let request = request.into_inner();
         self.here_or(received, self.node.backup(&who, request)).await
     }
 
@@ -395,7 +421,9 @@ impl Cluster for Master {
         let received = ReceivedCall::of(&request).instead("/gristmill.v1.Cluster/Workers", &api::WorkersRequest {});
         let workers = self.here_or(&received, self.node.workers()).await?.into_inner().workers;
         let mut count = std::collections::BTreeMap::<String, u32>::new();
-        workers.into_iter().flat_map(|w| w.apps).for_each(|app| *count.entry(app).or_default() += 1);
+        for app in workers.into_iter().flat_map(|w| w.apps) {
+            *count.entry(app).or_default() += 1;
+        }
         let app = |(name, workers)| api::AppInfo { name, workers, digests: Vec::new() };
         Ok(Response::new(api::AppsResponse { apps: count.into_iter().map(app).collect() }))
     }

@@ -13,17 +13,23 @@ impl Pools for Master {
     }
 
     async fn set(&self, request: Request<api::SetPoolRequest>) -> Result<Response<api::Pool>, Status> {
-        let (received, who, request) = (&ReceivedCall::of(&request), who(&request)?, request.into_inner());
+        let received = &ReceivedCall::of(&request);
+        let who = who(&request)?;
+        let request = request.into_inner();
         self.here_or(received, self.node.set_pool(&who, request)).await
     }
 
     async fn add(&self, request: Request<api::AddWorkersRequest>) -> Result<Response<api::Pool>, Status> {
-        let (received, who, request) = (&ReceivedCall::of(&request), who(&request)?, request.into_inner());
+        let received = &ReceivedCall::of(&request);
+        let who = who(&request)?;
+        let request = request.into_inner();
         self.here_or(received, self.node.add_workers(&who, &request)).await
     }
 
     async fn remove(&self, request: Request<api::RemoveWorkerRequest>) -> Result<Response<api::Pool>, Status> {
-        let (received, who, request) = (&ReceivedCall::of(&request), who(&request)?, request.into_inner());
+        let received = &ReceivedCall::of(&request);
+        let who = who(&request)?;
+        let request = request.into_inner();
         self.here_or(received, self.node.remove_worker(&who, &request.worker)).await
     }
 }

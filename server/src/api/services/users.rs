@@ -12,17 +12,22 @@ use super::{Answers, Lane, Master, ReceivedCall, of_api, who};
 
 impl Users for Master {
     async fn add(&self, request: Request<api::AddUserRequest>) -> Result<Response<api::AddUserResponse>, Status> {
-        let (received, who, request) = (&ReceivedCall::of(&request), who(&request)?, request.into_inner());
+        let received = &ReceivedCall::of(&request);
+        let who = who(&request)?;
+        let request = request.into_inner();
         self.here_or(received, self.node.add_user(&who, request)).await
     }
 
     async fn list(&self, request: Request<api::ListUsersRequest>) -> Result<Response<api::ListUsersResponse>, Status> {
-        let (received, request) = (&ReceivedCall::of(&request), request.into_inner());
+        let received = &ReceivedCall::of(&request);
+        let request = request.into_inner();
         self.here_or(received, self.node.users(&request)).await
     }
 
     async fn change(&self, request: Request<api::ChangeUserRequest>) -> Result<Response<api::User>, Status> {
-        let (received, who, request) = (&ReceivedCall::of(&request), who(&request)?, request.into_inner());
+        let received = &ReceivedCall::of(&request);
+        let who = who(&request)?;
+        let request = request.into_inner();
         self.here_or(received, self.node.change_user(&who, request)).await
     }
 
@@ -30,7 +35,9 @@ impl Users for Master {
         &self,
         request: Request<api::RemoveUserRequest>,
     ) -> Result<Response<api::RemoveUserResponse>, Status> {
-        let (received, who, request) = (&ReceivedCall::of(&request), who(&request)?, request.into_inner());
+        let received = &ReceivedCall::of(&request);
+        let who = who(&request)?;
+        let request = request.into_inner();
         self.here_or(received, async {
             self.node.remove_user(&who, request.name).await.map(|()| api::RemoveUserResponse {})
         })
@@ -41,7 +48,9 @@ impl Users for Master {
         &self,
         request: Request<api::ResetPasswordRequest>,
     ) -> Result<Response<api::ResetPasswordResponse>, Status> {
-        let (received, who, request) = (&ReceivedCall::of(&request), who(&request)?, request.into_inner());
+        let received = &ReceivedCall::of(&request);
+        let who = who(&request)?;
+        let request = request.into_inner();
         self.here_or(received, self.node.reset_password(&who, request)).await
     }
 
@@ -49,7 +58,9 @@ impl Users for Master {
         &self,
         request: Request<api::SessionsRequest>,
     ) -> Result<Response<api::SessionsResponse>, Status> {
-        let (received, who, request) = (&ReceivedCall::of(&request), who(&request)?, request.into_inner());
+        let received = &ReceivedCall::of(&request);
+        let who = who(&request)?;
+        let request = request.into_inner();
         self.here_or(received, self.node.sessions(&who, &request.user)).await
     }
 
@@ -57,7 +68,9 @@ impl Users for Master {
         &self,
         request: Request<api::EndSessionRequest>,
     ) -> Result<Response<api::EndSessionResponse>, Status> {
-        let (received, who, request) = (&ReceivedCall::of(&request), who(&request)?, request.into_inner());
+        let received = &ReceivedCall::of(&request);
+        let who = who(&request)?;
+        let request = request.into_inner();
         self.here_or(received, async {
             self.node.end_session(&who, &request.session).await.map(|()| api::EndSessionResponse {})
         })
@@ -68,7 +81,9 @@ impl Users for Master {
         &self,
         request: Request<api::CreateTokenRequest>,
     ) -> Result<Response<api::CreateTokenResponse>, Status> {
-        let (received, who, request) = (&ReceivedCall::of(&request), who(&request)?, request.into_inner());
+        let received = &ReceivedCall::of(&request);
+        let who = who(&request)?;
+        let request = request.into_inner();
         self.here_or(received, self.node.create_token(&who, request)).await
     }
 
@@ -77,7 +92,9 @@ impl Users for Master {
     }
 
     async fn put_role(&self, request: Request<api::Role>) -> Result<Response<api::PutRoleResponse>, Status> {
-        let (received, who, request) = (&ReceivedCall::of(&request), who(&request)?, request.into_inner());
+        let received = &ReceivedCall::of(&request);
+        let who = who(&request)?;
+        let request = request.into_inner();
         self.here_or(received, async { self.node.put_role(&who, request).await.map(|()| api::PutRoleResponse {}) })
             .await
     }
@@ -86,7 +103,9 @@ impl Users for Master {
         &self,
         request: Request<api::RemoveRoleRequest>,
     ) -> Result<Response<api::RemoveRoleResponse>, Status> {
-        let (received, who, request) = (&ReceivedCall::of(&request), who(&request)?, request.into_inner());
+        let received = &ReceivedCall::of(&request);
+        let who = who(&request)?;
+        let request = request.into_inner();
         self.here_or(received, async {
             self.node.remove_role(&who, request.name).await.map(|()| api::RemoveRoleResponse {})
         })
@@ -101,7 +120,9 @@ impl Users for Master {
         &self,
         request: Request<api::RotateKeysRequest>,
     ) -> Result<Response<api::RotateKeysResponse>, Status> {
-        let (received, who, request) = (&ReceivedCall::of(&request), who(&request)?, request.into_inner());
+        let received = &ReceivedCall::of(&request);
+        let who = who(&request)?;
+        let request = request.into_inner();
         self.here_or(received, self.node.rotate_keys(&who, request.at_once)).await
     }
 
@@ -110,19 +131,24 @@ impl Users for Master {
     }
 
     async fn set_policy(&self, request: Request<api::AccessPolicy>) -> Result<Response<api::AccessPolicy>, Status> {
-        let (received, who, request) = (&ReceivedCall::of(&request), who(&request)?, request.into_inner());
+        let received = &ReceivedCall::of(&request);
+        let who = who(&request)?;
+        let request = request.into_inner();
         self.here_or(received, self.node.set_policy(&who, request)).await
     }
 
     type AuditStream = Answers<api::AuditEvent>;
 
     async fn audit(&self, request: Request<api::AuditRequest>) -> Result<Response<Self::AuditStream>, Status> {
-        let (received, who, request) = (ReceivedCall::of(&request), who(&request)?, request.into_inner());
+        let received = ReceivedCall::of(&request);
+        let who = who(&request)?;
+        let request = request.into_inner();
         let leader = match self.node.audit(request.from).await {
             Ok(events) => return Ok(Response::new(self.all_from(events, who, request))),
             Err(ApiError::NotLeader { leader: Some(leader) }) if !received.passed_on => leader,
             Err(e) => return Err(of_api(e)),
         };
+
         let channel = self.channels.to(&leader, Lane::Calls).map_err(|e| Status::internal(e.to_string()))?;
         let late = |_| Status::deadline_exceeded(format!("the leader at {leader} did not answer"));
         let mut client = UsersClient::new(channel);
@@ -150,6 +176,7 @@ impl Master {
                         return;
                     }
                 }
+
                 let next = async {
                     master.node.is_still_here(&who).await?;
                     master.node.audit(last + 1).await

@@ -72,6 +72,7 @@ pub(super) async fn serve(mut context: ConnectionContext, tcp: TcpStream) -> End
         let begun = begun(&mut stream).await?;
         io::Result::Ok((begun, stream))
     };
+
     let opened = tokio::select! {
         opened = timeout_at(first, opening) => opened,
         _ = context.stopped.wait_for(|stopped| *stopped) => return End::Fine,
@@ -86,7 +87,9 @@ pub(super) async fn serve(mut context: ConnectionContext, tcp: TcpStream) -> End
 
 /// Serves HTTP/1.
 async fn one(context: ConnectionContext, begun: Bytes, stream: Stream, first: Instant) -> End {
-    let (shown, turn, routes) = (stream.connect_info(), Arc::new(Turn::default()), context.routes);
+    let shown = stream.connect_info();
+    let turn = Arc::new(Turn::default());
+    let routes = context.routes;
     let stream = PeekedStream::new(begun, stream, Some(Watch::new(turn.clone(), first, context.bounds.head)));
     let service = service_fn(move |request| answered(routes.clone(), shown, Some(turn.answers()), request));
     let mut builder = http1::Builder::new();
@@ -106,7 +109,8 @@ async fn one(context: ConnectionContext, begun: Bytes, stream: Stream, first: In
 
 /// Serves HTTP/2.
 async fn two(context: ConnectionContext, begun: Bytes, stream: Stream) -> End {
-    let (shown, routes) = (stream.connect_info(), context.routes);
+    let shown = stream.connect_info();
+    let routes = context.routes;
     let service = service_fn(move |request| answered(routes.clone(), shown, None, request));
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder
@@ -121,6 +125,7 @@ async fn two(context: ConnectionContext, begun: Bytes, stream: Stream) -> End {
         .keep_alive_interval(PING)
         .keep_alive_timeout(PING);
     let connection = builder.serve_connection(TokioIo::new(PeekedStream::new(begun, stream, None)), service);
+
     // Ignore the error: it does not distinguish a protocol violation from a lost connection.
     let _ = until(connection, http2::Connection::graceful_shutdown, context.stopped).await;
     End::Fine
@@ -164,6 +169,7 @@ async fn answered(
         }
         return Ok(refusal.map(of));
     }
+
     request.extensions_mut().insert(shown);
     let within = grpc_status::deadline(request.headers());
     let answer = routes.oneshot(request);

@@ -9,7 +9,8 @@ const RESERVED_FILES: u64 = 1024;
 /// soft limit as far as needed and as the hard limit allows.
 pub(super) fn connections(wanted: usize) -> usize {
     let limit = getrlimit(Resource::Nofile);
-    let (soft, hard) = (limit.current.unwrap_or(u64::MAX), limit.maximum.unwrap_or(u64::MAX));
+    let soft = limit.current.unwrap_or(u64::MAX);
+    let hard = limit.maximum.unwrap_or(u64::MAX);
     let enough = hard.min(wanted as u64 + RESERVED_FILES);
     let raised =
         soft < enough && setrlimit(Resource::Nofile, Rlimit { current: Some(enough), maximum: limit.maximum }).is_ok();

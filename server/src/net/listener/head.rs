@@ -18,27 +18,32 @@ const SINGLE_HEADERS: [HeaderName; 6] = [AUTHORIZATION, CONTENT_ENCODING, CONTEN
 /// # Errors
 /// `INVALID_ARGUMENT`, with the reason.
 pub(super) fn check<B>(request: &Request<B>) -> Result<(), Status> {
-    let (headers, refused) = (request.headers(), |why: &str| Err(Status::invalid_argument(why)));
+    let headers = request.headers();
+    let refused = |why: &str| Err(Status::invalid_argument(why));
     if request.method() == Method::CONNECT {
         return refused("this server is not a proxy; request a path instead of a URL");
     }
     if headers.len() > HEADERS {
         return refused(&format!("the request has more than {HEADERS} headers; send fewer"));
     }
+
     for name in &SINGLE_HEADERS {
         single(headers, name)?;
     }
+
     credentials(headers)?;
     let authority = request.uri().authority().map(|authority| authority.as_str());
     let host = headers.get(HOST).map(HeaderValue::as_bytes);
     if request.version() == Version::HTTP_11 && host.is_none() {
         return refused("the request lacks the header Host, which HTTP/1.1 requires");
     }
+
     if let (Some(authority), Some(host)) = (authority, host)
         && !authority.as_bytes().eq_ignore_ascii_case(host)
     {
         return refused("the host in the request's URL differs from its header Host");
     }
+
     if is_grpc(headers) && request.version() < Version::HTTP_2 {
         return refused("gRPC needs HTTP/2; over HTTP/1, use the routes of /v1/openapi.json");
     }

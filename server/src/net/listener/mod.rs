@@ -84,7 +84,8 @@ impl Listener {
     /// The socket cannot be duplicated.
     pub fn twin(&self) -> io::Result<Self> {
         let twin = std::net::TcpListener::from(self.tcp.as_fd().try_clone_to_owned()?);
-        let (wire, lines) = (self.wire.clone(), self.lines.clone());
+        let wire = self.wire.clone();
+        let lines = self.lines.clone();
         Ok(Self { tcp: TcpListener::from_std(twin)?, address: self.address, wire, lines })
     }
 
@@ -103,7 +104,9 @@ impl Listener {
         let context = ConnectionContext { wire: self.wire, routes: services.prepare(), bounds, stopped };
         let max_connections = files::connections(bounds.connections);
         let mut report = Report::new(self.address, max_connections, Instant::now());
-        let (mut open, mut stop) = (JoinSet::new(), pin!(stop));
+        let mut open = JoinSet::new();
+        let mut stop = pin!(stop);
+
         loop {
             let due = report.due();
             tokio::select! {
@@ -120,9 +123,11 @@ impl Listener {
                 }
             }
         }
+
         drop(self.tcp);
         stopping.send_replace(true);
         let ended = async { while open.join_next().await.is_some() {} };
+
         // Connections that are still open end when `open` is dropped.
         let _ = timeout(bounds.grace, ended).await;
     }

@@ -75,7 +75,9 @@ impl Report {
         let malformed = (self.malformed, "with invalid data".to_string());
         let parts = [beyond, silent, malformed].into_iter().filter(|(count, _)| *count > 0);
         let parts: Vec<String> = parts.map(|(count, what)| format!("{count} {what}")).collect();
-        (self.beyond, self.silent, self.malformed) = (0, 0, 0);
+        self.beyond = 0;
+        self.silent = 0;
+        self.malformed = 0;
         format!("closed connections at {}: {}; check which clients open them", self.at, parts.join(", "))
     }
 }

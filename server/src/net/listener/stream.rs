@@ -125,10 +125,12 @@ impl AsyncRead for PeekedStream {
             me.begun.advance(n);
             Poll::Ready(Ok(()))
         };
+
         let came = into.filled().len() > had;
         if me.watch.as_mut().is_some_and(|watch| watch.is_over(cx, came)) {
             return Poll::Ready(Err(ErrorKind::TimedOut.into()));
         }
+
         ready!(read)?;
         Poll::Ready(Ok(()))
     }

@@ -34,9 +34,11 @@ pub(crate) fn tasks(job: &api::JobStatus, trace: &Trace, by: &str, visitor: &Vis
     attempts.sort_by_key(|one| {
         (one.outcome != Outcome::Running, one.outcome != Outcome::Failed, one.stage as u8, one.task)
     });
+
     if let Some((_, value, _)) = COLUMNS.iter().find(|(name, ..)| *name == by) {
         attempts.sort_by_key(|attempt| Reverse(value(attempt)));
     }
+
     let address = format!("/ui/jobs/{}/tasks", job.id);
     let list = html! {
         @if attempts.is_empty() { p.empty { "No task has started." } } @else {

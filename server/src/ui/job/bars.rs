@@ -13,11 +13,13 @@ fn part(of: u32, total: u32) -> u64 {
 }
 
 pub(super) fn bars(job: &api::JobStatus) -> Markup {
-    let (maps, reduces) = (job.maps.unwrap_or_default(), job.reduces.unwrap_or_default());
+    let maps = job.maps.unwrap_or_default();
+    let reduces = job.reduces.unwrap_or_default();
     let runs = job.state() < api::JobState::Completed;
     if !runs && !job.steps.is_empty() {
         return html! {};
     }
+
     let shuffled = u64::from(job.shuffle_ppm) * WIDTH / 1_000_000;
     html! {
         div.bars {

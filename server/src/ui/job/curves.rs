@@ -36,6 +36,7 @@ fn drawn(name: &str, curve: &[f64]) -> Markup {
         // Writing to a string cannot fail.
         let _ = write!(area, "L{step} {y:.1}L{} {y:.1}", step + 1);
     }
+
     let _ = write!(area, "L{} {HEIGHT}Z", curve.len());
     let most = size(most as u64);
     html! {

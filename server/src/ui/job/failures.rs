@@ -38,6 +38,7 @@ impl<'m> Message<'m> {
         };
         let of_record = || message.strip_prefix("bad record in ")?.split_once(": ");
         let (place, error) = of_code().or_else(of_record).unwrap_or(("", message));
+
         // For Python, the last line of stderr only repeats the exception, so drop it.
         let repeated = error.split_once("; last line of stderr: ").filter(|(error, last)| error.contains(last));
         Self { place, error: repeated.map_or(error, |(error, _)| error) }
@@ -56,6 +57,7 @@ impl<'m> Message<'m> {
         if let Some((at, _)) = line {
             return format!("{} {at}", self.error.split([':', ' ']).next().unwrap_or_default());
         }
+
         let error = self.error.split("; it begins with ").next().unwrap_or_default();
         error.chars().filter(|c| !c.is_ascii_digit()).collect()
     }
@@ -68,7 +70,9 @@ type Cause<'t> = Vec<&'t Attempt>;
 fn causes(attempts: &[Attempt]) -> Vec<Cause<'_>> {
     let mut failed: Vec<&Attempt> = attempts.iter().filter(|attempt| attempt.outcome == Outcome::Failed).collect();
     failed.sort_by_key(|attempt| std::cmp::Reverse(attempt.ended_ms));
-    let (mut causes, mut indices) = (Vec::<Cause<'_>>::new(), HashMap::new());
+    let mut causes = Vec::<Cause<'_>>::new();
+    let mut indices = HashMap::new();
+
     for attempt in failed {
         let index = *indices.entry(Message::of(&attempt.detail).cause()).or_insert(causes.len());
         match causes.get_mut(index) {
@@ -115,6 +119,7 @@ pub(super) fn sections(view: &View<'_>) -> (Markup, Markup) {
             }
         }
     });
+
     let trouble = html! {
         @if let Some(trouble) = trouble { (trouble) }
         @for notice in &view.job.notices { p.notice { "Waiting: " (notice) } }

@@ -25,13 +25,15 @@ pub(super) fn command(job: &api::JobStatus) -> String {
     let mut words = vec!["gristmill".to_string(), "submit".into()];
     let mut spec = Some(&spec);
     let mut first = true;
+
     while let Some(one) = spec {
         let these = of_spec(one);
         match first {
             true => words.extend(these),
             false => words.extend(["--then".into(), line(these.iter().map(String::as_str))]),
         }
-        (spec, first) = (one.then.as_deref(), false);
+        spec = one.then.as_deref();
+        first = false;
     }
     line(words.iter().map(String::as_str))
 }
@@ -42,8 +44,10 @@ fn of_spec(spec: &api::JobSpec) -> Vec<String> {
         true => [vec![app.name], app.arguments].concat(),
         false => [vec![app.pushed], app.flags].concat(),
     };
+
     // Omit the `--description` of an mrjob script's steps, because `submit` generates it.
     words.retain(|word| !word.starts_with("--description=") || app.steps.is_empty());
+
     // Everything after `--` is positional, so the job's flags must go before it.
     let values = words.iter().position(|word| word == "--").map(|at| words.split_off(at)).unwrap_or_default();
     let mut flag = |name: &str, value: String| words.extend([name.to_string(), value]);
@@ -54,8 +58,14 @@ fn of_spec(spec: &api::JobSpec) -> Vec<String> {
         ("--skip-bad-records", spec.skip_bad_records),
         ("--max-attempts", spec.max_attempts.into()),
     ];
-    numbers.into_iter().filter(|(_, n)| *n > 0).for_each(|(name, n)| flag(name, n.to_string()));
-    spec.input_names.iter().zip(&spec.inputs).for_each(|(name, input)| flag("--input", format!("{name}={input}")));
+    for (name, n) in numbers.into_iter().filter(|(_, n)| *n > 0) {
+        flag(name, n.to_string());
+    }
+
+    for (name, input) in spec.input_names.iter().zip(&spec.inputs) {
+        flag("--input", format!("{name}={input}"));
+    }
+
     if !spec.keep_steps.is_empty() {
         flag("--keep-steps", spec.keep_steps.clone());
     }
@@ -68,19 +78,28 @@ fn of_spec(spec: &api::JobSpec) -> Vec<String> {
     if !spec.encoding.is_empty() {
         flag("--encoding", spec.encoding.clone());
     }
+
     match spec.compress() {
         api::Compression::Unspecified => {}
         codec => flag("--compress", word(codec.as_str_name(), "COMPRESSION_")),
     }
+
     match spec.phase() {
         api::Phase::Map => flag("--phase", "map".into()),
         api::Phase::Reduce => flag("--phase", "reduce".into()),
         api::Phase::Unspecified => {}
     }
-    spec.requires.iter().for_each(|word| flag("--require", word.clone()));
-    for api::StepNeeds { step, requires, .. } in &spec.step_needs {
-        requires.iter().for_each(|word| flag("--step-require", format!("{step}={word}")));
+
+    for word in spec.requires.iter() {
+        flag("--require", word.clone());
     }
+
+    for api::StepNeeds { step, requires, .. } in &spec.step_needs {
+        for word in requires.iter() {
+            flag("--step-require", format!("{step}={word}"));
+        }
+    }
+
     let switches = [
         ("--overwrite", spec.overwrite),
         ("--append", spec.append),

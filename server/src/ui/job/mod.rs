@@ -63,6 +63,7 @@ impl View<'_> {
 pub(crate) fn sections(view: &View<'_>) -> Sections {
     let (trouble, failures) = failures::sections(view);
     let command = view.command.map_or_else(|| command(view.job), String::from);
+
     // On a cluster, the tasks of a job with steps are on the pages of its passes.
     let tasks = (view.job.steps.is_empty() || view.command.is_some()).then(timeline).unwrap_or_default();
     vec![
@@ -109,7 +110,8 @@ pub(super) fn heading(job: &api::JobStatus, visitor: Option<&Visitor>, tab: &str
 /// The job's basic facts, such as its elapsed time. They change every second, so they are a separate section: replacing
 /// a section would take the focus away from its buttons.
 fn facts(view: &View<'_>) -> Markup {
-    let (job, none) = (view.job, api::JobSpec::default());
+    let job = view.job;
+    let none = api::JobSpec::default();
     let spec = job.spec.as_ref().unwrap_or(&none);
     let ended_ms = if view.has_ended() { job.ended_ms } else { view.now_ms };
     let left = remaining(job, view.trace, view.now_ms).map(range);
@@ -189,9 +191,12 @@ pub(crate) fn tasks(
         let outcome = attempt.outcome as i64 + if attempt.backup { 8 } else { 0 };
         let ended = if attempt.ended_ms == 0 { -1 } else { since(attempt.ended_ms) };
         let begun = if attempt.given_ms == 0 { ended } else { since(attempt.given_ms) };
-        let (worker, stage, task) = (i64::from(attempt.worker), attempt.stage as i64, i64::from(attempt.task));
+        let worker = i64::from(attempt.worker);
+        let stage = attempt.stage as i64;
+        let task = i64::from(attempt.task);
         Some([i64::from(at), worker, stage, task, outcome, begun, ended])
     };
+
     let attempts: Vec<i64> = which.filter_map(numbers).flatten().collect();
     let over = if job.ended_ms > 0 { since(job.ended_ms) } else { -1 };
     let workers = (trace.workers().len() != known).then(|| trace.workers());
@@ -203,6 +208,7 @@ pub(crate) fn tasks(
 pub fn alone(job: &api::JobStatus, trace: &Trace) -> String {
     let now_ms = if job.ended_ms > 0 { job.ended_ms } else { trace.latest_ms() };
     let view = View { job, trace, now_ms, visitor: None, preview: None, profile: None, command: None };
+
     // Escape `<`, so that the data cannot end the script element.
     let tasks = tasks(job, trace, (0, now_ms), 0..trace.attempts().len() as u32).replace('<', "\\u003c");
     let draw = "const canvas = document.getElementById('timeline');

@@ -40,8 +40,10 @@ impl Profile {
         let mut functions = BTreeMap::<&str, (f64, &str)>::new();
         for ((function, line), seconds) in places {
             let (sum, slowest) = functions.entry(function).or_default();
-            (*sum, *slowest) = (*sum + seconds, if slowest.is_empty() { line } else { *slowest });
+            *sum = *sum + seconds;
+            *slowest = if slowest.is_empty() { line } else { *slowest };
         }
+
         let mut functions = Vec::from_iter(functions.into_iter().map(|(name, (sum, line))| (name, sum, line)));
         functions.sort_by(|a, b| b.1.total_cmp(&a.1));
         functions

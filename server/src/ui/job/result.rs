@@ -21,6 +21,7 @@ pub(super) fn result(view: &View<'_>) -> Markup {
     if job.state() != api::JobState::Completed || !job.parent.is_empty() {
         return html! {};
     }
+
     let output = job.spec.as_ref().map_or("", |spec| &spec.output);
     let offers_files = view.leads_on() && !matches!(view.preview, Some(Preview::Refused(_)));
     html! {

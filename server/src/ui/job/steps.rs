@@ -34,7 +34,8 @@ struct Edge {
 
 /// Builds the nodes and edges. Each input is placed before the first step that reads it.
 fn graph(steps: &[api::StepStatus]) -> (Vec<Node<'_>>, Vec<Edge>) {
-    let (mut nodes, mut edges) = (Vec::<Node<'_>>::new(), Vec::new());
+    let mut nodes = Vec::<Node<'_>>::new();
+    let mut edges = Vec::new();
     for step in steps {
         let mut sources = Vec::new();
         for api::StepSource { name, bytes } in &step.sources {
@@ -44,6 +45,7 @@ fn graph(steps: &[api::StepStatus]) -> (Vec<Node<'_>>, Vec<Edge>) {
             });
             sources.push((from, *bytes));
         }
+
         edges.extend(sources.into_iter().map(|(from, bytes)| Edge { from, to: nodes.len(), bytes }));
         nodes.push(Node { name: &step.name, step: Some(step) });
     }
@@ -90,7 +92,8 @@ fn drawn(job: &api::JobStatus) -> Markup {
     // Give each distinct arc length its own height, so that longer arcs pass over shorter ones.
     let spans = BTreeSet::from_iter(edges.iter().map(|edge| edge.to - edge.from).filter(|span| *span > 1));
     let top = (spans.len() + 1) * RISE;
-    let (width, height) = (nodes.len() * PITCH - (PITCH - WIDTH) + 2, top + HEIGHT + 2);
+    let width = nodes.len() * PITCH - (PITCH - WIDTH) + 2;
+    let height = top + HEIGHT + 2;
     html! {
         svg.graph width=(width) height=(height) viewBox=(format!("-1 0 {width} {height}")) role="img"
             aria-label="Graph of the steps; the table below has the same" {
@@ -112,14 +115,18 @@ fn drawn(job: &api::JobStatus) -> Markup {
 /// Draws an edge between two boxes whose top is at `top`. It is straight if `rise` is 0, and otherwise an arc of height
 /// `rise`.
 fn arrow(Edge { from, to, bytes }: &Edge, top: usize, rise: usize) -> Markup {
-    let (left, right) = (from * PITCH + WIDTH, to * PITCH);
+    let left = from * PITCH + WIDTH;
+    let right = to * PITCH;
     let (path, y) = match rise {
         0 => (format!("M{left} {}H{right}", top + HEIGHT / 2), top + HEIGHT / 2),
         _ => {
-            let (start, end, y) = (left - WIDTH / 4, right + WIDTH / 4, top - rise);
+            let start = left - WIDTH / 4;
+            let end = right + WIDTH / 4;
+            let y = top - rise;
             (format!("M{start} {top}Q{start} {y} {left} {y}H{right}Q{end} {y} {end} {top}"), y)
         }
     };
+
     html! {
         path.edge d=(path) marker-end="url(#arrow)" {}
         @if let Some(bytes) = bytes { text.bytes x=((left + right) / 2) y=(y - 6) { (size(*bytes)) } }

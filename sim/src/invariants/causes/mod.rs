@@ -68,6 +68,7 @@ fn of_failure(attempt: &Attempt, run: &FinishedRun<'_>) -> &'static [Cause] {
     if failure.message.contains("was damaged on the worker's disk") {
         return &[Cause::Scratch];
     }
+
     match failure.cause() {
         failure::Cause::Worker => &OF_MACHINES,
         failure::Cause::Returned => &OF_NODES,

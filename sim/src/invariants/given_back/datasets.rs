@@ -31,7 +31,8 @@ impl Watch {
     pub(in crate::invariants) fn observe(&mut self, observation: &Observation, cluster: &Cluster) {
         let Observation::Answer(_, answer) = observation else { return };
         for assignment in answer.assignments.iter().filter(|assignment| assignment.parent != 0) {
-            let (passes, job) = (self.0.entry(assignment.parent).or_default(), assignment.task.unwrap_or_default().job);
+            let passes = self.0.entry(assignment.parent).or_default();
+            let job = assignment.task.unwrap_or_default().job;
             if !passes.contains_key(&job) {
                 passes.extend(Begun::of(assignment, cluster).map(|begun| (job, begun)));
             }
@@ -42,6 +43,7 @@ impl Watch {
         if run.cluster.causes.any(&[Cause::Master, Cause::Silence, Cause::Store]) || run.users.ledger().is_old {
             return None;
         }
+
         // Check only completed jobs, because other jobs may not have run every step that reads a dataset.
         let ledger = run.users.ledger();
         ledger.jobs.iter().filter(|(_, job)| job.state == JobState::Completed).find_map(|(id, _)| {

@@ -20,11 +20,13 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline, quiet: &quiet::W
     if ledger.busy > 0 || ledger.has_rested {
         return Vec::new();
     }
+
     let left = left(run, timeline).into_iter().map(|what| violation(15, format!("{what} was not given back")));
     let found = Vec::from_iter(left);
     if let Some(activity) = quiet.activity().filter(|_| found.is_empty() && ledger.wrong_census.is_none()) {
         return vec![violation(15, format!("the cluster has no work, but still {activity}"))];
     }
+
     let census = ledger.wrong_census.as_deref().unwrap_or("no leader answers, or it lists a job that has not ended");
     if found.is_empty() { vec![violation(25, format!("the cluster does not come to rest: {census}"))] } else { found }
 }
@@ -42,7 +44,8 @@ pub(super) fn left(run: &FinishedRun<'_>, timeline: &Timeline) -> Vec<String> {
 }
 
 fn in_process(run: &FinishedRun<'_>, machine: &Machine, timeline: &Timeline) -> Vec<String> {
-    let (master, worker) = (run.cluster.handle(machine.node), run.cluster.worker(machine.node));
+    let master = run.cluster.handle(machine.node);
+    let worker = run.cluster.worker(machine.node);
     let mut tables =
         Vec::from_iter(master.iter().flat_map(|one| one.held()).chain(worker.iter().flat_map(|one| one.held())));
     if let Some((_, seen)) = timeline.workers.iter().find(|(incarnation, _)| machine.is_intact(**incarnation)) {
@@ -50,6 +53,7 @@ fn in_process(run: &FinishedRun<'_>, machine: &Machine, timeline: &Timeline) -> 
         tables.push(("attempts in polls", poll.running.len() + poll.reports.len() + poll.missing.len()));
         tables.push(("jobs in polls", poll.known.len() + poll.scratch_jobs.len()));
     }
+
     let tables =
         tables.into_iter().filter(|(_, entries)| *entries > 0).map(|(name, entries)| format!("{name} ({entries})"));
     let mappings = machine.mappings().into_iter().filter(|name| !may_stay(machine, name));

@@ -22,7 +22,10 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), St
         let Some(job) = number_of_history(&name) else { return Ok(()) };
         let HistoryFile { status, events } = HistoryFile::decode(&bytes[..]).map_err(|e| format!("{name}: {e}"))?;
         let mut of_attempts = BTreeMap::<_, Vec<_>>::new();
-        events.iter().for_each(|event| of_attempts.entry(&*event.attempt).or_default().push(event));
+        for event in events.iter() {
+            of_attempts.entry(&*event.attempt).or_default().push(event);
+        }
+
         let attempts = timeline.of_job(job).map(|attempt| (attempt_name(attempt), attempt)).collect();
         let history =
             History { run, timeline, job, status: status.unwrap_or_default(), events: &events, attempts, of_attempts };
@@ -81,6 +84,7 @@ impl History<'_> {
         for event in self.events.iter().filter(|event| !event.attempt.is_empty()) {
             self.is_true(event).map_err(|why| format!("{why}, in {event:?}"))?;
         }
+
         if self.times(Kind::LeftOut).is_empty() {
             self.timeline.of_job(self.job).try_for_each(|attempt| self.has_end_of(attempt))?;
         }
@@ -104,16 +108,20 @@ impl History<'_> {
             same!(has_passes || end != Kind::Completed, true);
             return Ok(());
         }
-        let (maps, reduces) = (status.maps.unwrap_or_default(), status.reduces.unwrap_or_default());
+
+        let maps = status.maps.unwrap_or_default();
+        let reduces = status.reduces.unwrap_or_default();
         let done = |stage: &str| self.of_kind(Kind::Done).filter(|event| event.task.starts_with(stage)).count() as u32;
         if let Some(attempt) = self.timeline.of_job(self.job).next() {
             same!(maps.total, attempt.assignment.maps);
             same!(self.times(Kind::Planned), [status.started_ms]);
         }
+
         if end == Kind::Completed {
             same!((done("map"), done("reduce")), (maps.total, reduces.total));
             same!(self.times(Kind::Committed).len(), 1);
         }
+
         if self.times(Kind::LeftOut).is_empty() && self.times(Kind::Restarted).is_empty() {
             let failed = self.of_kind(Kind::Failed).filter(|event| event.task != "survey").count();
             same!((maps.failures + reduces.failures) as usize, failed);
@@ -135,6 +143,7 @@ impl History<'_> {
         if !event.worker.is_empty() || !causes.any(&OF_NODES) {
             same!(Some(&event.worker), worker);
         }
+
         if !causes.any(&OF_THE_LEADER) && event.kind() != Kind::Moved {
             // If the leader gave up on an attempt and its worker still reports the end, that event may lack a start
             // time.
@@ -142,6 +151,7 @@ impl History<'_> {
             same!(event.given_ms, given_ms);
             same!(causes.any(&[Cause::Clock]) || event.time_ms >= given_ms, true);
         }
+
         let given = self.about(attempt, Kind::Given).next().is_some();
         // If an abandoned or stopped attempt reports its end late, that event has no start time. The `Gone` or
         // `Stopped` event has it instead.
@@ -171,6 +181,7 @@ impl History<'_> {
         if attempt.failure().is_some() && attempt.accepted < NEVER && !has(Kind::Failed) {
             return Err(format!("it lacks the failure of attempt {:?}", attempt.id));
         }
+
         let is_awaited =
             |other: &Attempt| attempt.moved.saturating_add(SETTLED) < other.reported && other.accepted < NEVER;
         let is_moved = attempt.void == NEVER && attempt.moved < NEVER && self.timeline.of_job(self.job).any(is_awaited);
@@ -180,6 +191,7 @@ impl History<'_> {
         {
             return Err(format!("it does not say that the segments of attempt {:?} were moved", attempt.id));
         }
+
         let has_won = |rival: &Attempt| {
             rival.done().is_some()
                 && (attempt.assigned..attempt.ran_until()).contains(&rival.reported)

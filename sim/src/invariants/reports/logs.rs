@@ -25,6 +25,7 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), St
     if run.users.ledger().has_rested {
         same!(names.iter().find(|name| !has_job(name)), None);
     }
+
     let owner =
         |attempt: &Attempt| if attempt.assignment.parent == 0 { attempt.task.0 } else { attempt.assignment.parent };
     for job in BTreeSet::from_iter(timeline.attempts.values().map(owner)) {

@@ -13,13 +13,16 @@ use crate::timeline::{NEVER, Timeline};
 use crate::workload::AcceptedJob;
 
 pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), String> {
-    let (ledger, has_all) = (run.users.ledger(), !run.cluster.causes.any(&OF_THE_LEADER));
+    let ledger = run.users.ledger();
+    let has_all = !run.cluster.causes.any(&OF_THE_LEADER);
     if ledger.busy > 0 {
         return Ok(());
     }
+
     for (id, job) in ledger.jobs.iter().filter(|(_, job)| job.state >= JobState::Completed) {
         of_job(timeline, id, job, has_all).map_err(|why| format!("the notes about job {id} are wrong: {why}"))?;
     }
+
     of_workers(timeline, run.cluster.ready(), has_all)
         .map_err(|why| format!("the notes about workers are wrong: {why}"))
 }
@@ -29,7 +32,8 @@ fn count(timeline: &Timeline, matches: impl Fn(&Note) -> bool) -> usize {
 }
 
 fn of_job(timeline: &Timeline, id: &str, accepted: &AcceptedJob, has_all: bool) -> Result<(), String> {
-    let (status, mut seen) = (&accepted.status, [0; 4]);
+    let status = &accepted.status;
+    let mut seen = [0; 4];
     for (.., note) in &timeline.notes {
         match note {
             Note::JobSubmitted { job, user, app } if job == id => {
@@ -51,6 +55,7 @@ fn of_job(timeline: &Timeline, id: &str, accepted: &AcceptedJob, has_all: bool) 
             _ => {}
         }
     }
+
     if has_all {
         let number = number_of(id).unwrap_or_default();
         let has_begun = timeline.attempts.values().any(|one| [one.task.0, one.assignment.parent].contains(&number));
@@ -69,6 +74,7 @@ fn of_workers(timeline: &Timeline, ready: Duration, has_all: bool) -> Result<(),
     if has_all {
         let joined = count(timeline, |note| matches!(note, Note::WorkerJoined { .. }));
         let drained = count(timeline, |note| matches!(note, Note::WorkerLeft { how: Leaving::Drained, .. }));
+
         // Skip registrations that were applied just before the first leader started. They are answered after its start,
         // but get no `WorkerJoined` note.
         let leads = timeline.notes.iter().find(|(.., note)| matches!(note, Note::Leads { .. }));

@@ -16,7 +16,8 @@ use crate::workload::ProgressRead;
 const HANDLED: Duration = Duration::from_millis(50);
 
 pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), String> {
-    let (ledger, until) = (run.users.ledger(), run.cluster.causes.first(&OF_MACHINES));
+    let ledger = run.users.ledger();
+    let until = run.cluster.causes.first(&OF_MACHINES);
     for read in ledger.progress_reads.iter().filter(|read| read.answered < until) {
         let ProgressRead { job, asked, maps, reduces, shuffle_ppm, .. } = *read;
         let shares = [
@@ -24,6 +25,7 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), St
             ("shuffle", shuffle_ppm, Stage::Reduce, reduces.total, (0, FETCHED_PPM)),
             ("reduces", reduces.progress_ppm, Stage::Reduce, reduces.total, (FETCHED_PPM, WHOLE_PPM)),
         ];
+
         for (name, shown, stage, tasks, (from, to)) in shares.into_iter().filter(|share| share.3 > 0) {
             let mut furthest = BTreeMap::new();
             for attempt in timeline.of_job(job).filter(|attempt| attempt.task.1 == stage) {
@@ -31,6 +33,7 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), St
                 let of_task = furthest.entry(attempt.task).or_insert(0);
                 *of_task = (u64::from(ppm) * u64::from(WHOLE_PPM) / u64::from(to - from)).max(*of_task);
             }
+
             let reported = furthest.values().sum::<u64>() / u64::from(tasks);
             if u64::from(shown) < reported {
                 return Err(format!("at {asked:?}, job {job} shows {shown} ppm for its {name} instead of {reported}"));

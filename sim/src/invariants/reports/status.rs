@@ -32,7 +32,9 @@ fn completed(mut sent: JobSpec, show: &JobSpec) -> JobSpec {
 
 /// Checks that a status, in any state, agrees with the job's submission and with itself.
 pub(crate) fn is_plausible(id: &str, job: &AcceptedJob, status: &JobStatus) -> Result<(), String> {
-    let (spec, sent, state) = (status.spec.clone().unwrap_or_default(), job.submission.spec(), status.state());
+    let spec = status.spec.clone().unwrap_or_default();
+    let sent = job.submission.spec();
+    let state = status.state();
     same!((&*status.id, &status.principal, &*status.parent), (id, &job.user, ""));
     same!(spec, completed(sent.clone(), &spec));
     same!(status.retry_of, job.submission.retry_of);
@@ -56,6 +58,7 @@ pub(crate) fn is_plausible(id: &str, job: &AcceptedJob, status: &JobStatus) -> R
         let failures = status.maps.unwrap_or_default().failures + status.reduces.unwrap_or_default().failures;
         same!(error.reason() == Reason::TaskFailed && error.message.contains(OUTAGE) && failures < attempts, false);
     }
+
     for tasks in status.maps.iter().chain(&status.reduces).filter(|tasks| tasks.total > 0) {
         let share = |count: u32| u64::from(count) * WHOLE_PPM / u64::from(tasks.total);
         let is_between = (share(tasks.done)..=share(tasks.done + tasks.running)).contains(&tasks.progress_ppm.into());
@@ -64,13 +67,16 @@ pub(crate) fn is_plausible(id: &str, job: &AcceptedJob, status: &JobStatus) -> R
             (tasks, true)
         );
     }
+
     same!(status.shuffle_ppm >= status.reduces.unwrap_or_default().progress_ppm, true);
-    let (submission, first) = (&job.submission, job.submission.first());
+    let submission = &job.submission;
+    let first = job.submission.first();
     let reads_inputs = submission.phases != Phases::Reduce && std::ptr::eq(first, &*submission.test);
     let is_fixed = !first.inputs.contains_key(CHANGING) && sent.only_new.is_empty();
     if state == JobState::Completed && reads_inputs && is_fixed {
         same!(status.input_bytes, first.bytes());
     }
+
     if state == JobState::Completed && submission.phases == Phases::Both && status.steps.is_empty() && sent.reducers > 0
     {
         let reduces = status.reduces.unwrap_or_default().total;
@@ -82,7 +88,8 @@ pub(crate) fn is_plausible(id: &str, job: &AcceptedJob, status: &JobStatus) -> R
 pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
     let ledger = run.users.ledger();
     let wrong = ledger.jobs.iter().filter(|(_, job)| job.state == JobState::Completed).filter_map(|(id, job)| {
-        let (status, submission) = (&job.status, &job.submission);
+        let status = &job.status;
+        let submission = &job.submission;
         let agrees = is_one_of(&run.users.inputs.expected(submission), |expected| agrees(status, expected));
         let has_true_times = || if run.cluster.causes.any(&[Cause::Clock]) { Ok(()) } else { has_true_times(status) };
         let why = agrees.and_then(|()| has_true_times()).err()?;
@@ -106,17 +113,21 @@ fn agrees(status: &JobStatus, expected: &Expected) -> Result<(), String> {
     if open(&status.maps) || open(&status.reduces) {
         return Err(format!("not all tasks are done: maps {:?}, reduces {:?}", status.maps, status.reduces));
     }
+
     same!(status.steps.iter().find(|step| !step.done || step.rounds == 0 || step.description.is_empty()), None);
     for (name, lines) in &expected.steps {
         let step = status.steps.iter().find(|step| step.name == *name);
         same!(step.map(|step| (step.records, step.bytes > 0)), Some((lines.len() as u64, !lines.is_empty())));
     }
+
     same!(status.steps.iter().flat_map(|step| &step.sources).find(|source| source.bytes.is_none()), None);
     same!(status.heaviest.is_sorted_by(|a, b| a.values >= b.values), true);
     if expected.most_values.is_some() && expected.lines.is_some() {
         same!(status.heaviest.first().map(|key| key.values), expected.most_values);
     }
-    let (counted, records) = (status.all_counters(), status.output_records as i64);
+
+    let counted = status.all_counters();
+    let records = status.output_records as i64;
     let counters = expected.counters.iter().map(|(name, n)| (*name, counted.get(*name).copied().unwrap_or(0), *n));
     let all = [
         ("output records", records, expected.lines.as_ref().map_or(records, |lines| lines.len() as i64)),

@@ -39,24 +39,28 @@ fn stride(count: usize) -> usize {
 pub(super) fn observe(observation: &Observation, timeline: &Timeline) -> Option<Violation> {
     let Observation::Answer(worker, answer) = observation else { return None };
     let poll = &timeline.workers.get(worker).filter(|worker| worker.poll.sequence == answer.sequence)?.poll;
+
     // The leader treats the slot of an attempt that it has given up as free, even though the attempt is still running.
     let given_up = poll.running.iter().filter_map(|running| running.task).filter(|task| {
         let Some(attempt) = task.attempt else { return false };
         let is_void = timeline.attempts.get(&id(attempt)).is_none_or(|known| known.void != NEVER);
         is_void || answer.cancel.contains(&attempt) || answer.drop_jobs.contains(&task.job)
     });
-    let (tasks, free) = (answer.assignments.len(), poll.free_slots as usize + given_up.count());
+    let tasks = answer.assignments.len();
+    let free = poll.free_slots as usize + given_up.count();
     (tasks > free + EXTRA_TASKS).then(|| violation(24, format!("a worker with {free} free slots gets {tasks} tasks")))
 }
 
 pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Option<Violation> {
-    let (causes, cores) = (&run.cluster.causes, run.cluster.cores);
+    let causes = &run.cluster.causes;
+    let cores = run.cluster.cores;
     let limits = |new: &Attempt| {
         let quota = if new.assigned < causes.first(&[Cause::Removal]) { cores } else { 0 };
         exceeds(timeline, new, new.spec.max_running_tasks, |other| other.task.0 == new.task.0)
             .or_else(|| needs::exceeds_concurrency(timeline, new))
             .or_else(|| exceeds(timeline, new, quota, |other| other.assignment.principal == new.assignment.principal))
     };
+
     let failures = timeline.attempts.values().filter(|attempt| attempt.failure().is_some());
     let calm = failures.map(|attempt| attempt.reported).fold(causes.first(&OF_MACHINES), Duration::min);
     let wrong = timeline.attempts.values().enumerate().find_map(|(n, new)| {
@@ -69,6 +73,7 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Option<Violat
             _ if has_failed_too_often(timeline, new) => Some("its task has failed too often".into()),
             _ => limits(new).or_else(|| is_too_early(run.cluster, timeline, new)),
         };
+
         let why = why.or_else(|| (cores == 0).then(|| order::check(run.cluster, timeline, new, calm))?)?;
         Some(format!("attempt {:?} of {:?} was assigned at {:?}, but {why}", new.id, new.task, new.assigned))
     });
@@ -97,11 +102,14 @@ fn is_too_early(cluster: &Cluster, timeline: &Timeline, new: &Attempt) -> Option
     if !is_early(new) {
         return None;
     }
+
     sometimes("a reducer begins early");
-    let (config, slots) = (settings::leader(), cluster.workers().count() as u64 * u64::from(cluster.slots));
+    let config = settings::leader();
+    let slots = cluster.workers().count() as u64 * u64::from(cluster.slots);
     if maps_done(new) * 100 < new.assignment.maps * config.slow_start_percent {
         return Some("too few maps were done".into());
     }
+
     match (slots * config.early_percent / 100) as u32 {
         0 => Some("no reducer may begin early".into()),
         most => exceeds(timeline, new, most, is_early),
@@ -131,12 +139,14 @@ fn leaves_too_early(cluster: &Cluster, timeline: &Timeline) -> Option<String> {
 
 /// Whether a worker may run the tasks of this attempt's job.
 pub(super) fn suits(cluster: &Cluster, timeline: &Timeline, worker: u64, attempt: &Attempt) -> bool {
-    let (worker, app) = (&timeline.workers[&worker], attempt.spec.app.as_ref());
+    let worker = &timeline.workers[&worker];
+    let app = attempt.spec.app.as_ref();
     if !worker.apps.iter().any(|offer| app.is_some_and(|app| (&offer.name, &offer.build) == (&app.name, &app.build))) {
         return false;
     }
     let Some(node) = worker.node else { return true };
-    let (has, needs) = (cluster.capabilities(node), &attempt.spec.requires);
+    let has = cluster.capabilities(node);
+    let needs = &attempt.spec.requires;
     needs.iter().all(|word| has.contains(word)) && !(needs.is_empty() && has.iter().any(|word| word == "reserved"))
 }
 

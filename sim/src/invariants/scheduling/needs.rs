@@ -21,6 +21,7 @@ pub(super) fn are_ignored(run: &FinishedRun<'_>, new: &Attempt) -> bool {
         let step = submission.test.steps().ok()??.steps.get(pass.step)?.name.clone();
         Some((submission.step_needs.iter().find(|needs| needs.step == step)?.clone(), pass.work.maps()))
     };
+
     let has_share = new.task.1 == Stage::Map && new.spec.concurrency > 0;
     has_share != (new.assignment.share > 0)
         || asked().is_some_and(|(needs, maps)| {
@@ -31,7 +32,8 @@ pub(super) fn are_ignored(run: &FinishedRun<'_>, new: &Attempt) -> bool {
 }
 
 pub(super) fn exceeds_concurrency(timeline: &Timeline, new: &Attempt) -> Option<String> {
-    let (share, units) = (new.assignment.share, new.spec.concurrency);
+    let share = new.assignment.share;
+    let units = new.spec.concurrency;
     let runs = |other: &&Attempt| other.id < new.id && other.ran_until() > new.assigned + SAME_INSTANT;
     let held = || timeline.of_job(new.task.0).filter(runs).map(|other| other.assignment.share).sum::<u32>();
     if share > 0 && held() > 0 {

@@ -25,6 +25,7 @@ pub(super) fn check(cluster: &Cluster, timeline: &Timeline, new: &Attempt, calm:
     if !is_first(timeline, new) || is_limited || new.assigned >= calm {
         return None;
     }
+
     let idle = |from: Duration, except: u64| {
         let mut others =
             timeline.workers.iter().filter(|(id, _)| **id != except && suits(cluster, timeline, **id, new));
@@ -36,6 +37,7 @@ pub(super) fn check(cluster: &Cluster, timeline: &Timeline, new: &Attempt, calm:
         Stage::Reduce => maps().filter(|map| map.accepted < NEVER).map(|map| map.accepted).max(),
         _ => None,
     }?;
+
     // Look for a free slot only just before the assignment. Before that, the task may have had an unobserved attempt,
     // assigned in the answer to a poll that its worker had abandoned.
     if new.assigned > waits_since + PATIENCE + SAME_INSTANT && idle(new.assigned - PATIENCE - SAME_INSTANT, 0) {
@@ -44,6 +46,7 @@ pub(super) fn check(cluster: &Cluster, timeline: &Timeline, new: &Attempt, calm:
     if new.task.1 != Stage::Map {
         return None;
     }
+
     let due = backup_due(timeline, new).filter(|due| *due + PATIENCE < calm.min(new.ran_until()));
     let lacks_backup =
         |due| timeline.of_task(new.task).all(|other| other.id == new.id || other.assigned > due + PATIENCE);
@@ -53,6 +56,7 @@ pub(super) fn check(cluster: &Cluster, timeline: &Timeline, new: &Attempt, calm:
     {
         return Some("it got no backup, although it was slow and a slot was free".into());
     }
+
     let between =
         |other: &&Attempt| other.assigned > waits_since + SAME_INSTANT && other.spec.requires == new.spec.requires;
     let earlier = timeline.attempts.range(..new.id).map(|(_, other)| other);
@@ -80,6 +84,7 @@ fn backup_due(timeline: &Timeline, slow: &Attempt) -> Option<Duration> {
     let first_done = done().map(|other| other.accepted).min()?;
     let tasks = timeline.tasks.keys().filter(|task| (task.0, task.1) == (slow.task.0, Stage::Map)).count();
     let is_eligible = !slow.spec.no_backups && slow.progress_ppm() < NO_PROGRESS_PPM && maps.len() < tasks + BACKUPS;
+
     // Minimum age of an attempt before it gets a backup, plus 17% because the leader's clock may run slow.
     let before_backup = settings::leader().backups.min_running * 117 / 100;
     let due = (slow.assigned + longest.max(before_backup)).max(last_assigned).max(first_done);
@@ -92,6 +97,7 @@ fn has_overtaken(timeline: &Timeline, other: &Attempt, waiting: &Attempt) -> Opt
     if other.assignment.principal == waiting.assignment.principal {
         return (rank(other) > rank(waiting)).then(|| format!("{:?} of a later job ran before it", other.task));
     }
+
     let earlier = |like: &'_ Attempt| {
         let all = timeline.attempts.range(..other.id).map(|(_, attempt)| attempt);
         Vec::from_iter(all.filter(|attempt| attempt.assignment.principal == like.assignment.principal))

@@ -32,6 +32,7 @@ impl User {
     ) -> Option<String> {
         let mut is_sure = true;
         let may_never_pass = submission.build == "old" || self.users.ledger().rate > 0;
+
         // Half of the submissions are retried, up to `MAX_WAITS` times, while another job holds their output name.
         let mut waits = self.roll(2) * MAX_WAITS;
         loop {
@@ -42,12 +43,16 @@ impl User {
             let answer = self.call(request.clone()).await;
             if let Err(Failed::Full(why) | Failed::Never(_, why)) = &answer {
                 let code = if let Err(Failed::Never(code, _)) = answer { code } else { Code::Limit };
-                let (user, submission, why, answered) = (self.name.clone(), submission.clone(), why.clone(), now());
+                let user = self.name.clone();
+                let submission = submission.clone();
+                let why = why.clone();
+                let answered = now();
                 let lasts = self.users.keys_last();
                 let mut ledger = self.users.ledger();
                 let is_taken = lasts && ledger.keys.contains_key(&(user.clone(), key.to_string()));
                 ledger.refusals.push(Refusal { user, submission, asked, answered, code, why, is_taken });
             }
+
             match answer {
                 Ok(done) => {
                     self.record_accepted(key, &done.job, submission, is_sure);
@@ -86,6 +91,7 @@ impl User {
         if submission.retry_of.is_empty() {
             self.expect_audit("Jobs/Submit", &submission.output);
         }
+
         let mut ledger = self.users.ledger();
         let before = ledger.keys.insert((self.name.clone(), key.into()), job.into());
         let may_be_second = !is_sure || before.as_ref().is_some_and(|before| before != job);
@@ -93,15 +99,18 @@ impl User {
         if before.as_deref() == Some(job) {
             sometimes("a submission is repeated");
         }
+
         if let Some(before) = before.filter(|before| before != job && self.users.keys_last()) {
             let what = format!("submission {key} of {} created two jobs, {before} and {job}", self.name);
             ledger.contradictions.push((11, what));
         }
+
         let of_another = ledger.keys.iter().find(|(of, id)| *id == job && (&of.0, &*of.1) != (&self.name, key));
         if let Some(((user, other), _)) = of_another {
             let what = format!("job {job} is the answer to submission {key} of {} and to {other} of {user}", self.name);
             ledger.contradictions.push((11, what));
         }
+
         let causes = &self.users.cluster.causes;
         let is_first_minute = now() < Duration::from_secs(60) && !causes.any(&[Cause::Clock, Cause::Removal]);
         if is_first_minute && (1..ledger.submitted(&self.name)).contains(&ledger.rate) {
@@ -110,6 +119,7 @@ impl User {
         if submission.first().inputs.contains_key(ABSENT) && self.is_undisturbed() && !causes.any(&[Cause::Store]) {
             ledger.contradictions.push((19, format!("job {job} is accepted without its input")));
         }
+
         ledger.jobs.entry(job.to_string()).or_insert_with(|| AcceptedJob::new(&self.name, submission.clone()));
         drop(ledger);
         record(format!("{}: submission {key} is job {job}: {submission}", self.name));
@@ -136,8 +146,10 @@ impl User {
             answered,
             state: status.as_ref().map(|s| s.state()),
         });
+
         let status = status?;
-        let (state, next) = (status.state(), status.next.clone());
+        let state = status.state();
+        let next = status.next.clone();
         if let Some(job) = number_of(status.pass.as_ref().map_or(job, |pass| &pass.job))
             && state < JobState::Committing
         {
@@ -145,10 +157,12 @@ impl User {
             let shuffle_ppm = status.shuffle_ppm;
             ledger.progress_reads.push(ProgressRead { job, asked, answered, maps, reduces, shuffle_ppm });
         }
+
         let error = status.error.as_ref().map(|e| e.message.clone()).unwrap_or_default();
         if let Some(why) = ledger.jobs.get(job).and_then(|known| is_plausible(job, known, &status).err()) {
             ledger.contradictions.push((25, format!("the status of job {job} is wrong: {why}")));
         }
+
         if let Some(known) = ledger.jobs.get_mut(job) {
             if error.contains(count_without::REASON) {
                 sometimes("a job has too many bad records");
@@ -165,16 +179,21 @@ impl User {
             if error.contains(killer::FAILURE) {
                 sometimes("a job fails because it kills its workers");
             }
+
             if let (JobState::Failed, [first, .., middle, _]) = (state, &status.steps[..])
                 && first.done
                 && !middle.done
             {
                 sometimes("a middle pass fails");
             }
+
             if known.state != state && state >= JobState::Completed {
                 record(format!("job {job} is {state:?} {error}"));
             }
-            (known.state, known.error, known.status) = (state, error, Box::new(status));
+
+            known.state = state;
+            known.error = error;
+            known.status = Box::new(status);
         }
         Some((state, next))
     }
@@ -188,11 +207,13 @@ impl User {
             if self.roll(8) == 0 {
                 let _ = self.watch(job).await;
             }
+
             if let Some((state, next)) = self.read_status(job).await
                 && state >= JobState::Completed
             {
                 return (state, next);
             }
+
             if cancels_after == Some(round) {
                 if let Some(known) = self.users.ledger().jobs.get_mut(job) {
                     known.cancel_asked = true;
@@ -213,6 +234,7 @@ impl User {
         if self.pass.is_some() && self.roll(3) == 0 {
             self.log_out().await;
         }
+
         let is_first = n == 0 && self.name == user_name(0);
         let name = format!("{}-{n}", self.name);
         let mut submission =
@@ -225,6 +247,7 @@ impl User {
             self.follow(job, submission).await;
             return;
         }
+
         self.obstruct(&submission).await;
         if self.roll(4) == 0 {
             // Look up the job by its key and submit it again, as if the answer had been lost.
@@ -238,8 +261,10 @@ impl User {
             }
             self.submit(&key, &submission, submit.clone()).await;
         }
+
         let beside = self.beside(n, &submission).await;
-        let (first, asked) = (job.clone(), submission.clone());
+        let first = job.clone();
+        let asked = submission.clone();
         let (mut state, mut job, mut submission) = self.follow(job, submission).await;
         self.remove_obstacle(&asked, state).await;
         let _ = self.probe(&first, &key, &asked).await;
@@ -252,22 +277,28 @@ impl User {
                 self.follow(another, asked).await;
             }
         }
+
         if let Some((job, submission)) = beside {
             self.follow(job, submission).await;
         }
+
         for round in 0..RETRIES {
             let insists = round == 0 && (submission.has_steps || submission.is_obstructed);
             let is_hopeless = submission.lacks_input() && round > 0;
             if state == JobState::Completed || is_hopeless || (self.roll(2) == 0 && !insists) {
                 return;
             }
+
             submission = submission.unpinned();
-            (submission.retry_of, submission.is_obstructed) = (job.clone(), false);
+            submission.retry_of = job.clone();
+            submission.is_obstructed = false;
+
             // A retry must read inputs that are at least as new as the retry itself. That does not apply to a follow-up
             // job, which reads the previous job's output instead.
             if submission.before.is_none() && submission.phases != Phases::Reduce {
                 submission.asked = now();
             }
+
             let key = format!("again{n}.{round}");
             let Some(retry) = self.submit(&key, &submission, api::RetryJobRequest { job, key: key.clone() }).await
             else {
@@ -288,6 +319,7 @@ impl User {
         if !is_rival && self.roll(if self.users.ledger().quota == 0 { 4 } else { 2 }) > 0 {
             return None;
         }
+
         let mut submission = self.users.workload.draw(
             &mut self.random,
             (&self.name, &format!("{}-beside-{n}", self.name)),
@@ -297,6 +329,7 @@ impl User {
         if is_rival {
             submission = submission.replacing(first);
         }
+
         let key = format!("beside{n}");
         let request = api::SubmitRequest { key: key.clone(), spec: Some(submission.spec()) };
         let job = self.submit(&key, &submission, request).await?;
@@ -329,6 +362,7 @@ impl User {
                 JobState::Failed => sometimes("a job fails"),
                 _ => {}
             }
+
             let Some(then) = submission.then.clone().filter(|_| state == JobState::Completed) else {
                 return (state, job, submission);
             };
@@ -340,10 +374,12 @@ impl User {
                 ));
                 return (state, job, submission);
             }
+
             sometimes("a follow-up job starts");
             record(format!("job {next} follows job {job}: {then}"));
             ledger.jobs.insert(next.clone(), AcceptedJob::new(&self.name, (*then).clone()));
-            (job, submission) = (next, *then);
+            job = next;
+            submission = *then;
         }
     }
 }

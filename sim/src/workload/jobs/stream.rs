@@ -23,6 +23,7 @@ impl User {
                     known.parts.push(std::mem::take(&mut known.unfinished_part));
                 }
             }
+
             match self.roll(32) {
                 0 => return Ok(()),
                 1 => {

@@ -56,14 +56,17 @@ impl User {
     /// table.
     pub(super) async fn night(&mut self, n: u8) {
         let Some(submission) = self.users.nightly_job() else { return };
-        let (store, root) = (self.users.cluster.store.memory().clone(), self.users.workload.root);
+        let store = self.users.cluster.store.memory().clone();
+        let root = self.users.workload.root;
         if n == 0 {
             write(&store, &format!("{root}in/daily/all"), Arc::new(DAILY.into())).await;
         }
+
         for file in 0..self.roll(3).max((n == 0).into()) {
             let lines = format!("night {n} file {file} first\nnight {n} file {file} second\n");
             write(&store, &format!("{root}in/arriving/{n}-{file}"), Arc::new(lines.into())).await;
         }
+
         if submission.format.is_none() {
             for rival in 0..self.roll(3) {
                 let times = [self.roll(1_500_000), self.roll(120_000)].map(Duration::from_micros);
@@ -74,6 +77,7 @@ impl User {
                 ));
             }
         }
+
         let key = format!("night{n}");
         let request = api::SubmitRequest { key: key.clone(), spec: Some(submission.spec()) };
         let Some(job) = self.submit(&key, &submission, request).await else { return };
@@ -120,10 +124,14 @@ impl Users {
     }
 
     async fn add(&self, job: &str, like: &Submission) -> Result<(), store::Error> {
-        let (store, memory) = (self.cluster.store.without_points(), self.cluster.store.memory());
-        let (output, key) = (Name::new(like.output.as_str())?, rival_part(job));
+        let store = self.cluster.store.without_points();
+        let memory = self.cluster.store.memory();
+        let output = Name::new(like.output.as_str())?;
+        let key = rival_part(job);
         let table = publish::table(&store, &output).await?;
-        let (mut append, mut lines) = (Append::new(table.as_ref(), false), Vec::new());
+        let mut append = Append::new(table.as_ref(), false);
+        let mut lines = Vec::new();
+
         for (name, meta) in store::list_inputs(memory, &like.spec().inputs[0]).await? {
             let is_file = store.publish_at(name.as_str()) == Publish::Rename;
             let version = if is_file { meta.modified_ms.to_string() } else { meta.version.0 };
@@ -132,14 +140,18 @@ impl Users {
                 lines.extend(memory.get(&name, 0..meta.len).await?);
             }
         }
-        let (len, digest) = (lines.len() as u64, Digest::of(&lines));
+
+        let len = lines.len() as u64;
+        let digest = Digest::of(&lines);
         let records = lines.iter().filter(|byte| **byte == b'\n').count() as u64;
         let summary = PartSummary { records, bytes: len, crc32c: crc32c::crc32c(&lines) };
         let manifest =
             Manifest::new("sort", vec![PartEntry { name: part_name(0, None), summary }], Default::default(), 0);
         let _ = memory.put(&key, Arc::new(lines)).await;
-        let (cluster, parts) = ("run".into(), vec![Source { key, len, digest }]);
-        let (manifest, (files, copies)) = (Manifest { job: Some(job.into()), ..manifest }, Default::default());
+        let cluster = "run".into();
+        let parts = vec![Source { key, len, digest }];
+        let manifest = Manifest { job: Some(job.into()), ..manifest };
+        let (files, copies) = Default::default();
         let decision = Decision { cluster, job: job.into(), output, overwrite: false, parts, files, copies, manifest };
         while publish::append(&store, &decision, &append, |_| {}).await.is_err_and(|e| e.kind == Kind::Retryable) {}
         Ok(())

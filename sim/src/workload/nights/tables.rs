@@ -60,6 +60,7 @@ impl Watch {
             Some(Growth::ReplacePartitions) => DAILY.repeat(jobs.len().min(1)).into_bytes(),
             _ => DAILY.repeat(jobs.len()).into_bytes(),
         };
+
         let listed = list_inputs(store, table).now_or_never().ok_or("the listing waits")?.map_err(|e| e.text)?;
         let parts = listed.iter().map(|(name, _)| formats::lines(name.as_str(), &content(name.as_str())));
         same!(sorted(&parts.collect::<Result<Vec<_>, _>>()?.concat()), sorted(&committed));
@@ -79,7 +80,8 @@ fn sorted(text: &[u8]) -> Vec<String> {
 pub(crate) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
     let ledger = run.users.ledger();
     let check = |(id, job): (&String, &crate::workload::AcceptedJob)| {
-        let (table, store) = (&job.submission.output, run.store());
+        let table = &job.submission.output;
+        let store = run.store();
         let (Some(growth), log) = (Growth::of(table), log_of(store, table).unwrap_or_default()) else { return Ok(()) };
         match (job.state, growth) {
             (JobState::Failed | JobState::Cancelled, _) => same!(log.jobs.contains(id), false),
@@ -94,6 +96,7 @@ pub(crate) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
             (JobState::Completed, _) => same!(log.jobs.contains(id), true),
             _ => {}
         }
+
         let all = objects(store, &format!("{table}/"));
         let is_named = |part: &str| {
             let mut lists = all.iter().filter(|(name, _)| name.ends_with(SUCCESS) || name.contains("/_commits/"));
@@ -102,6 +105,7 @@ pub(crate) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
         same!(all.keys().find(|name| name.contains("/part-") && !is_named(name)), None);
         Ok::<_, String>(())
     };
+
     let wrong = ledger.jobs.iter().filter_map(|job| Some((job.0, check(job).err()?)));
     wrong.map(|(id, why)| violation(28, format!("the table of job {id}: {why}"))).collect()
 }

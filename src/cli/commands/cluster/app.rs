@@ -116,6 +116,7 @@ fn sources(path: &Path, name: &str, all: &mut Vec<(String, PathBuf)>) -> Result<
         walk(path, name.trim_end_matches('/'), &mut below)?;
         all.extend(below.into_iter().filter_map(|file| Some((file.name, file.path?))));
     }
+
     if all.len() > limits::FILES {
         let most = limits::FILES;
         return Err(Failure::Usage(format!(
@@ -141,15 +142,18 @@ pub(super) fn send(channel: Client, sources: &[(String, PathBuf)]) -> Result<Vec
     for (name, path) in sources {
         let bytes = fs::read(path).map_err(failed("read", path))?;
         if bytes.len() as u64 > limits::FILE_BYTES {
-            let (size, most) = (Size(bytes.len() as u64), Size(limits::FILE_BYTES));
+            let size = Size(bytes.len() as u64);
+            let most = Size(limits::FILE_BYTES);
             return Err(Failure::Usage(format!(
                 "{} is too large: {size}; a file of an app may have at most {most}",
                 path.display()
             )));
         }
+
         let digest: [u8; 32] = Sha256::digest(&bytes).into();
         files.push(api::AppFile { path: name.clone(), digest: digest.to_vec().into(), bytes: bytes.len() as u64 });
     }
+
     let missing = missing(channel, &files)?;
     for (file, (_, path)) in files.iter().zip(sources).filter(|(file, _)| missing.contains(&file.digest)) {
         let bytes = fs::read(path).map_err(failed("read", path))?;
@@ -183,6 +187,7 @@ pub(super) fn bring(
     for name in entry.files(of)?.iter().filter(|name| !is_among(&names, name)) {
         sources(Path::new(name), name, &mut found)?;
     }
+
     // Remove duplicates: the flags may name both a folder and a file in it.
     found.sort();
     found.dedup_by(|next, first| next.0 == first.0);
@@ -202,10 +207,12 @@ fn kind_of(files: &[PathBuf], said: Vec<String>) -> Result<(String, Vec<String>)
             .map(|file| Ok(format!("--{}={}", if file.is_dir() { "files" } else { "file" }, own(file)?)))
             .collect()
     };
+
     if let Some((kind, flags)) = said.split_first() {
         let ours = if kind == "wasm" { Vec::new() } else { shipped(files)? };
         return Ok((kind.clone(), [ours, flags.to_vec()].concat()));
     }
+
     let first = own(&files[0])?;
     match Path::new(&first).extension().and_then(|extension| extension.to_str()) {
         Some("wasm") if files.len() == 1 => Ok(("wasm".into(), vec![first])),
@@ -236,6 +243,7 @@ pub(super) fn flags_alone(
     } else {
         flags
     };
+
     let matches = entry.command().no_binary_name(true).try_get_matches_from(&flags)?;
     entry.job(&matches, Files::Elsewhere)?;
     match entry.files(&matches)?.iter().find(|named| !is_among(files, named)) {
@@ -261,14 +269,17 @@ fn push(program: &str, here: &[Entry], channel: Client, of: &ArgMatches) -> Resu
     let said = of.get_many::<String>("flags").into_iter().flatten().cloned().collect();
     let (kind, flags) = kind_of(&files, said)?;
     let mut found = Vec::new();
+
     for (n, file) in files.iter().enumerate() {
         let name = file.file_name().unwrap_or_default().to_string_lossy();
         if let Some(other) = files[..n].iter().find(|other| other.file_name() == file.file_name()) {
-            let (one, two) = (other.display(), file.display());
+            let one = other.display();
+            let two = file.display();
             return Err(Failure::Usage(format!("{one} and {two} have the same name, {name}; rename one of them")));
         }
         sources(file, &name, &mut found)?;
     }
+
     let names: Vec<&str> = found.iter().map(|(name, _)| name.as_str()).collect();
     let arguments = flags_alone(here, &kind, flags, &names)?;
     #[cfg(feature = "scripts")]
@@ -311,6 +322,7 @@ pub(super) fn find(at: ClusterArgs, text: &str) -> Result<Option<api::PushedApp>
             found => found,
         }
     };
+
     let found = block_on(async { answered_within(WITHIN, asked).await })?.apps;
     Ok(found.into_iter().find(|app| version == 0 || app.version == version))
 }

@@ -57,6 +57,7 @@ fn columns(found: &[api::BackupInfo], wide: bool) -> String {
     if wide {
         head.extend(["VERSION", "LEVEL"]);
     }
+
     let row = |info: &api::BackupInfo| {
         // A damaged backup has no readable metadata.
         let readable = !info.cluster.is_empty();
@@ -68,6 +69,7 @@ fn columns(found: &[api::BackupInfo], wide: bool) -> String {
         }
         row
     };
+
     let head = head.into_iter().map(String::from).collect();
     table(&std::iter::once(head).chain(found.iter().map(row)).collect::<Vec<_>>())
 }

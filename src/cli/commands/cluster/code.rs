@@ -77,6 +77,7 @@ pub(super) fn of_worker(here: &[Entry], of: &ArgMatches, part: &mut WorkerPart) 
     let flags = <CodeFlags as clap::FromArgMatches>::from_arg_matches(of)?;
     let share = || (limit::whole().saturating_sub(part.memory) / u64::from(part.slots.max(1))).max(MIN_MEMORY);
     let memory = flags.code_memory.map_or_else(share, |size| size.0);
+
     // User code may use three quarters of the scratch space. The rest is reserved for the engine's segments and spills.
     #[cfg(feature = "scripts")]
     let shared_scratch = part.scratch.map(|all| all / 4 * 3);
@@ -90,6 +91,7 @@ pub(super) fn of_worker(here: &[Entry], of: &ArgMatches, part: &mut WorkerPart) 
         scratch: flags.code_scratch.0.min(shared_scratch.unwrap_or(u64::MAX)),
         shared_scratch,
     };
+
     #[cfg(feature = "scripts")]
     if flags.processes != Processes::Never && !part.uid.is_empty() {
         let new = Vec::from_iter(pythons().into_iter().filter(|word| !part.capabilities.contains(word)));
@@ -97,17 +99,20 @@ pub(super) fn of_worker(here: &[Entry], of: &ArgMatches, part: &mut WorkerPart) 
             part.capabilities.extend(new);
         }
     }
+
     #[cfg(feature = "scripts")]
     if flags.processes != Processes::Never && policy.required {
         // Report a missing sandbox when the worker starts, not for each job.
         gristmill_code::sandbox::flags::check(SandboxMode::Required).map_err(Failure::Usage)?;
     }
+
     #[cfg(feature = "scripts")]
     if flags.processes != Processes::Never {
         for file in super::nodes::job_secrets::provided(of).filter_map(|secret| secret.file.as_ref()) {
             policy.hides(file).map_err(|why| Failure::Usage(format!("--secret {}: {why}", file.display())))?;
         }
     }
+
     let chosen = here.iter().filter_map(|entry| match entry.name() {
         #[cfg(feature = "scripts")]
         streaming::NAME | python::NAME | mrjob::NAME if flags.processes == Processes::Never => None,
@@ -121,6 +126,7 @@ pub(super) fn of_worker(here: &[Entry], of: &ArgMatches, part: &mut WorkerPart) 
         gristmill_code::wasm::NAME => Some(gristmill_code::wasm::entry(Some(memory))),
         _ => Some(entry.clone()),
     });
+
     let chosen = chosen.collect();
     // Avoid an unused-variable warning in builds without support for user code.
     let _ = memory;
@@ -167,12 +173,15 @@ pub(super) fn portable(
 ) -> Result<Vec<api::AppFile>, Failure> {
     match entry.name() {
         streaming::NAME if entry.brings_code() => {
-            streaming::inline_settings(of, arguments).map_err(Failure::Usage)?.iter().for_each(|note| tell(note));
+            for note in streaming::inline_settings(of, arguments).map_err(Failure::Usage)?.iter() {
+                tell(note);
+            }
         }
         python::NAME | mrjob::NAME if entry.brings_code() => {
             super::environments::check_processor(|| at.clone().channel(), (entry.name(), of), requires)?;
             let environment = super::environments::ship(|| at.clone().channel(), of)?;
-            let (mut files, notes) = (environment.files(), environment.notes);
+            let mut files = environment.files();
+            let notes = environment.notes;
             arguments.splice(..0, (!files.is_empty()).then(|| format!("--file={}", python::PACKED)));
             let most = gristmill_cluster::control::limits::FILE_BYTES;
             let modules = match of.try_get_one::<std::path::PathBuf>("job.modules") {
@@ -184,7 +193,11 @@ pub(super) fn portable(
                 }
                 _ => python::pack::modules(most),
             };
-            notes.iter().chain(&modules.notes).for_each(|note| tell(note));
+
+            for note in notes.iter().chain(&modules.notes) {
+                tell(note);
+            }
+
             if let Some(archive) = modules.archive {
                 arguments.insert(0, format!("--archives={}", python::MODULES));
                 files.extend(super::app::send(

@@ -61,20 +61,24 @@ pub(super) fn context(of: &ArgMatches) -> Result<(), Failure> {
                     "the name of a context must have 1 to 64 characters, without spaces".into(),
                 ));
             }
+
             let mut secured = Secured::from_arg_matches(of)?;
             // Store absolute paths: later commands may run in another folder.
             for file in [&mut secured.tls_ca, &mut secured.tls_cert, &mut secured.tls_key].into_iter().flatten() {
                 let source = |source| Failure::File { action: "find", path: file.clone(), source };
                 *file = std::path::absolute(&*file).map_err(source)?;
             }
+
             let at = of.get_one::<String>("address").cloned().unwrap_or_default();
             let target = Target { at, secured };
+
             // Validate the settings before storing them.
             let wire = target.secured.wire()?;
             target.addresses()?.iter().try_for_each(|at| wire.check(at)).map_err(|e| Failure::Usage(e.to_string()))?;
             if contexts.contexts.is_empty() || of.get_flag("use") {
                 contexts.current = Some(name.clone());
             }
+
             contexts.contexts.insert(name, target);
             Ok(contexts.store()?)
         }

@@ -114,13 +114,16 @@ struct LocalRerun<'a> {
 
 pub(super) fn run(program: &str, here: &[Entry], of: &ArgMatches) -> Result<(), Failure> {
     let text = |name| of.get_one::<String>(name).cloned().unwrap_or_default();
-    let (id, stage, number) = (text("job"), text("stage"), of.get_one::<u32>("number").copied().unwrap_or(0));
+    let id = text("job");
+    let stage = text("stage");
+    let number = of.get_one::<u32>("number").copied().unwrap_or(0);
     let channel = channel(of)?;
     let status = finish(channel.status(&id))?;
     let temporary = match of.get_one::<PathBuf>("keep") {
         Some(_) => None,
         None => Some(tempfile::tempdir().map_err(|e| Failure::System("create a temporary folder", e))?),
     };
+
     let kept = of.get_one::<PathBuf>("keep").map(PathBuf::as_path).or(temporary.as_ref().map(|folder| folder.path()));
     let folder = std::path::absolute(kept.unwrap_or(Path::new(".")))
         .map_err(|e| Failure::System("find the current folder", e))?;
@@ -132,11 +135,13 @@ pub(super) fn run(program: &str, here: &[Entry], of: &ArgMatches) -> Result<(), 
         // temporary folder.
         again.options.scratch = std::env::temp_dir();
     }
+
     let total = if stage == "map" { again.plan.tasks.len() as u32 } else { again.plan.parts };
     if number >= total {
         let tasks = sizes::counted(total.into(), &format!("{stage} task"));
         return Err(Failure::Usage(format!("the job has no {stage} task {number}; it has {tasks}, numbered from 0")));
     }
+
     match stage.as_str() {
         "map" => again.map(number),
         _ => again.reduce(number),
@@ -163,6 +168,7 @@ impl<'a> LocalRerun<'a> {
         if spec.phase() != api::Phase::Unspecified {
             return Err(Failure::Usage("debug-task does not support jobs with --phase".into()));
         }
+
         let copies = app_files(&channel, &app, folder)?;
         let matches = entry.command().no_binary_name(true).try_get_matches_from(&app.arguments)?;
         let job = entry.job(&matches, Files::Copies(&copies))?;
@@ -173,25 +179,32 @@ impl<'a> LocalRerun<'a> {
         for object in listing.iter_mut().filter(|object| object.len > target) {
             object.look(&first_bytes(&channel, &object.name, HEAD as u64)?, &options);
         }
+
         let mut plan = job.divide(&listing, &options, target)?;
         if let Some(lines) = job.lines_per_task() {
             plan.divide_by_lines(&contents(&channel, &listing)?, lines, &options)?;
         }
-        let (maps, parts) = (counted(status.maps.as_ref()), counted(status.reduces.as_ref()));
+
+        let maps = counted(status.maps.as_ref());
+        let parts = counted(status.reduces.as_ref());
         if spec.map_task_bytes == 0 {
             plan = Division { job: &*job, objects: &listing, options: &options }.with_tasks(plan, maps.into())?;
         }
+
         // If the number of tasks differs, the cluster may have packed small files into shared tasks, so do the same.
         // The cluster packs files only if the master and the workers run the same build.
         if plan.tasks.len() as u32 != maps {
             plan.share_tasks(target);
         }
+
         // Check that the plan matches the cluster's. Skip this if `maps` is 0: the job failed before it was divided
         // into tasks.
         let same = (plan.tasks.len() as u32, plan.parts, plan.bytes) == (maps, parts, status.input_bytes);
         if maps > 0 && !same {
-            let (before, now) = (Size(status.input_bytes), Size(plan.bytes));
-            let (maps, tasks) = (sizes::counted(maps.into(), "map task"), plan.tasks.len());
+            let before = Size(status.input_bytes);
+            let now = Size(plan.bytes);
+            let maps = sizes::counted(maps.into(), "map task");
+            let tasks = plan.tasks.len();
             return Err(Failure::Job {
                 message: format!(
                     "the inputs have changed: they had {before} for {maps}, and now have {now} for {tasks}"
@@ -199,7 +212,9 @@ impl<'a> LocalRerun<'a> {
                 next_step: "restore them, or submit the job again".into(),
             });
         }
-        let (id, brings_code) = (status.id.clone(), entry.brings_code());
+
+        let id = status.id.clone();
+        let brings_code = entry.brings_code();
         Ok(Self { program, channel, folder, id, job, brings_code, options, listing, plan })
     }
 
@@ -245,11 +260,13 @@ impl<'a> LocalRerun<'a> {
                 // Include the byte before the range, which shows whether a record begins exactly at its start.
                 _ => (range.start.saturating_sub(1), range.end),
             };
+
             needed
                 .entry(range.object)
                 .or_default()
                 .extend([(0, HEAD as u64), (start, end)].map(|(start, end)| (start, end.min(object.len))));
         }
+
         let mut files = BTreeMap::new();
         for (number, stretches) in needed {
             let object = &self.listing[number as usize];
@@ -267,7 +284,8 @@ impl<'a> LocalRerun<'a> {
     /// Copies bytes `start..end` of an object, plus the rest of the last record, to the same offset in `file`.
     fn copy(&self, object: &Object, (start, end): (u64, u64), file: &File, path: &Path) -> Result<(), Failure> {
         let separator = self.plan.format.separator();
-        let (mut at, mut to) = (start, end.saturating_add(BEYOND).min(object.len));
+        let mut at = start;
+        let mut to = end.saturating_add(BEYOND).min(object.len);
         loop {
             let request = api::GetDataRequest { name: object.name.clone(), offset: at, length: to - at };
             let mut client = DataClient::new(self.channel.clone());
@@ -284,12 +302,14 @@ impl<'a> LocalRerun<'a> {
                 };
                 data::each_piece(pieces, written).await
             })?;
+
             if at != to {
                 return Err(Failure::Cluster(format!("{} became shorter during the download; try again", object.name)));
             }
             if ended || to == object.len {
                 return Ok(());
             }
+
             // Double the number of bytes fetched beyond the range.
             to = to.saturating_add(to - end).min(object.len);
         }
@@ -305,17 +325,20 @@ impl<'a> LocalRerun<'a> {
     }
 
     fn map_task<'t>(&'t self, number: u32, file: &'t str, splitters: &'t [Vec<u8>]) -> MapTask<'t> {
-        let (inputs, ranges) = (&self.listing[..], &self.plan.tasks[number as usize][..]);
+        let inputs = &self.listing[..];
+        let ranges = &self.plan.tasks[number as usize][..];
         MapTask { which: self.task_info(number), inputs, ranges, parts: self.plan.parts, splitters, file }
     }
 
     /// Runs one map task. If the job contains user code, prints the task's output.
     fn map(&self, number: u32) -> Result<(), Failure> {
-        let (name, ranges) = (format!("map {number}"), &self.plan.tasks[number as usize]);
+        let name = format!("map {number}");
+        let ranges = &self.plan.tasks[number as usize];
         for range in ranges {
             let Range { object, start, end } = range;
             self.log(&format!("{name} reads {} from byte {start} to {end}", self.listing[*object as usize].name));
         }
+
         // A job with a survey samples all inputs, so it needs all of them.
         let inputs = if self.plan.survey { self.fetch(&self.all_ranges())? } else { self.fetch(ranges)? };
         let mut task = self.map_task(number, "part", &[]);
@@ -328,8 +351,10 @@ impl<'a> LocalRerun<'a> {
             self.log(&format!("{name} succeeds here: {}", sizes::counted(made.emitted, "pair")));
             return Ok(());
         }
+
         // Run it as a task of a map-only job, so that its output is readable text instead of segments.
-        (task.parts, task.which.reduces) = (0, 0);
+        task.parts = 0;
+        task.which.reduces = 0;
         let scratch = self.scratch();
         let made = self.with(&name, |context| self.job.part_task(task, &inputs, &scratch, &self.options, context))?;
         self.print(&name, &made)
@@ -346,18 +371,21 @@ impl<'a> LocalRerun<'a> {
 
     /// Runs all map tasks, then one reduce task.
     fn reduce(&self, part: u32) -> Result<(), Failure> {
-        let (tasks, bytes) = (self.plan.tasks.len(), Size(self.plan.bytes));
+        let tasks = self.plan.tasks.len();
+        let bytes = Size(self.plan.bytes);
         self.log(&format!(
             "reduce {part} needs the output of all map tasks: running {} first, with {bytes} of input",
             sizes::counted(tasks as u64, "map task")
         ));
         let inputs = self.fetch(&self.all_ranges())?;
         let splitters = self.boundaries(&inputs)?;
-        let (scratch, names) =
-            (self.scratch(), self.listing.iter().map(|object| object.name.clone()).collect::<Vec<_>>());
+        let scratch = self.scratch();
+        let names = self.listing.iter().map(|object| object.name.clone()).collect::<Vec<_>>();
         let mut segments = Vec::new();
+
         for number in 0..tasks as u32 {
-            let (name, file) = (format!("map {number}"), format!("map-{number:05}"));
+            let name = format!("map {number}");
+            let file = format!("map-{number:05}");
             let task = self.map_task(number, &file, &splitters);
             let made =
                 self.with(&name, |context| self.job.map_task(task, &inputs, &scratch, &self.options, context))?;
@@ -367,6 +395,7 @@ impl<'a> LocalRerun<'a> {
                 .ok_or_else(|| Failure::Bug(format!("the segments of map {number} are incomplete")))?;
             segments.push(Segment { name, bytes: SegmentBytes::Mapped(bytes), digest: None });
         }
+
         let task = ReduceTask { which: self.task_info(part), inputs: &names, part, segments, file: "part" };
         let name = format!("reduce {part}");
         let made = self.with(&name, |context| self.job.reduce_task(task, &scratch, &self.options, context))?;
@@ -386,6 +415,7 @@ impl<'a> LocalRerun<'a> {
                 None => self.log(&format!("{task} leaves the file {} for the output, {}", side.name, Size(side.bytes))),
             }
         }
+
         let counters: String = made.counters.iter().map(|(name, n)| format!(", {name} {}", n.cast_signed())).collect();
         self.log(&format!("{task} succeeds here: {}{counters}", sizes::counted(records, "record")));
         Ok(())
@@ -401,6 +431,7 @@ impl<'a> LocalRerun<'a> {
                 Box::new(Decoder::new(kind, Box::new(file), "the part".into()).map_err(file_error("read", &path))?)
             }
         };
+
         let mut out = stdout::open()?;
         Ok(io::copy(&mut reader, &mut out).and_then(|_| out.flush()).map_err(Error::Stdout)?)
     }
@@ -431,6 +462,7 @@ fn contents(channel: &Client, listing: &[Object]) -> Result<Vec<(String, Vec<u8>
             "the job has no tasks: its input exceeds {most}, the limit of NLineInputFormat"
         )));
     }
+
     let content = |object: &Object| match object.len {
         0 => Ok(Vec::new()),
         len => first_bytes(channel, &object.name, len),
@@ -451,6 +483,7 @@ fn listing(channel: &Client, spec: &api::JobSpec) -> Result<Vec<Object>, Failure
     for text in &spec.inputs {
         let pattern = |text: &str| Pattern::new(text).map_err(|e| Failure::Cluster(format!("input {text}: {e}")));
         let mut named = pattern(text)?;
+
         // As an input, a glob also selects the objects below the folders that it matches. Listing the glob itself would
         // omit them, so list its prefix and filter below.
         let listed = if named.is_glob() { named.prefix() } else { text };
@@ -465,21 +498,26 @@ fn listing(channel: &Client, spec: &api::JobSpec) -> Result<Vec<Object>, Failure
             }
             named = pattern(&format!("{text}/"))?;
         }
+
         found.retain(|object| Name::new(object.name.as_str()).is_ok_and(|name| named.names_input(&name)));
         all.extend(found);
     }
+
     if all.is_empty() {
         return Err(Failure::Cluster(format!("the inputs no longer exist: {}", spec.inputs.join(" "))));
     }
+
     all.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(all)
 }
 
 /// Downloads the files that were uploaded with an app. Returns their local paths by name.
 fn app_files(channel: &Client, app: &api::App, folder: &Path) -> Result<BTreeMap<String, PathBuf>, Failure> {
-    let (mut copies, mut here) = (BTreeMap::new(), BTreeSet::new());
+    let mut copies = BTreeMap::new();
+    let mut here = BTreeSet::new();
     let below = folder.join("app");
     fs::create_dir_all(&below).map_err(file_error("create", &below))?;
+
     for file in &app.files {
         let path = below.join(hex(&file.digest));
         if here.insert(path.clone()) {

@@ -54,6 +54,7 @@ pub(super) fn check_processor(
 ) -> Result<(), Failure> {
     let Some(Compiled { package, processor, .. }) = compiled::first(of) else { return Ok(()) };
     let mut cluster = ClusterClient::new(channel()?);
+
     // The user may lack the right to list workers. The check is then skipped, and a mismatch shows up as a failed
     // import.
     let workers = block_on(async { Ok(answered(cluster.workers(request(api::WorkersRequest {}))).await.ok()) })?;
@@ -62,6 +63,7 @@ pub(super) fn check_processor(
         let is_open = !requires.is_empty() || !has(worker, RESERVED);
         is_open && worker.apps.iter().any(|own| own == app) && requires.iter().all(|word| has(worker, word))
     };
+
     let workers = workers.unwrap_or_default().workers;
     let theirs = Vec::from_iter(workers.iter().filter(is_able).filter_map(processor_of));
     let Some(other) = theirs.iter().find(|own| **own != processor) else { return Ok(()) };
@@ -82,7 +84,8 @@ fn processor_of(worker: &api::Worker) -> Option<&'static str> {
 }
 
 pub(super) fn ship(channel: impl Fn() -> Result<Client, Failure>, of: &ArgMatches) -> Result<Shipped, Failure> {
-    let (stamp, store) = (pack::stamp(of), Store::new().ok());
+    let stamp = pack::stamp(of);
+    let store = Store::new().ok();
     let text = store.as_ref().and_then(|store| std::fs::read(store.beside(FILE)).ok()).unwrap_or_default();
     let mut known: Vec<Shipped> = serde_json::from_slice(&text).unwrap_or_default();
     if let Some(same) = known.iter().find(|known| stamp.is_some() && known.stamp == stamp)
@@ -90,6 +93,7 @@ pub(super) fn ship(channel: impl Fn() -> Result<Client, Failure>, of: &ArgMatche
     {
         return Ok(same.clone());
     }
+
     let packed = pack::pack(of, MAX_BYTES).map_err(Failure::Usage)?;
     let Some(archive) = packed.archive else { return Ok(Shipped { notes: packed.notes, ..Shipped::default() }) };
     let files =
@@ -98,6 +102,7 @@ pub(super) fn ship(channel: impl Fn() -> Result<Client, Failure>, of: &ArgMatche
     known.retain(|other| other.stamp != shipped.stamp);
     known.insert(0, shipped.clone());
     known.truncate(MAX_REMEMBERED);
+
     // Errors are ignored: at worst, the environment is packed again next time.
     let _ = store.map(|store| store.replace_beside(FILE, &known));
     Ok(shipped)
@@ -110,6 +115,7 @@ fn upload(channel: &Client, archive: &Path) -> Result<Vec<api::AppFile>, Failure
     if len <= FILE_BYTES {
         return send(channel.clone(), &[(PACKED.into(), archive.into())]);
     }
+
     let mut files = Vec::new();
     for n in 0..len.div_ceil(PIECE_BYTES) {
         let mut piece = tempfile::NamedTempFile::new().map_err(failed)?;

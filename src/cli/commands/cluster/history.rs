@@ -95,6 +95,7 @@ fn events(of: &ArgMatches, channel: Client, id: &str) -> Result<(), Failure> {
     if format(of) == "json" {
         return stdout::print(Value::from(events.iter().map(as_json).collect::<Vec<_>>()).to_string() + "\n");
     }
+
     let begun = events.iter().find(|event| event.kind() == Kind::Submitted).map_or(0, |event| event.time_ms);
     let row = |event: &api::JobEvent| {
         let after = seconds(event.time_ms.saturating_sub(begun));
@@ -124,11 +125,13 @@ fn report(of: &ArgMatches, channel: Client, id: &str) -> Result<(), Failure> {
 
 /// Prints log lines as they arrive; with `-o json`, one object per line.
 fn logs(of: &ArgMatches, channel: Client, id: &str) -> Result<(), Failure> {
-    let (json, follow) = (format(of) == "json", of.get_flag("follow"));
+    let json = format(of) == "json";
+    let follow = of.get_flag("follow");
     let task = of.get_one::<String>("task").cloned().unwrap_or_default();
     block_on(async {
         let request = api::LogsRequest { job: id.into(), task, follow };
         let mut client = JobsClient::new(channel);
+
         // Only the start of the stream has a deadline, because the logs may be followed for as long as the job runs.
         let mut answers = answered(client.logs(request)).await?;
         let failed = |status: tonic::Status| Failure::Cluster(status.message().into());

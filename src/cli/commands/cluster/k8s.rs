@@ -138,6 +138,7 @@ fn make_secrets(program: &str, of: &ArgMatches) -> Result<(), Failure> {
         let signed = Signed::new(found.authority.as_ref(), (&name, &namespace), &extra, SystemTime::now())?;
         secrets::make(&client, &namespace, &name, &found, &signed.parts()).await.map_err(failed)
     })?;
+
     match made.as_slice() {
         [] => say(&format!("{program}: all Secrets of {name} already exist")),
         made => say(&format!("{program}: created {}", made.join(", "))),
@@ -155,6 +156,7 @@ fn examine(of: &ArgMatches) -> Result<(), Failure> {
         };
         Ok::<_, Failure>(doctor::examine(client, &options).await)
     })?;
+
     stdout::print(if format(of) == "json" { as_json(&found) } else { listed(&found) })?;
     match found.iter().filter(|finding| finding.verdict == Verdict::Bad).count() {
         0 => Ok(()),
@@ -210,6 +212,7 @@ impl Signed {
             }
             None => Authority::new(now).map_err(cannot)?,
         };
+
         let sign = |roles, extra: &[String]| {
             signs.sign(roles, &[&names_of(roles, name, namespace), extra].concat(), now, NODE_DAYS).map_err(cannot)
         };

@@ -158,6 +158,7 @@ fn listed(pools: &[api::Pool], format: &str) -> String {
             if format == "wide" {
                 head.extend(["SLOTS", "SET", "CAPABILITIES"]);
             }
+
             let row = |pool: &api::Pool| {
                 let counts = [pool.min, pool.max, pool.wanted, pool.ready, pool.pending, pool.draining];
                 let mut row = vec![pool.name.clone()];
@@ -169,6 +170,7 @@ fn listed(pools: &[api::Pool], format: &str) -> String {
                 }
                 row
             };
+
             let head = head.into_iter().map(String::from).collect();
             let rows = table(&std::iter::once(head).chain(pools.iter().map(row)).collect::<Vec<_>>());
             let notices =

@@ -100,7 +100,9 @@ fn as_json(job: &api::JobStatus) -> Value {
 pub(super) fn jobs(of: &ArgMatches) -> Result<(), Failure> {
     let channel = channel(of)?;
     let jobs = block_on(async {
-        let (mut client, mut jobs, mut page_token) = (JobsClient::new(channel), Vec::new(), String::new());
+        let mut client = JobsClient::new(channel);
+        let mut jobs = Vec::new();
+        let mut page_token = String::new();
         loop {
             let request = api::ListJobsRequest { page_size: 1000, page_token, ..Default::default() };
             let page = answered(client.list(grpc_status::request(request, WITHIN))).await?;
@@ -111,6 +113,7 @@ pub(super) fn jobs(of: &ArgMatches) -> Result<(), Failure> {
             }
         }
     })?;
+
     stdout::print(match format(of) {
         "json" => Value::from(jobs.iter().map(as_json).collect::<Vec<_>>()).to_string() + "\n",
         "name" => jobs.iter().map(|job| job.id.clone() + "\n").collect(),
@@ -119,6 +122,7 @@ pub(super) fn jobs(of: &ArgMatches) -> Result<(), Failure> {
             if format == "wide" {
                 head.extend(["USER", "OUTPUT", "RECORDS"]);
             }
+
             let row = |job: &api::JobStatus| {
                 let mut row =
                     vec![job.id.clone(), app(job), state(job), tasks(job.maps.as_ref()), tasks(job.reduces.as_ref())];
@@ -128,6 +132,7 @@ pub(super) fn jobs(of: &ArgMatches) -> Result<(), Failure> {
                 }
                 row
             };
+
             let head = head.into_iter().map(String::from).collect();
             table(&std::iter::once(head).chain(jobs.iter().map(row)).collect::<Vec<_>>())
         }
@@ -149,6 +154,7 @@ fn state_text(job: &api::JobStatus) -> String {
     if job.bad_records > 0 {
         rows.push(("bad records", job.bad_records.to_string()));
     }
+
     let step = |step: &api::StepStatus| format!("{}: {}", step.name, step_result(step));
     rows.extend(job.steps.iter().filter(|step| step.rounds > 0).map(|one| ("step", step(one))));
     rows.extend(job.pass.iter().map(|pass| ("latest pass", format!("{}: job {}", pass.label, pass.job))));
@@ -160,6 +166,7 @@ fn state_text(job: &api::JobStatus) -> String {
         rows.push(("error", error.message.clone()));
         rows.push(("next step", error.next_step.clone()));
     }
+
     rows.retain(|(_, value)| !value.is_empty());
     table(&rows.into_iter().map(|(name, value)| vec![name.to_string(), value]).collect::<Vec<_>>())
 }
@@ -215,6 +222,7 @@ pub(super) fn workers(of: &ArgMatches) -> Result<(), Failure> {
             if format == "wide" {
                 rows[0].push("APPS".into());
             }
+
             rows.extend(workers.iter().map(|w| {
                 let busy = format!("{}/{}", w.busy_slots, w.slots);
                 let mut row = vec![w.name.clone(), w.state.clone(), busy, w.address.clone()];
@@ -236,6 +244,7 @@ pub(super) fn cluster(of: &ArgMatches) -> Result<(), Failure> {
         "backups" => return super::backup::list(client, of),
         _ => {}
     }
+
     let s = block_on(async { answered(client.status(grpc_status::request(api::StatusRequest {}, WITHIN))).await })?;
     let role = |m: &api::MasterStatus| match (m.leader, m.voter) {
         (true, _) => "leader",

@@ -33,6 +33,7 @@ pub(super) fn text(report: &Report) -> String {
     let worker = |(name, w): (&String, &WorkerReport)| {
         vec![name.clone(), w.done.to_string(), w.failed.to_string(), seconds(w.busy_ms)]
     };
+
     section(&mut text, ["WORKER", "DONE", "FAILED", "BUSY"], report.workers.iter().map(worker));
     let failed = |f: &Failed| vec![f.task.clone(), f.attempt.clone(), f.worker.clone(), f.reason.clone()];
     section(&mut text, ["FAILED", "ATTEMPT", "WORKER", "REASON"], report.failures.iter().map(failed));
@@ -40,6 +41,7 @@ pub(super) fn text(report: &Report) -> String {
         let _ =
             writeln!(text, "{} omitted; see job events", counted(report.failures_left_out as u64, "earlier failure"));
     }
+
     let counter = |(name, n): (&String, &u64)| vec![name.clone(), signed(n.cast_signed())];
     section(&mut text, ["COUNTER", "TOTAL"], report.counters.iter().map(counter));
     text

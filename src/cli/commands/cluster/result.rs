@@ -72,6 +72,7 @@ impl Fetcher<'_> {
             if let Some(header) = &chunk.part {
                 pieces = Some(self.begin_part(Compression::of(Path::new(&header.name)))?);
             }
+
             match &pieces {
                 Some(pieces) => send(pieces, chunk.content)?,
                 None => {
@@ -95,6 +96,7 @@ impl Fetcher<'_> {
                 download => self.forward(download?).await?,
             }
         }
+
         // A result that was removed meanwhile ends the loop too.
         self.client.result_part(self.job, 0).await?;
         Ok(())
@@ -128,6 +130,7 @@ fn print<W: Write>(parts: &Receiver<Part>, name: &str, mut out: Printer<W>) -> R
             Some(codec) => Box::new(Decoder::new(codec, Box::new(part), name.into()).map_err(damaged)?),
             None => Box::new(part),
         };
+
         loop {
             match reader.read(&mut buffer).map_err(damaged)? {
                 0 => break,

@@ -30,11 +30,13 @@ pub(super) fn load_pushed(
     files: &[std::path::PathBuf],
 ) -> Result<Option<Steps>, Failure> {
     let failed = |e| Failure::System("link the app's files into a temporary folder", e);
-    let (folder, before) = (tempfile::tempdir().map_err(failed)?, std::env::current_dir().map_err(failed)?);
+    let folder = tempfile::tempdir().map_err(failed)?;
+    let before = std::env::current_dir().map_err(failed)?;
     for file in files {
         let link = folder.path().join(file.file_name().unwrap_or_default());
         std::os::unix::fs::symlink(before.join(file), link).map_err(failed)?;
     }
+
     let of = entry.command().no_binary_name(true).try_get_matches_from(flags)?;
     std::env::set_current_dir(&folder).map_err(failed)?;
     let steps = load(entry, &of, true);

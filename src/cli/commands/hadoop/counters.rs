@@ -19,6 +19,7 @@ pub(super) fn text(report: &Report, read: u64) -> String {
     };
     let mut lines = Vec::new();
     group(&mut lines, "Map-Reduce Framework", records);
+
     // These two names end in a space in Hadoop.
     group(&mut lines, "File Input Format Counters ", [("Bytes Read", read)]);
     group(&mut lines, "File Output Format Counters ", [("Bytes Written", report.output_bytes)]);
@@ -28,11 +29,13 @@ pub(super) fn text(report: &Report, read: u64) -> String {
         let (group, name) = name.split_once(':').unwrap_or(("Counters", name));
         of_scripts.entry(group).or_default().push((name, *n));
     }
+
     for (name, mut counters) in of_scripts {
         // Negative counters come last: mrjob mistakes them for group names, and loses the counters after them.
         counters.sort_by_key(|(_, n)| *n < 0);
         group(&mut lines, name, counters);
     }
+
     let number = lines.iter().filter(|line| line.starts_with("\t\t")).count();
     format!("Counters: {number}\n{}", lines.join("\n"))
 }

@@ -67,12 +67,14 @@ impl Item {
             above.any(|folder| folder.starts_with(&target))
         };
         let mut all = Vec::new();
+
         for entry in fs::read_dir(&self.place.path).map_err(failed)? {
             let entry = entry.map_err(failed)?;
             let is_link = entry.file_type().is_ok_and(|kind| kind.is_symlink());
             if is_link && entry.path().canonicalize().is_ok_and(contains_this) {
                 continue;
             }
+
             // Skip a file that was deleted during the listing. Report any other error, or a copy would silently omit
             // the file.
             let is_gone = entry.metadata().is_err_and(|e| e.kind() == io::ErrorKind::NotFound);
@@ -80,6 +82,7 @@ impl Item {
                 all.push(Self::at(self.place.child(&entry.file_name()))?);
             }
         }
+
         all.sort_by(|a, b| a.place.path.cmp(&b.place.path));
         Ok(all)
     }
@@ -130,11 +133,13 @@ pub(super) fn size(bytes: u64, for_people: bool) -> String {
     if !for_people || bytes < 1024 {
         return bytes.to_string();
     }
+
     let mut power = bytes.ilog2() / 10;
     let text = |power: u32| format!("{:.1}", bytes as f64 / (1u64 << (10 * power)) as f64);
     if text(power) == "1024.0" {
         power += 1;
     }
+
     let exact = bytes.is_multiple_of(1 << (10 * power));
     let number = if exact { (bytes >> (10 * power)).to_string() } else { text(power) };
     format!("{number} {}", char::from(b" KMGTPE"[power as usize]))

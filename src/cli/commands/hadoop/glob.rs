@@ -13,6 +13,7 @@ pub(super) fn matches(root: &Path, names: &[String]) -> Result<Option<Vec<Vec<St
     if !names.iter().any(is_pattern) {
         return Ok(None);
     }
+
     let mut found = vec![Vec::new()];
     for name in names {
         let matcher = is_pattern(name).then(|| compile(name)).transpose()?;
@@ -39,6 +40,7 @@ fn next(root: &Path, folder: &[String], name: &str, matcher: Option<&GlobMatcher
             .filter(|name| matcher.is_match(name))
             .collect(),
     };
+
     names.sort();
     names.into_iter().map(|name| [folder, &[name]].concat()).collect()
 }

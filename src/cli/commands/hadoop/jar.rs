@@ -71,11 +71,16 @@ pub(super) fn run(
         Err(Failure::Arguments(e)) if !e.use_stderr() => return Err(e.into()),
         Err(e) => return Err(not_begun(&e)),
     };
+
     if job.flags.wants_own_report() {
         return run::run_prepared(program, job, None);
     }
+
     let log = JobLog::begin(!job.flags.talks());
-    job.notes().iter().for_each(|note| log.info(STREAM_JOB, note));
+    for note in job.notes().iter() {
+        log.info(STREAM_JOB, note);
+    }
+
     let read = job.listing.inputs.iter().map(|input| input.len).sum();
     let report = job.run(&log).map_err(|e| failed(&log, &e))?;
     log.info(JOB, &format!("Job {} completed successfully", log.job()));
@@ -101,10 +106,13 @@ fn parsed(program: &str, tree: &mut Command, hdfs: &Hdfs, flags: Vec<OsString>) 
     // same reason.
     let without_short = |app: Command| app.mut_arg("job.output", |arg| arg.short(None));
     *tree = std::mem::take(tree).mut_subcommand("run", |run| run.mut_subcommand(STREAMING, without_short));
+
     // As in Hadoop, tasks may read HDFS. They may also write to /tmp, where mrjob's setup script creates a lock file.
     let root = hdfs.root();
-    let (read, variable) = (format!("--sandbox-read={root}"), format!("--cmdenv={VARIABLE}={root}"));
+    let read = format!("--sandbox-read={root}");
+    let variable = format!("--cmdenv={VARIABLE}={root}");
     let words = [program, "run", STREAMING, "--sandbox-write=/tmp", &read, &variable].map(OsString::from);
+
     // Let tasks read this executable: they call `hadoop fs` too, which is often a symlink to it.
     let itself = std::env::current_exe().ok().filter(|path| path.is_file());
     let itself = itself.into_iter().flat_map(|path| ["--sandbox-read".into(), path.into_os_string()]);
@@ -118,6 +126,7 @@ fn parsed(program: &str, tree: &mut Command, hdfs: &Hdfs, flags: Vec<OsString>) 
     if matches.contains_id("job.then") {
         return Err(Failure::Usage("hadoop runs one job at a time; use run streaming for --then".into()));
     }
+
     #[cfg(feature = "cluster")]
     if matches.contains_id("job.context") {
         return Err(Failure::Usage("hadoop runs jobs on this machine; use submit streaming for a cluster".into()));

@@ -38,6 +38,7 @@ pub(crate) fn command(program: &str) -> Command {
     let rest = |name: &'static str| {
         Arg::new("rest").value_name(name).num_args(0..).trailing_var_arg(true).allow_hyphen_values(true)
     };
+
     let jar = Arg::new("jar").value_name("JAR").required(true);
     let jar = jar.help("Jar of Hadoop Streaming: any name with 'streaming', or any jar with -mapper; need not exist");
     let job = "-input in -output out -mapper map.py -file map.py";

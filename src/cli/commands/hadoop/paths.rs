@@ -122,6 +122,7 @@ impl Hdfs {
         if text.is_empty() {
             return Err("Can not create a Path from an empty string".into());
         }
+
         let (scheme, prefix, path) = url(text);
         let root = match scheme.to_ascii_lowercase().as_str() {
             "" | "hdfs" | "viewfs" | "webhdfs" => self.root.clone().into(),
@@ -130,6 +131,7 @@ impl Hdfs {
             "file" => "/".into(),
             _ => return Err(format!("No FileSystem for scheme \"{scheme}\"; use paths of HDFS, or file:///PATH")),
         };
+
         let is_relative = scheme.is_empty() && !path.starts_with('/');
         let names = resolved(if is_relative { &self.home } else { &[] }, path);
         Ok(Parsed { prefix, root, names, is_relative })
@@ -172,6 +174,7 @@ impl Place {
         if self.path == self.root {
             return Err(format!("`{}': the root folder cannot be changed", self.shown));
         }
+
         let real = |folder: &Path| folder.canonicalize().ok();
         let folder = self.path.ancestors().skip(1).find_map(real);
         match real(&self.root).zip(folder) {

@@ -57,6 +57,7 @@ where
     let (address, finder) = ClusterArgs::from_arg_matches(of)?.found()?;
     let wire = &finder.connector.wire;
     finder.named.iter().try_for_each(|at| wire.check(at)).map_err(gristmill_server::api::admin::Error::from)?;
+
     // Do not wait for a leader, because these commands are also used to repair a cluster that has none.
     let finder = Finder { wants_leader: false, ..finder };
     let (_, anonymous) = ClusterArgs::from_arg_matches(of)?.open()?;

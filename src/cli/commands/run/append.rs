@@ -40,11 +40,12 @@ impl<'f> Before<'f> {
 
     /// Begins the append. With `--only-new`, removes the inputs that were already added to the table.
     pub(super) fn begin(self, listing: &mut Listing, named: &mut Named) -> Result<Appending, Failure> {
-        let (mut append, once) =
-            (Append::new(self.table.as_ref(), self.flags.table.replace_partitions), &self.flags.table.only_new);
+        let mut append = Append::new(self.table.as_ref(), self.flags.table.replace_partitions);
+        let once = &self.flags.table.only_new;
         if let Some(name) = once.iter().find(|name| *name != ALL_INPUTS && !named.contains_key(*name)) {
             return Err(Failure::Usage(format!("--only-new={name}: the job has no input of this name")));
         }
+
         if named.is_empty() && !once.is_empty() {
             self.keep_new(&mut listing.inputs, &mut append)?;
         } else if !once.is_empty() {
@@ -55,6 +56,7 @@ impl<'f> Before<'f> {
             }
             listing.inputs = named.values().flatten().cloned().collect();
         }
+
         let [high, low] = [0, 1].map(|n| RandomState::new().hash_one(n));
         Ok(Appending { append, job: format!("{high:016x}{low:016x}") })
     }
@@ -79,8 +81,8 @@ fn identity(input: &Input, folders: &mut BTreeMap<PathBuf, PathBuf>) -> Result<(
             if !folders.contains_key(folder) {
                 folders.insert(folder.into(), Path::new(".").join(folder).canonicalize().map_err(failed)?);
             }
-            let (real, meta) =
-                (Input { path: folders[folder].join(file), ..input.clone() }, input.path.metadata().map_err(failed)?);
+            let real = Input { path: folders[folder].join(file), ..input.clone() };
+            let meta = input.path.metadata().map_err(failed)?;
             Ok((real.name().into(), format!("{}.{:09}", meta.mtime(), meta.mtime_nsec())))
         }
         _ => Err(Failure::Usage(format!("--only-new needs files, but {} can be read only once", input.name()))),

@@ -38,6 +38,7 @@ pub(crate) fn command(program: &str) -> Result<Command, Failure> {
         check = check.subcommand(app(entry)?.after_help(format!("Example:{example}")));
         examples += &example;
     }
+
     let check = check.after_help(examples).subcommand_value_name("APP").subcommand_help_heading("Apps");
     Ok(check.subcommand_required(true).arg_required_else_help(true))
 }
@@ -51,6 +52,7 @@ fn app(entry: &Entry) -> Result<Command, Failure> {
     if command.get_arguments().all(|flag| flag.get_id() != LIMIT) {
         command = command.arg(limit.clone());
     }
+
     let command = command.mut_args(|flag| match flag.get_long() {
         Some("limit") => limit.clone().help_heading("Checking"),
         // Always use JSON Lines, because results are compared line by line.
@@ -70,7 +72,11 @@ pub(crate) fn check(program: &str, of: &ArgMatches) -> Result<(), Failure> {
     if job.flags.wants_own_report() {
         return Err(Failure::Usage("check has no --explain, --json or --ui; use these with run".into()));
     }
-    (job.flags.output, job.flags.compress, job.flags.sync, job.flags.threads) = (None, None, false, Some(1));
+
+    job.flags.output = None;
+    job.flags.compress = None;
+    job.flags.sync = false;
+    job.flags.threads = Some(1);
     let job = job.list()?;
     let limit = of.get_one(LIMIT).copied().unwrap_or(DEFAULT_LIMIT);
     let allowed = Vec::from_iter(of.get_many::<Allowed>(ALLOW).into_iter().flatten().copied());
@@ -82,7 +88,8 @@ pub(crate) fn check(program: &str, of: &ArgMatches) -> Result<(), Failure> {
             Err(Failure::Reported(MISTAKE))
         }
         Verdict::Passed { records, runs, lines } => {
-            let (runs, records) = (counted(runs, "run"), counted(records, "record"));
+            let runs = counted(runs, "run");
+            let records = counted(records, "record");
             let result = match lines {
                 0 => "the result is empty, so this shows little; raise --limit, or use another input".into(),
                 _ => format!("the result has {}", counted(lines, "line")),
@@ -98,13 +105,16 @@ pub(crate) fn check(program: &str, of: &ArgMatches) -> Result<(), Failure> {
 fn verdict(program: &str, check: &Check, prepared: &PreparedJob, asked: (u64, &[Allowed])) -> Result<Verdict, Failure> {
     let PreparedJob { app, flags, job, listing, named, options, .. } = prepared;
     signals::listen().map_err(|e| Failure::System("install signal handlers", e))?;
-    let (exec, observer) = (prepared.exec()?, ProgressObserver::new(program, flags.talks()));
+    let exec = prepared.exec()?;
+    let observer = ProgressObserver::new(program, flags.talks());
     let context = Context { exec: &exec, observer: &observer, stop: &signals::STOP };
-    let (steps, options) = (prepared.steps(&context)?, &Options { write_behind: false, ..options.clone() });
+    let steps = prepared.steps(&context)?;
+    let options = &Options { write_behind: false, ..options.clone() };
     let inputs = match &steps {
         Some(steps) => steps.graph.assign(named.clone(), listing.inputs.clone()).map_err(Failure::Usage)?,
         None => vec![listing.inputs.clone()],
     };
+
     let run = |inputs: Vec<Vec<Input>>, target: Target, context: &Context<'_>| match &steps {
         Some(steps) => LocalJob { app, steps, inputs, options, keep: None }.run(target, context).map(drop),
         None => job.run(app, inputs.concat(), options, target, context).map(drop),

@@ -35,6 +35,7 @@ impl<'f> Destination<'f> {
             let output = buckets::output(url, flags.overwrite || flags.table.appends(), &flags.options().scratch)?;
             return Ok(Self::Bucket(Box::new(output)));
         }
+
         match flags.folder().filter(|_| flags.table.appends()) {
             Some(table) => Ok(Self::Table(Staging::begin(table)?)),
             None => Ok(Self::Local(flags)),

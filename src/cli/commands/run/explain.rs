@@ -47,6 +47,7 @@ pub(crate) fn explain(
         let line = serde_json::to_string(&json).map_err(|e| Failure::Bug(e.to_string()))?;
         return stdout::print(line + "\n");
     }
+
     let mut lines = lines(app, &plan, folder, steps.is_some());
     if hidden > 0 {
         let entries = match hidden {
@@ -55,19 +56,22 @@ pub(crate) fn explain(
         };
         lines.insert(2, ("skipped", format!("{entries} with '_' or '.'")));
     }
+
     if let Some(steps) = &steps {
         // Drop the lines that only make sense for a job with a single pass.
         lines.retain(|(label, _)| !["input", "records", "work", "shuffle"].contains(label));
         let has_reducers = flags.reducers.is_some_and(|n| n > 1 || folder.is_some());
         lines.splice(1..1, step_lines(steps, &plan, has_reducers));
     }
+
     lines.extend(refused.map(|e| ("refused", e)));
     stdout::print(lines.iter().map(|(label, text)| format!("{label:14}{}\n", one_line(text))).collect::<String>())
 }
 
 fn step_lines((graph, files): &PlannedSteps, plan: &Plan, has_reducers: bool) -> Vec<(&'static str, String)> {
     let inputs = graph.inputs.iter().zip(files).map(|(input, files)| {
-        let (count, size) = (counted(files.len() as u64, "file"), Size(files.iter().map(|file| file.len).sum()));
+        let count = counted(files.len() as u64, "file");
+        let size = Size(files.iter().map(|file| file.len).sum());
         ("input", format!("{}: {count} of {size}, as {}", input.name, input.format.as_ref().unwrap_or(&plan.format)))
     });
     let step = |step: &Step| {
@@ -106,6 +110,7 @@ fn lines(app: &str, plan: &Plan, folder: Option<&Path>, has_steps: bool) -> Vec<
         "sort" => "sort: parts are ranges of keys, in total order",
         other => other,
     };
+
     let output = folder.map_or_else(|| "standard output".to_string(), |path| path.display().to_string());
     vec![
         ("app", app.to_string()),

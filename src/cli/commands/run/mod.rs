@@ -59,6 +59,7 @@ impl UnlistedJob {
         if let Ok(Some(more)) = matches.try_get_many::<OsString>("job.more-input") {
             flags.input.extend(more.flat_map(|list| inputs::divided(list)));
         }
+
         #[cfg(feature = "scripts")]
         if matches.ids().any(|id| {
             let id = id.as_str();
@@ -67,6 +68,7 @@ impl UnlistedJob {
         }) {
             flags.threads = Some(1);
         }
+
         if !flags.table.only_new.is_empty() && matches.try_contains_id("job.limit").unwrap_or(false) {
             let message = "--only-new would record files that --limit leaves unread; try the job with another output";
             return Err(Failure::Usage(message.into()));
@@ -93,7 +95,8 @@ impl UnlistedJob {
     /// Some jobs generate an input with their own code. Replaces each such input with the path of the generated file.
     fn use_own_inputs(&mut self) -> Result<(), Failure> {
         let exec = Threads::new(1).map_err(|e| Failure::System("start threads", e))?;
-        let (options, observer) = (self.flags.options(), ProgressObserver::new(&program(), self.flags.talks()));
+        let options = self.flags.options();
+        let observer = ProgressObserver::new(&program(), self.flags.talks());
         let context = Context { exec: &exec, observer: &observer, stop: &signals::STOP };
         for input in &mut self.flags.input {
             if let Some(own) = self.job.own_input(Path::new(input), &options, &context)? {
@@ -109,6 +112,7 @@ impl UnlistedJob {
         if self.brings_code {
             self.use_own_inputs()?;
         }
+
         let Self { app, flags, request, mut job, is_passed_on, .. } = self;
         // Read the table before listing the inputs, so that the commit detects concurrent appends, which may have added
         // the same inputs.
@@ -116,17 +120,23 @@ impl UnlistedJob {
         let listed = if_slow(&flags, "listing the inputs", || inputs::list(&flags, &request.inputs));
         let (mut listing, mut named) = listed.map_err(or_interrupted)?;
         let appending = table.map(|table| table.begin(&mut listing, &mut named)).transpose()?;
-        appending.iter().for_each(|appending| job.keep_schema(appending.append.schema()));
+        for appending in appending.iter() {
+            job.keep_schema(appending.append.schema());
+        }
+
         if job.output_format() == Some(OutputFormat::Parquet) && flags.folder().is_none() && io::stdout().is_terminal()
         {
             return Err(Failure::Usage(
                 "Parquet is no text for a terminal; add -o DIR, or redirect it to a file".into(),
             ));
         }
-        let (mut options, threads) = (flags.options(), flags.threads(&listing.inputs));
+
+        let mut options = flags.options();
+        let threads = flags.threads(&listing.inputs);
         let unnamed = flags.input.iter().map(|spec| spec.to_string_lossy().into_owned());
         options.named = unnamed.chain(request.inputs.values().flatten().cloned()).collect();
         options.compress = options.compress.or(job.compression());
+
         // Start writing a large output to disk early. Linux by default starts writeback when a tenth of memory is
         // dirty, so an output of this size would not stay in the page cache anyway.
         let bytes: u64 = listing.inputs.iter().map(|input| input.len).sum();
@@ -159,6 +169,7 @@ impl PreparedJob {
         if self.has_nothing_new() {
             return Ok(Report::default());
         }
+
         limits::raise_open_files();
         TempFolder::remove_abandoned(&self.options.scratch);
         signals::listen().map_err(|e| Failure::System("install signal handlers", e))?;
@@ -167,7 +178,8 @@ impl PreparedJob {
         let inputs = std::mem::take(&mut self.listing.inputs);
         let run = || {
             let destination = Destination::open(&self.flags)?;
-            let (app, options) = (&*self.app, &self.options);
+            let app = &*self.app;
+            let options = &self.options;
             let report = match self.steps(&context)? {
                 None => self.job.run(app, inputs, options, destination.target()?, &context)?,
                 Some(steps) => {
@@ -235,11 +247,15 @@ pub(crate) fn run_prepared(program: &str, prepared: PreparedJob, repeated: Optio
     if flags.explain {
         return prepared.explain(program);
     }
+
     let mut notes = prepared.notes();
     notes.extend(repeated.map(|flag| format!("{flag} is given several times; the last one is used")));
     if flags.talks() {
-        notes.drain(..).for_each(|note| say(&format!("{program}: {note}")));
+        for note in notes.drain(..) {
+            say(&format!("{program}: {note}"));
+        }
     }
+
     let watch = ProgressObserver::new(program, flags.talks());
     #[cfg(feature = "ui")]
     let watch = watch.with_pieces(flags.ui.is_some());
@@ -280,9 +296,13 @@ fn run_and_report(
         memory: options.memory,
         notes,
     };
+
     if flags.talks() {
-        done.lines().for_each(|line| say(&format!("{program}: {line}")));
+        for line in done.lines() {
+            say(&format!("{program}: {line}"));
+        }
     }
+
     if flags.json {
         print(&done)?;
     }

@@ -35,6 +35,7 @@ pub(crate) fn parse(command: &Command, text: &str) -> Result<ArgMatches, Failure
         let line = text_of.lines().next().unwrap_or_default().trim_start_matches("error: ").to_string();
         Failure::Usage(format!("--then {text:?}: {line}"))
     };
+
     let words = [String::new(), command.get_name().into()].into_iter().chain(words).map(OsString::from);
     let words = &crate::cli::normalised(words.collect())[1..];
     dashes::check(command, words)?;
@@ -56,12 +57,14 @@ pub(crate) fn run(
             jobs.push(follower(apps, &parse(&command, text)?, &jobs[0])?);
         }
     }
+
     if jobs[0].flags.explain {
         let is_json = jobs[0].flags.json;
         run::run_prepared(program, jobs.swap_remove(0).list()?, None)?;
         let lines = texts.iter().filter(|_| !is_json).map(|text| format!("{:14}{}\n", "then", one_line(text)));
         return stdout::print(lines.collect::<String>());
     }
+
     let _between = if texts.is_empty() { None } else { Some(connect(&mut jobs)?) };
     let mut temporary = None;
     for job in jobs {
@@ -84,15 +87,20 @@ fn follower(apps: &[Entry], of: &ArgMatches, first: &UnlistedJob) -> Result<Unli
     if is_given(ID) || is_given("job.explain") {
         return Err(Failure::Usage("put --then and --explain outside of the quoted arguments of --then".into()));
     }
+
     let mut job = UnlistedJob::new(entry, of)?;
-    let (own, first) = (&mut job.flags, &first.flags);
+    let own = &mut job.flags;
+    let first = &first.flags;
     #[cfg(feature = "ui")]
     if own.ui.or(first.ui).is_some() {
         return Err(Failure::Usage("--ui shows one job; leave it out, or run the jobs of --then on their own".into()));
     }
-    (own.threads, own.memory) = (own.threads.or(first.threads), own.memory.or(first.memory));
+
+    own.threads = own.threads.or(first.threads);
+    own.memory = own.memory.or(first.memory);
     own.temp_dir = own.temp_dir.take().or_else(|| first.temp_dir.clone());
-    (own.quiet, own.json) = (own.quiet || first.quiet, own.json || first.json);
+    own.quiet = own.quiet || first.quiet;
+    own.json = own.json || first.json;
     if !is_given("job.progress") {
         own.progress = first.progress;
     }
@@ -112,6 +120,7 @@ fn connect(jobs: &mut [UnlistedJob]) -> Result<TempFolder, Failure> {
             )));
         }
     }
+
     // Install the signal handlers first, so that a signal cannot end the process before it removes the temporary
     // folder.
     signals::listen().map_err(|e| Failure::System("install signal handlers", e))?;
@@ -119,6 +128,7 @@ fn connect(jobs: &mut [UnlistedJob]) -> Result<TempFolder, Failure> {
     let between = TempFolder::new(&path, "then");
     let between = between.map_err(|source| Failure::File { action: "create a folder in", path, source })?;
     let prints_result = jobs.last().is_some_and(|last| last.flags.folder().is_none());
+
     for n in 1..jobs.len() {
         let [job, next] = &mut jobs[n - 1..=n] else { continue };
         job.is_passed_on = job.flags.folder().is_none();
@@ -129,14 +139,18 @@ fn connect(jobs: &mut [UnlistedJob]) -> Result<TempFolder, Failure> {
             );
             return Err(Failure::Usage(e));
         }
+
         if job.is_passed_on {
             job.flags.output = Some(between.path().join(n.to_string()));
         }
+
         // Suppress the JSON report of an intermediate job if it has no output folder, or if it would be mixed into the
         // final result on standard output.
         if job.flags.json && (job.is_passed_on || prints_result) {
-            (job.flags.json, job.flags.quiet) = (false, true);
+            job.flags.json = false;
+            job.flags.quiet = true;
         }
+
         if !next.has_inputs() {
             next.flags.input.extend(job.flags.output.clone().map(OsString::from));
         }

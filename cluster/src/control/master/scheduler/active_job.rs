@@ -138,7 +138,9 @@ impl ActiveJob {
     /// build.
     pub(crate) fn update(&mut self, record: &Arc<Job>, offer: u32) {
         if self.offer != offer {
-            (self.offer, self.spec, self.unserved_since) = (offer, record.encoded_spec(), None);
+            self.offer = offer;
+            self.spec = record.encoded_spec();
+            self.unserved_since = None;
         }
         self.record = record.clone();
     }
@@ -223,6 +225,7 @@ impl ActiveJob {
         self.attempts.entry((task.stage, task.partition)).or_default().push(attempt);
         self.running += 1;
         self.stragglers.remove(&task);
+
         // If the last failure was a worker's fault, clear `failed_at`, so that the next backoff is measured from the
         // next failure. Otherwise keep it, so that further failures do not extend the time for which the task avoids
         // workers.
@@ -260,7 +263,9 @@ impl ActiveJob {
     /// `None` if there is no such task.
     pub(super) fn requeue(&mut self, task: TaskId, now: Duration) -> Option<bool> {
         let record = self.record.task(task.stage, task.partition)?;
-        let (done, lost, failed) = (record.is_done(), record.is_lost(), !record.failed.is_empty());
+        let done = record.is_done();
+        let lost = record.is_lost();
+        let failed = !record.failed.is_empty();
         if task.stage == Stage::Map {
             self.outputs.update(task.partition, &self.record);
             if lost {
@@ -269,6 +274,7 @@ impl ActiveJob {
                 self.lost_maps.remove(&task.partition);
             }
         }
+
         let is_spared = (lost && self.all_fetched()) || self.record.holds_back(task);
         let waits = !done && !is_spared && self.attempts_of(task).is_empty();
         if failed && waits {
@@ -276,6 +282,7 @@ impl ActiveJob {
         } else {
             self.failed_at.remove(&(task.stage, task.partition));
         }
+
         self.queue(task, waits);
         Some(waits)
     }
@@ -305,6 +312,7 @@ impl ActiveJob {
                 return true;
             }
         }
+
         let failed = self.failed_at.get(&(stage, partition)).zip(self.record.task(stage, partition));
         failed.is_some_and(|(at, record)| {
             let failed_here = record.failed.iter().any(|failed| failed.worker == worker.tag);
@@ -334,6 +342,7 @@ impl ActiveJob {
         if self.survey_waits {
             return (!self.avoids(Stage::Survey, 0, worker, rules)).then(|| task(Stage::Survey, 0));
         }
+
         if self.is_surveyed() && self.has_free_units() && !self.maps_wait.is_empty() {
             let mut waiting = std::mem::take(&mut self.maps_wait);
             let may_run = |map| !self.avoids(Stage::Map, map, worker, rules);
@@ -346,12 +355,14 @@ impl ActiveJob {
                 return Some(task(Stage::Map, map));
             }
         }
+
         if self.record.maps_missing() == 0 || (rules.early_reducers && self.may_start_reducers()) {
             let may_run = |part: &u32| !self.avoids(Stage::Reduce, *part, worker, rules);
             if let Some(part) = self.reduces_wait.iter().copied().take(knob!(MAX_SEARCHED, 1, 2)).find(may_run) {
                 return Some(task(Stage::Reduce, part));
             }
         }
+
         let runs_once_elsewhere = |task: &&TaskId| {
             matches!(self.attempts_of(**task), [first] if runs_elsewhere(*first)) && !self.is_suspect(**task)
         };

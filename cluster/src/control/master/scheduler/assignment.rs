@@ -34,6 +34,7 @@ impl ActiveJob {
             }),
             _ => Kind::Reduce(wire::ReduceTask { from_manifest: record.phase() == Phase::Reduce }),
         };
+
         wire::Assignment {
             task: Some(task.write(attempt, record.epoch)),
             job_name: self.name.clone(),

@@ -79,6 +79,7 @@ fn of_stage(
             slow.push((whole.saturating_sub(elapsed), whole, running.task));
         }
     }
+
     let usual = usual(job, stage, &mut expected);
     let limit = usual.unwrap_or(Duration::MAX).saturating_mul(rules.slower_percent) / 100;
     let all = match stage {

@@ -35,6 +35,7 @@ impl MapOutputs {
         if self.listed.insert(map, output) == Some(output) || output.1 == Place::Lost {
             return;
         }
+
         // Compact the list when it gets long. A map is appended each time it runs again, so the list could otherwise
         // grow without bound.
         if self.maps.len() > knob!(4 * job.maps.len() + 1024, 1, 12) {
@@ -54,7 +55,8 @@ impl MapOutputs {
         job: &Job,
         state: &State,
     ) -> Option<wire::SegmentUpdate> {
-        let (list, epoch) = (self.list, job.epoch);
+        let list = self.list;
+        let epoch = job.epoch;
         let read = read.filter(|read| (read.epoch, read.list) == (epoch, list));
         let read = read.map_or(0, |read| read.position as usize);
         let new: &[u32] = self.maps.get(read..).filter(|new| !new.is_empty())?;
@@ -65,9 +67,11 @@ impl MapOutputs {
                 Place::Store => (0, String::new()),
                 place => state.address(place).map(|(id, address)| (id, address.to_string()))?,
             };
-            let (attempt, digest) = (Some(result.attempt.into()), Bytes::copy_from_slice(&result.digest));
+            let attempt = Some(result.attempt.into());
+            let digest = Bytes::copy_from_slice(&result.digest);
             Some(wire::SegmentPlace { map: *map, attempt, digest, address, incarnation })
         };
+
         let position = u32::try_from(read + new.len()).ok()?;
         let places = new.iter().filter_map(place).collect();
         Some(wire::SegmentUpdate { job: job.id, epoch, list, position, places })

@@ -85,7 +85,8 @@ impl MapQueue {
     pub(super) fn remove(&mut self, map: u32) {
         let Some((number, object)) = self.object(map) else { return };
         if object.waiting.remove(&map) {
-            let (place, last) = ((object.taken, number), object.waiting.is_empty());
+            let place = (object.taken, number);
+            let last = object.waiting.is_empty();
             self.waiting -= 1;
             if last {
                 self.order.remove(&place);
@@ -104,7 +105,8 @@ impl MapQueue {
         let map = cached.next().or_else(least_assigned)?;
         self.remove(map);
         let (number, object) = self.object(map)?;
-        let (before, waits) = (object.taken, !object.waiting.is_empty());
+        let before = object.taken;
+        let waits = !object.waiting.is_empty();
         object.taken += 1;
         if waits {
             self.order.remove(&(before, number));

@@ -225,8 +225,10 @@ impl Scheduler {
         let task = ended.task;
         let Some(job) = self.jobs.get_mut(&task.job) else { return Some(ended) };
         self.shares.ended(&job.record.principal);
+
         // A user with a quota may have been at the limit. If so, another of their tasks can start, on any worker.
         self.has_new_tasks |= access.quota(&job.record.principal).cores > 0;
+
         // If the user has no running attempt left, a small job of theirs may start a task even if all slots are taken.
         self.has_new_tasks |= self.shares.running(&job.record.principal) == 0;
         self.has_new_tasks |= ended.share > 0;
@@ -237,6 +239,7 @@ impl Scheduler {
             job.fetched.remove(&task.partition);
             self.requeue_lost_maps(task.job, now);
         }
+
         self.update_runnable(task.job, now);
         Some(ended)
     }
@@ -294,9 +297,11 @@ impl Scheduler {
             job.starved_since = None;
             return Vec::new();
         }
+
         if now < *job.starved_since.get_or_insert(now) + patience {
             return Vec::new();
         }
+
         job.starved_since = None;
         let mut newest: Vec<AttemptId> = job.reducers().filter(is_fetching).collect();
         newest.sort_unstable_by(|a, b| b.cmp(a));
@@ -333,12 +338,15 @@ impl Scheduler {
         let attempt = task.attempt.map(AttemptId::from);
         let running = attempt.and_then(|attempt| self.attempts.get(&attempt));
         let (given_ms, backup) = running.map_or((0, false), |running| (running.given_ms, running.backup));
+
         // When one attempt finishes, the other is stopped. Include it, so that the history can record this.
         let beside = running.filter(|_| matches!(what, What::Done(_))).and_then(|running| {
             let attempts = self.jobs.get(&running.task.job)?.attempts_of(running.task);
             let other = *attempts.iter().find(|other| Some(**other) != attempt)?;
             let running = self.attempts.get(&other)?;
-            let (worker, given_ms, backup) = (running.worker, running.given_ms, running.backup);
+            let worker = running.worker;
+            let given_ms = running.given_ms;
+            let backup = running.backup;
             Some(wire::Rival { attempt: Some(other.into()), worker, given_ms, backup })
         });
         wire::TaskChange { task: Some(task), worker, given_ms, backup, beside, what: Some(what) }

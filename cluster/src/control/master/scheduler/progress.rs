@@ -16,10 +16,14 @@ fn scaled(ppm: u32, part: u32) -> u64 {
 impl Scheduler {
     /// Adds the running tasks and their progress to `status`, which so far covers only the job's finished tasks.
     pub(crate) fn add_progress(&self, job: &Job, status: &mut JobStatus) {
-        let (mut maps, mut reduces) = (status.maps.unwrap_or_default(), status.reduces.unwrap_or_default());
+        let mut maps = status.maps.unwrap_or_default();
+        let mut reduces = status.reduces.unwrap_or_default();
         let finished = |counts: &TaskCounts| u64::from(counts.done) * u64::from(WHOLE_PPM);
-        let (mut mapped, mut fetched, mut reduced) = (finished(&maps), finished(&reduces), finished(&reduces));
+        let mut mapped = finished(&maps);
+        let mut fetched = finished(&reduces);
+        let mut reduced = finished(&reduces);
         let attempts = self.jobs.get(&job.id).map(|job| &job.attempts);
+
         for ((stage, partition), attempts) in attempts.into_iter().flatten() {
             let counts = match stage {
                 wire::Stage::Reduce => &mut reduces,
@@ -32,6 +36,7 @@ impl Scheduler {
             let Some(furthest) = furthest.max_by_key(|running| (running.fetched, running.progress_ppm)) else {
                 continue;
             };
+
             // Ignore the counters of a task that runs again after finishing: `status` already includes those of its
             // first result.
             let has_result = job.task(*stage, *partition).is_some_and(|record| record.result.is_some());
@@ -40,6 +45,7 @@ impl Scheduler {
                     status.count(&counter.name, counter.value);
                 }
             }
+
             let ppm = furthest.progress_ppm;
             if *stage == wire::Stage::Map {
                 mapped += u64::from(ppm);
@@ -52,10 +58,12 @@ impl Scheduler {
                 fetched += scaled(ppm.min(FETCHED_PPM), FETCHED_PPM);
             }
         }
+
         let mean = |sum: u64, counts: &TaskCounts| (sum / u64::from(counts.total.max(1))).min(WHOLE_PPM.into()) as u32;
         maps.progress_ppm = mean(mapped, &maps);
         status.shuffle_ppm = mean(fetched, &reduces);
         reduces.progress_ppm = mean(reduced, &reduces);
-        (status.maps, status.reduces) = (Some(maps), Some(reduces));
+        status.maps = Some(maps);
+        status.reduces = Some(reduces);
     }
 }

@@ -43,7 +43,8 @@ impl ActiveJob {
     /// Number of units for a map that was just taken from its queue. `slots` is the number of slots that the job can
     /// use.
     pub(crate) fn next_share(&self, slots: u64) -> u32 {
-        let (units, running) = (u64::from(self.record.spec.concurrency), self.running_maps() as u64);
+        let units = u64::from(self.record.spec.concurrency);
+        let running = self.running_maps() as u64;
         let others = (self.maps_wait.len() as u64).min(self.room().saturating_sub(1));
         let width = (running + 1 + others).min(slots.max(knob!(MIN_SLOTS, 1, 2)));
         let of_free = units.saturating_sub(self.held_units) / width.saturating_sub(running).max(1);
@@ -57,6 +58,7 @@ impl ActiveJob {
         if !self.is_released(now) {
             return 0;
         }
+
         let maps = match u64::from(self.record.spec.concurrency) {
             _ if !self.is_surveyed() => 0,
             0 => self.maps_wait.len() as u64,

@@ -82,6 +82,7 @@ impl Shares {
                 self.order.insert((after.0, name.clone()));
             }
         }
+
         if after == (0, true) {
             self.users.remove(name);
         }

@@ -39,23 +39,30 @@ impl<E: MasterEnv> Operations<E> {
     }
 
     async fn delete_expired(&self) -> Result<(), store::Error> {
-        let (store, cluster) = (self.env.store(), self.state().cluster());
-        let (root, mut after, mut left) = (commit::histories(cluster), None, knob!(MAX_JOBS, 1, 2));
+        let store = self.env.store();
+        let cluster = self.state().cluster();
+        let root = commit::histories(cluster);
+        let mut after = None;
+        let mut left = knob!(MAX_JOBS, 1, 2);
+
         loop {
             let page = store.list(&root, after.as_ref()).await?;
             for (name, _) in page.objects.iter().filter(|(_, meta)| self.has_expired(meta.modified_ms)) {
                 let job = name.as_str().strip_prefix(&root).and_then(|number| number.parse().ok());
                 let Some(job) = job.filter(|job| self.state().job(*job).is_none()) else { continue };
+
                 // Delete the history last, because the next sweep needs it to find any remaining logs.
                 for (log, _) in store::list_all(store, &commit::logs(cluster, job)).await? {
                     store.delete(&log, None).await?;
                 }
+
                 store.delete(name, None).await?;
                 left -= 1;
                 if left == 0 {
                     return Ok(());
                 }
             }
+
             match page.objects.last() {
                 Some((last, _)) if page.more => after = Some(last.clone()),
                 _ => return Ok(()),

@@ -24,28 +24,35 @@ impl<E: MasterEnv> Operations<E> {
         let state = self.state();
         // Include the empty prefix, which all callers use if logins are disabled.
         let prefixes: BTreeSet<&str> = state.access().users_after("").map(|user| &*user.prefix).chain([""]).collect();
-        let (most, mut trouble) = (knob!(MAX_USERS, 4, 8), None);
+        let most = knob!(MAX_USERS, 4, 8);
+        let mut trouble = None;
         let turn =
             (u128::from(self.env.wall_ms()) / interval.as_millis().max(1)) as usize % prefixes.len().div_ceil(most);
+
         for prefix in Vec::from_iter(prefixes.into_iter().skip(turn * most).take(most)) {
             let root = format!("{prefix}{SESSIONS}");
             if let Err(e) = self.expire_below(&root).await {
                 trouble.get_or_insert(format!("cannot remove expired folders of {root}: {e}"));
             }
         }
-        trouble.into_iter().for_each(|what| self.env.note(Note::Trouble { what }));
+
+        for what in trouble {
+            self.env.note(Note::Trouble { what });
+        }
     }
 
     async fn expire_below(&self, root: &str) -> Result<(), store::Error> {
         let mut folders = BTreeMap::<String, Vec<_>>::new();
         for (name, meta) in store::list_all(self.env.store(), root).await? {
             let folder = name.as_str().strip_prefix(root).and_then(|below| Some(below.split_once('/')?.0.to_string()));
-            folder
-                .into_iter()
-                .for_each(|folder| folders.entry(folder).or_default().push((name.clone(), meta.modified_ms)));
+            for folder in folder {
+                folders.entry(folder).or_default().push((name.clone(), meta.modified_ms));
+            }
         }
+
         let is_old = |modified_ms: u64| modified_ms > 0 && modified_ms.saturating_add(EXPIRY_MS) < self.env.wall_ms();
         folders.retain(|_, files| files.iter().all(|(_, modified_ms)| is_old(*modified_ms)));
+
         // If a deletion fails, skip the rest of that folder and continue with the next one.
         let mut outcome = Ok(());
         for files in folders.values() {

@@ -95,6 +95,7 @@ impl<E: MasterEnv> MasterNode<E> {
         if let Some(principal) = self.inner.gate.user_of_account(account) {
             return Ok(principal);
         }
+
         // The account may have just been bound on another master. Refresh the state and check again.
         self.inner.gate.refresh(begun, Duration::ZERO).await?;
         self.inner.gate.user_of_account(account).ok_or_else(|| {
@@ -121,6 +122,7 @@ impl<E: MasterEnv> MasterNode<E> {
         if who.session == 0 && !who.is_account() {
             return Ok(());
         }
+
         self.inner.gate.refresh(clock::now::<E::Rt>(), refresh_age()).await?;
         if who.is_account() {
             let now = self.inner.gate.user_of_account(&who.account);
@@ -131,6 +133,7 @@ impl<E: MasterEnv> MasterNode<E> {
                 Err(unknown("the service account has another user now, or lost some of its rights"))
             };
         }
+
         let now_ms = self.inner.time_ms();
         let is_here = |state: &State| {
             state.access().principal(who.session, now_ms).is_ok_and(|now| now.rights.contain(who.rights))
@@ -186,6 +189,7 @@ impl<E: MasterEnv> Gate<E> {
         if confirmed_at().is_some_and(|at| at + max_age >= now) {
             return Ok(());
         }
+
         self.log.led(knob!(ELECTION_WAIT, 0, 1000)).await;
         let begun = clock::now::<E::Rt>();
         match self.catch_up().await {
@@ -229,6 +233,7 @@ impl<E: MasterEnv> Gate<E> {
         let index = wire::ReadIndexAnswer::decode(answer).map_err(|e| e.to_string())?.index;
         let until = clock::now::<E::Rt>() + knob!(REFRESH_TIMEOUT, 300, 900);
         let mut applied = self.changes.signal.listen();
+
         while self.log.read_stale(|replica| replica.state.applied()) < index {
             if clock::now::<E::Rt>() >= until {
                 return Err("it has not caught up with the leader's log".into());

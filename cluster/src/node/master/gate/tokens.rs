@@ -60,7 +60,8 @@ impl Tokens {
     /// The user who owns this token, according to `state`. `wall_ms` is this machine's clock; the cluster's time is
     /// used instead if it is later.
     pub(crate) fn owner_of(&self, state: &State, bearer: &str, wall_ms: u64) -> Result<Principal, Rejection> {
-        let (access, now_ms) = (state.access(), wall_ms.max(state.now_ms()));
+        let access = state.access();
+        let now_ms = wall_ms.max(state.now_ms());
         if random_token::has_kind(random_token::Kind::Machine, bearer) {
             let none = || Rejection::Final("the token was not issued by this cluster".into());
             let (session, digest) = random_token::read(random_token::Kind::Machine, bearer).ok_or_else(none)?;
@@ -71,6 +72,7 @@ impl Tokens {
             };
             return access.machine(session, &digest, now_ms).map_err(ended);
         }
+
         let claims = self.claims(state, bearer, now_ms)?;
         // A token may look not yet valid because the signing master's clock is ahead. Treat that as possibly outdated:
         // this master's time catches up once it applies the command that created the session.
@@ -78,11 +80,13 @@ impl Tokens {
             Refusal::Early => Rejection::MayBeOutdated(why.to_string()),
             _ => Rejection::Final(why.to_string()),
         })?;
+
         let principal = access.principal(claims.session().unwrap_or_default(), now_ms);
         let principal = principal.map_err(|_| Rejection::MayBeOutdated("the session has ended".into()))?;
         if *principal.name != *claims.sub {
             return Err(Rejection::Final(Refusal::Foreign.to_string()));
         }
+
         let expires_ms = principal.expires_ms.min(claims.exp.saturating_mul(1000));
         Ok(Principal { expires_ms, ..principal })
     }
@@ -99,6 +103,7 @@ impl Tokens {
                 None => Err(Rejection::MayBeOutdated(Refusal::Key.to_string())),
             };
         }
+
         let key = |kid: &str| Some(Bytes::copy_from_slice(state.access().public_key(kid, now_ms)?));
         let verified = token::verified(bearer, state.cluster(), key).map_err(|why| match why {
             Refusal::Key => Rejection::MayBeOutdated(why.to_string()),

@@ -49,6 +49,7 @@ impl<E: MasterEnv> Operations<E> {
         if let Some(begun) = self.begun(job.id).await? {
             return Ok(Some(begun));
         }
+
         let bytes = serde_json::json!(self.look_at_table(job).await?).to_string().into_bytes();
         let name = commit::begun(self.state().cluster(), job.id);
         objects::put(&self.env, &name, Arc::new(bytes)).await.map_err(step_failed(Reason::Output))?;
@@ -67,7 +68,8 @@ impl<E: MasterEnv> Operations<E> {
     }
 
     async fn look_at_table(&self, job: &Job) -> Result<Begun, EffectError> {
-        let (spec, store) = (&job.spec, self.env.store());
+        let spec = &job.spec;
+        let store = self.env.store();
         let failed = table_failed(spec::output(spec));
         let output = Name::new(spec::output(spec)).map_err(&failed)?;
         let table = objects::patiently::<E::Rt, _, _>(|| publish::table(store, &output)).await.map_err(&failed)?;
@@ -77,6 +79,7 @@ impl<E: MasterEnv> Operations<E> {
             Some(steps) => Vec::from_iter(steps.input_names().map(String::as_str).zip(steps.inputs())),
             None => vec![("", &spec.inputs)],
         };
+
         for (input, patterns) in inputs.into_iter().filter(|(input, _)| spec::reads_once(spec, input)) {
             let mut new = Vec::new();
             for (name, meta) in self.find(patterns, Hidden::of_input(input)).await? {

@@ -32,18 +32,21 @@ type Listed = Result<Vec<wire::PlannedObject>, EffectError>;
 impl<E: MasterEnv> Operations<E> {
     /// The objects that a job or a pass reads, in the order of their names.
     pub(super) async fn inputs(&self, job: &Job) -> Listed {
-        let (state, patterns) = (self.state(), &job.spec.inputs);
+        let state = self.state();
+        let patterns = &job.spec.inputs;
         let Some(parent) = job.parent() else {
             return self.list_input(job, ("", patterns)).await;
         };
         let parent = state.job(parent).ok_or_else(|| EffectError::Later("the job of this pass has ended".into()))?;
         let steps = Steps::of(&parent.spec).map_err(|e| never(Reason::Arguments, e, ""))?;
         let inputs = Vec::from_iter(steps.iter().flat_map(|steps| steps.input_names().zip(steps.inputs())));
+
         // Find the job input that this pass reads. If several inputs have the same patterns, prefer the one that the
         // pass names as its source: the inputs may differ in which file names they hide, or in whether they read only
         // new objects.
         let source = steps.as_ref().and_then(|steps| steps.source_of(&job.spec));
         let own = (0..inputs.len()).filter(|n| inputs[*n].1 == patterns).min_by_key(|n| source != Some(inputs[*n].0));
+
         // If the pass reads none of the job's inputs, it reads datasets. These never change, so they need no stored
         // list.
         let Some(own) = own else {
@@ -100,12 +103,14 @@ impl<E: MasterEnv> Operations<E> {
                 let advice = "upload the files with `gristmill data put`, or correct the name";
                 return Err(never(Reason::Input, format!("no object in the store matches {pattern}"), advice));
             }
+
             all.extend(found);
             if all.len() > MAX_OBJECTS {
                 let message = format!("the inputs have more than {MAX_OBJECTS} objects");
                 return Err(never(Reason::Input, message, "select fewer objects, or merge small ones"));
             }
         }
+
         // Sort by name, regardless of the order of the patterns, so that inputs get the same numbers as in a local run.
         all.sort_by(|a, b| a.0.cmp(&b.0));
         Ok(all)
@@ -126,6 +131,7 @@ fn check_apart(spec: &JobSpec, patterns: &[String], listed: &[wire::PlannedObjec
     if Steps::of(spec).unwrap_or_default().iter().flat_map(Steps::kept).any(|kept| within(&kept).is_some()) {
         return Err(never(Reason::Arguments, KEPT_APART, ""));
     }
+
     let output = &spec.output;
     let changes = spec.overwrite || crate::control::spec::appends(spec);
     match within(output).filter(|_| changes && !patterns.iter().any(|pattern| is_within(pattern, output))) {

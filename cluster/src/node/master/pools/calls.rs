@@ -70,6 +70,7 @@ impl<E: MasterEnv> Calls<'_, E> {
         if !self.leads() {
             return Done::Nothing;
         }
+
         match action {
             Action::Make(seat) => match self.pods.make(&seat, self.term).await {
                 Ok(()) => Done::Created { pool: seat.pool },
@@ -103,6 +104,7 @@ impl<E: MasterEnv> Calls<'_, E> {
         if let Some((jobs, why)) = self.lost.get(uid) {
             self.store_output(jobs, (name, uid), why, &output).await;
         }
+
         let line = output
             .lines()
             .rfind(|line| !line.trim().is_empty())
@@ -119,7 +121,9 @@ impl<E: MasterEnv> Calls<'_, E> {
         if jobs.is_empty() {
             return;
         }
-        let (time_ms, task) = (self.node.env.wall_ms(), format!("pod {name}"));
+
+        let time_ms = self.node.env.wall_ms();
+        let task = format!("pod {name}");
         let skipped = output.lines().count().saturating_sub(knob!(MAX_OUTPUT_LINES, 0, 1));
         let lines = [why].into_iter().chain(output.lines().skip(skipped)).map(|line| api::LogLine {
             time_ms,
@@ -128,6 +132,7 @@ impl<E: MasterEnv> Calls<'_, E> {
             line: line.to_string(),
             ..Default::default()
         });
+
         let file = Arc::new(wire::LogFile { lines: lines.collect() }.encode_to_vec());
         let state = self.node.state();
         for job in jobs {

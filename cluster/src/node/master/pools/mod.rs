@@ -40,7 +40,8 @@ pub(super) struct PublishedPools {
 impl<E: MasterEnv> Inner<E> {
     /// Manages the pools whenever this node leads, until the node ends.
     pub(super) async fn maintain_pools(self: Arc<Self>, pods: Arc<dyn Pods>) {
-        let (mut stop, mut changed) = (self.stop.listen(), self.changed.listen());
+        let mut stop = self.stop.listen();
+        let mut changed = self.changed.listen();
         let mut kept: Option<RoundState> = None;
         while self.log.ended().is_none() {
             // Pods are labelled with the cluster's id. A new cluster gets its id only after its first election, so wait
@@ -52,9 +53,11 @@ impl<E: MasterEnv> Inner<E> {
                 pods.lead(cluster, term);
                 *self.pools.lock().unwrap_or_else(PoisonError::into_inner) = PublishedPools::default();
             }
+
             if let Some(kept) = &mut kept {
                 Round { node: &self, pods: &*pods, kept }.run().await;
             }
+
             let pods_or_leader = E::Rt::select2(pods.changed(), changed.wait());
             if let Select2::First(()) =
                 E::Rt::select2(stop.wait(), E::Rt::select2(pods_or_leader, E::Rt::sleep(knob!(MAX_INTERVAL, 50, 90))))
@@ -83,6 +86,7 @@ impl<E: MasterEnv> MasterNode<E> {
             let what = "this cluster has no worker pools";
             return Err(refused(Code::State, what, "start the masters with --pools; see k8s/README.md"));
         }
+
         let known = self.inner.pools.lock().unwrap_or_else(PoisonError::into_inner);
         Ok(known
             .statuses
@@ -121,6 +125,7 @@ impl<E: MasterEnv> MasterNode<E> {
             max: set.max.or(before.1),
             idle_ms: set.idle_ms.or(before.2),
         };
+
         // If the maximum is not overridden, it comes from the pool's file, which `apply` cannot see. So check the
         // minimum against it here.
         if let (Some(min), None) = (record.min, record.max)
@@ -130,6 +135,7 @@ impl<E: MasterEnv> MasterNode<E> {
             let what = format!("pool {} cannot have at least {min} workers: its maximum is {}", now.name, now.max);
             return Err(refused(Code::Invalid, what, "raise the maximum with --max"));
         }
+
         match self.inner.propose(who, Command::SetPool(record)).await? {
             Outcome::Refused(no) => Err(no.into()),
             _ => Ok(self.with_new_limits(now)),
@@ -166,6 +172,7 @@ impl<E: MasterEnv> MasterNode<E> {
         let of_none = || {
             refused(Code::State, format!("worker {name} belongs to no pool"), "drain it with `gristmill worker drain`")
         };
+
         let pool = self.pool(pool_of(&worker.uid).ok_or_else(of_none)?).await?;
         let stays = |other: &&PodWorker| !other.draining && pool_of(&other.uid) == Some(pool.name.as_str());
         let others = pod_workers.iter().filter(stays).filter(|other| other.uid != worker.uid).count();
@@ -175,6 +182,7 @@ impl<E: MasterEnv> MasterNode<E> {
             changed_pool =
                 self.set_pool(who, api::SetPoolRequest { name: pool.name, min, ..Default::default() }).await?;
         }
+
         // The worker finishes its running tasks first.
         self.inner.handle_input(Input::Pools(News::Retire { incarnation: worker.incarnation }));
         Ok(changed_pool)

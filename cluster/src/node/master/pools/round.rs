@@ -112,13 +112,15 @@ impl<E: MasterEnv> Round<'_, E> {
         if actions.is_empty() || !self.is_confirmed().await {
             return;
         }
+
         let calls = self.apply(&observed, actions).await;
         self.report(&observed, calls).await;
     }
 
     /// Collects the current pools, pods and workers. Returns `None` if this node no longer leads.
     fn observe(&self) -> Result<Option<Observation>, Reason> {
-        let (pools, pods) = (self.pods.pools()?, self.pods.pods()?);
+        let pools = self.pods.pools()?;
+        let pods = self.pods.pods()?;
         let view = self
             .node
             .leading()
@@ -163,6 +165,7 @@ impl<E: MasterEnv> Round<'_, E> {
             drained: &drained,
             now: observed.now,
         };
+
         let (mut actions, statuses) = decide(view, &mut self.kept.memory);
         // If a worker has left for an unknown reason and its pod is still terminating, do not delete the pod yet. Its
         // final status, which gives the reason, would be lost.
@@ -180,8 +183,11 @@ impl<E: MasterEnv> Round<'_, E> {
 
     /// Passes the decisions about workers to the leader, then creates and deletes pods. Returns the outcomes of these calls.
     async fn apply(&mut self, observed: &Observation, actions: Vec<Action>) -> Vec<Done> {
-        let (node, kept) = (self.node, &mut *self.kept);
-        let (mut makes, mut deletes) = (Vec::new(), Vec::new());
+        let node = self.node;
+        let kept = &mut *self.kept;
+        let mut makes = Vec::new();
+        let mut deletes = Vec::new();
+
         for action in actions {
             match action {
                 Action::Retire { incarnation } => node.handle_input(Input::Pools(News::Retire { incarnation })),
@@ -203,6 +209,7 @@ impl<E: MasterEnv> Round<'_, E> {
                 Action::Delete { .. } => deletes.push(action),
             }
         }
+
         kept.leaving.retain(|incarnation, _| observed.state.worker(*incarnation).is_some());
         kept.lost.retain(|uid, _| observed.pod(uid).is_some());
         let calls = Calls { node, pods: self.pods, term: kept.term, lost: &kept.lost };
@@ -220,9 +227,12 @@ impl<E: MasterEnv> Round<'_, E> {
                 self.kept.memory.add_last_output(&seat.pool, line);
             }
         }
+
         // Read the clock again, because the calls may have been slow.
         let now = self.node.now().mono;
-        let (mut made, mut refused) = (BTreeMap::<String, u32>::new(), String::new());
+        let mut made = BTreeMap::<String, u32>::new();
+        let mut refused = String::new();
+
         for done in calls {
             match done {
                 Done::Nothing | Done::LastOutput { .. } => {}
@@ -236,9 +246,11 @@ impl<E: MasterEnv> Round<'_, E> {
                 }
             }
         }
+
         if !refused.is_empty() && refused != self.kept.refused {
             self.node.env.note(Note::Trouble { what: refused.clone() });
         }
+
         self.kept.refused = refused;
         for (pool, pods_made) in made {
             let text = format!("pods created for pool {pool}: {pods_made}");
@@ -257,11 +269,13 @@ impl<E: MasterEnv> Round<'_, E> {
                 generation: pool.generation,
                 ..known.cloned().unwrap_or_default()
             };
+
             if known != Some(&record) {
                 // If this fails, the next round tries again.
                 let _ = self.node.propose(&Principal::system(), Command::LearnPool(record)).await;
             }
         }
+
         for gone in observed.state.pools().filter(|known| !observed.pools.iter().any(|pool| pool.name == known.name)) {
             let remove = wire::RemovePool { name: gone.name.clone() };
             let _ = self.node.propose(&Principal::system(), Command::RemovePool(remove)).await;
@@ -278,6 +292,7 @@ impl<E: MasterEnv> Round<'_, E> {
         if let Some(info) = worker.and_then(|worker| observed.state.worker(worker.incarnation)?.info.as_ref()) {
             return info.apps.clone();
         }
+
         // The pool has no worker of the current generation, so guess. By default, assume that new workers offer the
         // same apps as the previous ones. But if the pool's file has changed and the previous workers offered the same
         // app names as this master, use this master's current apps: workers usually run the masters' image and are
@@ -286,6 +301,7 @@ impl<E: MasterEnv> Round<'_, E> {
         let names = |apps: &[wire::AppOffer]| {
             BTreeSet::from_iter(apps.iter().map(|app| app.name.clone()).filter(|name| !is_program(name)))
         };
+
         let mut apps = match observed.state.pool(&pool.name).filter(|known| !known.apps.is_empty()) {
             Some(known) if known.generation == pool.generation || names(&known.apps) != names(&own) => {
                 known.apps.clone()
@@ -306,11 +322,13 @@ impl<E: MasterEnv> Round<'_, E> {
             }
             self.kept.reported_trouble = what;
         }
+
         let general = trouble.iter().map(|what| Notices {
             general: true,
             lines: vec![format!("pools: {what}")],
             ..Notices::default()
         });
+
         // Show a pool's problems in the status of jobs only while the pool has fewer workers than it needs.
         let own = statuses.iter().flatten().filter(|status| !status.notices.is_empty() && status.wanted > status.ready);
         let own = own.map(|status| Notices {
@@ -319,12 +337,14 @@ impl<E: MasterEnv> Round<'_, E> {
             capabilities: status.capabilities.clone(),
             lines: status.notices.clone(),
         });
+
         let notices: Vec<Notices> = general.chain(own).collect();
         {
             let mut known = self.node.pools.lock().unwrap_or_else(PoisonError::into_inner);
             known.statuses = statuses.unwrap_or_else(|| std::mem::take(&mut known.statuses));
             known.trouble = trouble;
         }
+
         if self.kept.notices.as_ref() != Some(&notices) {
             self.kept.notices = Some(notices.clone());
             self.node.handle_input(Input::Pools(News::Notices(notices)));
@@ -346,6 +366,7 @@ fn jobs_on<E: MasterEnv>(node: &Inner<E>, incarnation: u64) -> BTreeSet<u64> {
         }
         None => return BTreeSet::new(),
     };
+
     let holding = state.jobs().filter(|job| job.is_open() && job.maps_on(incarnation).next().is_some());
     holding.map(|job| job.id).chain(running).collect()
 }

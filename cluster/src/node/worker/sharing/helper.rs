@@ -41,7 +41,9 @@ impl Helpers {
     pub(crate) fn dismiss(&self) {
         let mut roster = lock(&self.0);
         roster.calls.clear();
-        roster.stops.values().for_each(|stop| stop.store(true, Relaxed));
+        for stop in roster.stops.values() {
+            stop.store(true, Relaxed);
+        }
     }
 }
 
@@ -69,14 +71,17 @@ struct Helper<E: Env> {
 impl<E: Env> Inner<E> {
     /// Queues help requests, and starts a helper for each free slot.
     pub(in crate::node::worker) fn follow_calls(self: &Arc<Self>, incarnation: u64, calls: Vec<wire::HelpCall>) {
-        let (free, mut roster) = (self.free_slots(), lock(&self.helpers.0));
+        let free = self.free_slots();
+        let mut roster = lock(&self.helpers.0);
         for call in calls {
             if !roster.calls.contains(&call) && roster.calls.len() < knob!(MAX_CALLS, 1, 2) {
                 roster.calls.push_back(call);
             }
         }
+
         while roster.running < free && !roster.calls.is_empty() {
-            (roster.running, roster.last) = (roster.running + 1, roster.last + 1);
+            roster.running = roster.running + 1;
+            roster.last = roster.last + 1;
             let request = wire::HelpRequest { incarnation, helper: roster.last, ..Default::default() };
             let stop = roster.stops.entry(request.helper).or_default().clone();
             drop(E::Rt::spawn(Helper { worker: self.clone(), request, has_slot: true, stop }.run()));
@@ -111,9 +116,11 @@ impl<E: Env> Helper<E> {
 
     /// Gives up the slot if there are more helpers than free slots. Returns whether this helper still has its slot.
     fn keeps_slot(&mut self) -> bool {
-        let (free, mut roster) = (self.worker.free_slots(), lock(&self.worker.helpers.0));
+        let free = self.worker.free_slots();
+        let mut roster = lock(&self.worker.helpers.0);
         if self.has_slot && roster.running > free {
-            (roster.running, self.has_slot) = (roster.running - 1, false);
+            roster.running = roster.running - 1;
+            self.has_slot = false;
         }
         self.has_slot
     }
@@ -121,19 +128,24 @@ impl<E: Env> Helper<E> {
     /// Computes an owner's pieces until none is left or this helper must stop. Returns `None` if the owner needs no
     /// more help, or if this worker cannot help it.
     async fn help(&mut self, call: &wire::HelpCall) -> Option<()> {
-        let (worker, spec) = (self.worker.clone(), JobSpec::decode(call.spec.clone()).ok()?);
+        let worker = self.worker.clone();
+        let spec = JobSpec::decode(call.spec.clone()).ok()?;
         let is_current = || worker.attempts().has_job(call.job);
         is_current().then_some(())?;
         let (job, _) = worker.apps.get(call.job, (&spec, &call.principal), is_current).await.ok()?;
         let folder = worker.env.scratch().place(paths::CODE);
         self.offload(&job, move |code, context| code.prepare_helper(&folder, context).then_some(())).await??;
-        (self.request.cluster, self.request.job, self.request.ticket) = (call.cluster, call.job, 0);
+        self.request.cluster = call.cluster;
+        self.request.job = call.job;
+        self.request.ticket = 0;
         let mut result = Bytes::new();
+
         while self.keeps_slot() && !self.stop.load(Relaxed) {
             let wire::Piece { ticket, content } = self.send(call, State::Asks, result).await?;
             if ticket == 0 {
                 return Some(());
             }
+
             self.request.ticket = ticket;
             let mut work = std::pin::pin!(self.offload(&job, move |code, context| code.compute(&content, context)));
             let computed = loop {
@@ -149,6 +161,7 @@ impl<E: Env> Helper<E> {
             };
             result = if computed.len() <= knob!(MAX_BYTES, 40, 60) { computed.into() } else { Bytes::new() };
         }
+
         self.send(call, State::Leaves, result).await;
         Some(())
     }
@@ -158,7 +171,9 @@ impl<E: Env> Helper<E> {
         job: &Arc<dyn Job>,
         work: F,
     ) -> impl Future<Output = Option<T>> + Send + use<E, T, F> {
-        let (env, job, stop) = (self.worker.env.clone(), job.clone(), self.stop.clone());
+        let env = self.worker.env.clone();
+        let job = job.clone();
+        let stop = self.stop.clone();
         async move {
             let done = env.offload(0, move |exec| {
                 let code = job.tasks()?.sharing().filter(|_| !stop.load(Relaxed))?;

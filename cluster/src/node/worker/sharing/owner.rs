@@ -77,9 +77,13 @@ fn offers(job: &dyn Job) -> Option<&Offers> {
 impl Leases {
     /// Ages all leases by `passed`, and reclaims the pieces of expired leases.
     fn tick(&mut self, offers: &Offers, passed: Duration) {
-        self.0.values_mut().for_each(|lease| lease.silence += passed);
+        for lease in self.0.values_mut() {
+            lease.silence += passed;
+        }
         let expired = self.0.extract_if(.., |_, lease| lease.silence > knob!(LEASE, 1500, 3000));
-        expired.filter_map(|(_, lease)| lease.ticket).for_each(|ticket| offers.finish(ticket, None));
+        for ticket in expired.filter_map(|(_, lease)| lease.ticket) {
+            offers.finish(ticket, None);
+        }
         offers.set_helpers(self.0.len());
     }
 
@@ -89,14 +93,20 @@ impl Leases {
         let id = (request.incarnation, request.helper);
         let mut lease = self.0.remove(&id).unwrap_or_default();
         let asks = request.state() == State::Asks && self.0.len() < allowed.min(knob!(MAX_HELPERS, 1, 2));
-        let (is_own, mut piece) = (lease.ticket == Some(request.ticket), wire::Piece::default());
+        let is_own = lease.ticket == Some(request.ticket);
+        let mut piece = wire::Piece::default();
         if request.state() != State::Computes || !is_own {
             let result = (is_own && request.state() != State::Computes).then(|| request.result.to_vec());
-            lease.ticket.take().into_iter().for_each(|ticket| offers.finish(ticket, result.clone()));
+            for ticket in lease.ticket.take() {
+                offers.finish(ticket, result.clone());
+            }
         }
+
         if asks && let Some((ticket, content)) = offers.take(knob!(MAX_BYTES, 40, 60)) {
-            (lease.ticket, piece) = (Some(ticket), wire::Piece { ticket, content: Bytes::from_owner(content) });
+            lease.ticket = Some(ticket);
+            piece = wire::Piece { ticket, content: Bytes::from_owner(content) };
         }
+
         let stays = asks || lease.ticket.is_some();
         self.0.extend(stays.then_some((id, Lease { silence: Duration::ZERO, ..lease })));
         offers.set_helpers(self.0.len());
@@ -136,14 +146,17 @@ impl<E: Env> Inner<E> {
                 offers.set_helpers(0);
                 Owner { job: job.clone(), attempts: 0, allowed: 0, helpers: Leases::default() }
             });
-            (owner.attempts, owner.allowed) = (owner.attempts + 1, owner.allowed + allowed);
+            owner.attempts = owner.attempts + 1;
+            owner.allowed = owner.allowed + allowed;
             Counted { owners: &self.owners, job: id, allowed }
         };
+
         let mut attempt = std::pin::pin!(attempt);
         loop {
             if let Select2::First(done) = E::Rt::select2(attempt.as_mut(), E::Rt::sleep(knob!(TICK, 50, 200))).await {
                 return done;
             }
+
             lock(&self.owners.0)
                 .entry(id)
                 .and_modify(|owner| owner.helpers.tick(offers, knob!(TICK, 50, 200) / owner.attempts));
@@ -166,6 +179,7 @@ impl<E: Env> Inner<E> {
             if piece.ticket != 0 || request.state() != State::Asks {
                 return Some(piece);
             }
+
             (request.ticket, request.result) = Default::default();
             E::Rt::sleep(knob!(LOOK, 10, 50)).await;
         }

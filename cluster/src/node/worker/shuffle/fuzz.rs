@@ -33,6 +33,7 @@ pub fn run(data: &[u8]) {
     for (part, want) in (0..).zip(&segments) {
         assert_eq!(served(&file, part, size, false).as_ref(), Some(want));
     }
+
     if let Some(at) = file.len().checked_sub(usize::from(*at) + 1) {
         file[at] ^= 1 << (size % 8);
         for (part, want) in (0..).zip(&segments) {
@@ -44,11 +45,13 @@ pub fn run(data: &[u8]) {
 /// Builds a map output file whose segments are the first four lines of `text`. Returns the file and the segments.
 fn map_file(text: &[u8]) -> (Vec<u8>, Vec<Vec<u8>>) {
     let segments = Vec::from_iter(text.split_inclusive(|byte| *byte == b'\n').take(4).map(<[u8]>::to_vec));
-    let (mut entries, mut offset) = (Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut offset = 0;
     for segment in &segments {
         entries.push(SegmentEntry { offset, len: segment.len() as u64, records: 0, digest: Digest::of(segment) });
         offset += segment.len() as u64;
     }
+
     let (scratch, name) = scratch_with(&segments.concat());
     append_index(&scratch, &name, &entries).expect("memory does not fail");
     (scratch.map(&name).expect("the file exists").bytes().to_vec(), segments)
@@ -56,14 +59,16 @@ fn map_file(text: &[u8]) -> (Vec<u8>, Vec<Vec<u8>>) {
 
 /// An in-memory disk that contains this map output file, and the file's name.
 fn scratch_with(file: &[u8]) -> (Memory, String) {
-    let (scratch, name) = (Memory::default(), paths::segments(&paths::map(0, 0, None)));
+    let scratch = Memory::default();
+    let name = paths::segments(&paths::map(0, 0, None));
     scratch.create(&name).expect("memory does not fail").write_all(file).expect("memory does not fail");
     (scratch, name)
 }
 
 /// The segment that a reducer gets from a worker with this file.
 fn served(file: &[u8], part: u32, size: usize, merge: bool) -> Option<Vec<u8>> {
-    let (files, map) = (Arc::new(MapFiles::new(Arc::new(scratch_with(file).0))), wire::FinishedMap::default());
+    let files = Arc::new(MapFiles::new(Arc::new(scratch_with(file).0)));
+    let map = wire::FinishedMap::default();
     assert!(files.intact(0, map).is_none_or(|(segments, _)| file.starts_with(segments.bytes())));
     let mut pieces = Pieces::new(files, wire::FetchRequest { part, maps: vec![map], merge, ..Default::default() });
     received(std::iter::from_fn(|| (!pieces.is_over()).then(|| pieces.next(size)))).into_iter().next()?
@@ -71,8 +76,12 @@ fn served(file: &[u8], part: u32, size: usize, merge: bool) -> Option<Vec<u8>> {
 
 /// Feeds `pieces` to a reducer that has requested eight segments, and returns the segments that it accepts.
 fn received(pieces: impl Iterator<Item = wire::SegmentPiece>) -> Vec<Option<Vec<u8>>> {
-    let (mut receiver, mut lane) = (Receiver::new(0, 0, 8), Vec::new());
-    pieces.take_while(|piece| receiver.take(piece).is_some()).for_each(|piece| lane.extend(piece.content));
+    let mut receiver = Receiver::new(0, 0, 8);
+    let mut lane = Vec::new();
+    for piece in pieces.take_while(|piece| receiver.take(piece).is_some()) {
+        lane.extend(piece.content);
+    }
+
     assert!(receiver.segments.len() <= 8);
     let bytes = |kept| match kept {
         Kept::Copied { offset, len, .. } => lane[offset as usize..][..len as usize].to_vec(),

@@ -92,7 +92,10 @@ impl<E: Env> Inner<E> {
     ) -> Result<Vec<Segment>, wire::Failure> {
         let mut has_segments = self.has_segments.listen();
         let mut have = Vec::from_iter((0..assignment.maps).map(|_| None::<(Kept, Arc<Source>)>));
-        let (lanes, mut left, mut tries) = (self.lanes(task), have.len(), BTreeMap::new());
+        let lanes = self.lanes(task);
+        let mut left = have.len();
+        let mut tries = BTreeMap::new();
+
         // Each request with merging can cost the reduce task one read buffer, so memory limits their number.
         let mut merges_left = knob!(self.options.task_memory / IN_MEMORY / merged::OPEN_BYTES, 0, 2);
         while left > 0 {
@@ -101,6 +104,7 @@ impl<E: Env> Inner<E> {
                 E::Rt::select2(has_segments.wait(), E::Rt::sleep(knob!(CHECK_INTERVAL, 50, 300))).await;
                 continue;
             }
+
             let lanes = &lanes;
             let fetches = Vec::from_iter(requests(wanted, task.partition).into_iter().map(|(source, maps)| {
                 let merge = may_merge && merges_left > 0 && maps.len() >= knob!(MIN_MERGED, 1, 2);
@@ -110,7 +114,9 @@ impl<E: Env> Inner<E> {
                     (source, maps, fetched)
                 }
             }));
-            let (mut running, mut pause) = (stream::iter(fetches).buffer_unordered(knob!(MAX_REQUESTS, 1, 2)), false);
+
+            let mut running = stream::iter(fetches).buffer_unordered(knob!(MAX_REQUESTS, 1, 2));
+            let mut pause = false;
             while let Some((source, maps, fetched)) = running.next().await {
                 let Fetched { segments, trouble } = fetched.map_err(of_scratch)?;
                 let mut missing = Vec::new();
@@ -120,6 +126,7 @@ impl<E: Env> Inner<E> {
                     missing.extend(segment.is_none().then_some(*map));
                     have[map.map as usize] = segment.map(|kept| (kept, source.clone()));
                 }
+
                 pause |= trouble.is_some() || !missing.is_empty();
                 if let Some(what) = trouble {
                     controls.log.append(self.env.wall_ms(), &what);
@@ -130,12 +137,14 @@ impl<E: Env> Inner<E> {
                 }
                 self.missed(task, &missing);
             }
+
             let done = (have.len() - left) as u64 * u64::from(FETCHED_PPM) / have.len() as u64;
             controls.progress.fetch_max((done as u32).max(1), Relaxed);
             if pause {
                 E::Rt::sleep(knob!(CHECK_INTERVAL, 50, 300)).await;
             }
         }
+
         controls.fetched.store(true, Relaxed);
         let own = have.into_iter().flatten().enumerate().filter(|(_, (kept, _))| !matches!(kept, Kept::Merged));
         let named = own.map(|(map, (kept, source))| {
@@ -169,7 +178,9 @@ impl<E: Env> Inner<E> {
     fn missed(&self, task: &wire::Task, maps: &[wire::FinishedMap]) {
         if !maps.is_empty() {
             let mut attempts = self.attempts();
-            maps.iter().for_each(|map| attempts.missed(task.job, task.epoch, *map));
+            for map in maps.iter() {
+                attempts.missed(task.job, task.epoch, *map);
+            }
             drop(attempts);
             self.has_report.raise();
         }
@@ -185,6 +196,7 @@ impl<E: Env> Inner<E> {
         if source.incarnation == self.attempts().incarnation() && !source.is_store() {
             return Ok(self.in_place(task, maps.to_vec()).await);
         }
+
         let mut lane = lanes.take();
         let fetched = match source.is_store() {
             true => self.fetch_stored((cluster, task, indexes), maps, (lanes, &mut lane)).await,
@@ -195,7 +207,9 @@ impl<E: Env> Inner<E> {
     }
 
     async fn in_place(&self, task: &wire::Task, maps: Vec<wire::FinishedMap>) -> Fetched {
-        let (files, job, part) = (self.map_files.clone(), task.job, task.partition);
+        let files = self.map_files.clone();
+        let job = task.job;
+        let part = task.partition;
         let checked = move |map| {
             let (bytes, digest) = files.segment(job, map, part)?;
             (Digest::of(bytes.bytes()) == digest).then_some(Kept::InPlace(bytes))
@@ -213,7 +227,9 @@ impl<E: Env> Inner<E> {
         (maps, merge): (&[wire::FinishedMap], bool),
         (lanes, lane): (&Lanes, &mut Lane),
     ) -> Result<Fetched, scratch::Error> {
-        let (job, part, incarnation) = (task.job, task.partition, *incarnation);
+        let job = task.job;
+        let part = task.partition;
+        let incarnation = *incarnation;
         let request =
             wire::FetchRequest { job, part, maps: maps.to_vec(), cluster, incarnation, merge }.encode_to_vec();
         let mut answers =
@@ -230,6 +246,7 @@ impl<E: Env> Inner<E> {
                 None => break (receiver.segments.len() < maps.len()).then(|| "the answer is incomplete".into()),
             }
         };
+
         let trouble = failed.map(|why: String| format!("fetching segments from {address} failed: {why}"));
         Ok(Fetched { segments: receiver.segments, trouble })
     }

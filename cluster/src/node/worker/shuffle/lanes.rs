@@ -60,10 +60,12 @@ impl Lanes {
         if let Some(file) = &mut lane.file {
             return file.write(env, bytes).await;
         }
+
         if self.room.fetch_update(Relaxed, Relaxed, |room| room.checked_sub(bytes.len() as u64)).is_ok() {
             lane.memory.extend_from_slice(&bytes);
             return Ok(());
         }
+
         let file = lane.file.insert(Spool::create(env, format!("{}{}", self.prefix, lane.number)).await?);
         file.write(env, std::mem::take(&mut lane.memory).into()).await?;
         self.room.fetch_add(file.len(), Relaxed);

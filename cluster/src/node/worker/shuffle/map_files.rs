@@ -103,6 +103,7 @@ impl MapFiles {
             None if mapped.len() >= knob!(MAX_MAPPED, 0, 2) => (self.map(job, of)?, false),
             None => (mapped.entry(key).or_insert(self.map(job, of)?).clone(), true),
         };
+
         drop(mapped);
         let (offset, len, digest) = entry(file.bytes(), part)?;
         let bytes = Slice::new(file, offset, len).filter(|_| len > 0)?;
@@ -117,7 +118,9 @@ impl MapFiles {
     /// Returns all segments of a map and their index entries; `None` if the file is missing or any segment fails its
     /// digest check.
     pub(super) fn intact(&self, job: u64, of: wire::FinishedMap) -> Option<(Slice, Vec<wire::SegmentSlot>)> {
-        let (file, mut slots, mut end) = (self.map(job, of)?, Vec::new(), 0);
+        let file = self.map(job, of)?;
+        let mut slots = Vec::new();
+        let mut end = 0;
         while end + (slots.len() * ENTRY) as u64 != file.bytes().len() as u64 {
             let (offset, length, digest) = entry(file.bytes(), slots.len() as u32)?;
             let bytes = Slice::new(file.clone(), offset, length)?;

@@ -53,6 +53,7 @@ impl Receiver {
         if digests.len() != piece.lengths.len() || rest.len() as u64 > expected || !is_requested {
             return None;
         }
+
         while let Some(Announced { len, digest, merged }) = self.announced.front().copied() {
             let left = len - self.begun.as_ref().map_or(0, Digester::bytes);
             let Some((end, after)) = rest.split_at_checked(usize::try_from(left).unwrap_or(usize::MAX)) else {
@@ -72,7 +73,8 @@ impl Receiver {
             self.segments.push(is_intact.then_some(kept));
             self.segments.extend((1..merged).map(|_| is_intact.then_some(Kept::Merged)));
             self.announced.pop_front();
-            (self.offset, rest) = (self.offset + len, after);
+            self.offset = self.offset + len;
+            rest = after;
         }
         Some(())
     }

@@ -34,6 +34,7 @@ pub(in crate::node::worker) fn serve<E: Env>(
         Ok(request) => request,
         Err(why) => return Box::pin(stream::once(async { Err(CallError::Refused(why)) })),
     };
+
     // Each piece is read from disk when the receiver is ready for it.
     Box::pin(stream::try_unfold(Pieces::new(files, request), move |mut pieces| {
         let (env, size) = (env.clone(), env.piece());
@@ -94,16 +95,22 @@ impl Pieces {
 
     /// The next piece, with up to `size` bytes of segments.
     pub(super) fn next(&mut self, size: usize) -> wire::SegmentPiece {
-        let (mut parts, mut len) = (Vec::new(), 0);
-        let (mut lengths, mut digests, mut merged) = (Vec::new(), Vec::new(), Vec::new());
+        let mut parts = Vec::new();
+        let mut len = 0;
+        let mut lengths = Vec::new();
+        let mut digests = Vec::new();
+        let mut merged = Vec::new();
+
         while len < size {
             if let Some(segment) = self.rest.take() {
-                let (all, fits) = (segment.bytes().len(), segment.bytes().len().min(size - len));
+                let all = segment.bytes().len();
+                let fits = segment.bytes().len().min(size - len);
                 self.rest = segment.part(fits as u64, (all - fits) as u64).filter(|_| fits < all);
                 parts.push((segment, fits));
                 len += fits;
                 continue;
             }
+
             let Some(map) = self.request.maps.get(self.read) else { break };
             let found = self.files.segment(self.request.job, *map, self.request.part);
             let merges = self.request.merge && found.as_ref().is_some_and(is_small);
@@ -111,15 +118,19 @@ impl Pieces {
                 Some((segment, digest, count)) => (Some((segment, digest)), count),
                 None => (found, 0),
             };
-            (self.read, self.merged) = (self.read + count.max(1), self.merged + count);
+            self.read = self.read + count.max(1);
+            self.merged = self.merged + count;
             let (segment, digest) = found.unzip();
             lengths.push(segment.as_ref().map_or(0, |segment| segment.bytes().len() as u64));
             digests.extend(digest.map_or([0; 16], |digest| with_count(digest, self.merged).0));
             merged.extend(self.request.merge.then_some(count as u32));
             self.rest = segment;
         }
+
         let mut content = Vec::with_capacity(len);
-        parts.iter().for_each(|(segment, len)| content.extend_from_slice(&segment.bytes()[..*len]));
+        for (segment, len) in parts.iter() {
+            content.extend_from_slice(&segment.bytes()[..*len]);
+        }
         wire::SegmentPiece { content: content.into(), lengths, digests: digests.into(), merged }
     }
 
@@ -128,20 +139,27 @@ impl Pieces {
     /// reducer reports only that map.
     fn merge(&self) -> Option<(Slice, Digest, usize)> {
         let wire::FetchRequest { job, part, ref maps, .. } = self.request;
-        let (mut merger, mut copy, mut count, mut len) = (Merger::default(), Vec::new(), 0, 0);
+        let mut merger = Merger::default();
+        let mut copy = Vec::new();
+        let mut count = 0;
+        let mut len = 0;
+
         for map in &maps[self.read..] {
             let Some((segment, digest)) = self.files.segment(job, *map, part).filter(is_small) else { break };
             // Check and merge a copy, because the mapped file could be damaged between two reads.
             segment.bytes().clone_into(&mut copy);
             let Some(small) = Small::of(&copy).filter(|_| Digest::of(&copy) == digest) else { break };
             merger.push(map.map, small).ok()?;
-            (count, len) = (count + 1, len + copy.len());
+            count = count + 1;
+            len = len + copy.len();
             if len >= knob!(MERGED_BYTES, 200, 2000) {
                 break;
             }
         }
+
         let bytes = (count > 0).then(|| merger.finish().ok())??;
-        let (digest, len) = (Digest::of(&bytes), bytes.len() as u64);
+        let digest = Digest::of(&bytes);
+        let len = bytes.len() as u64;
         Some((Slice::new(Arc::new(bytes), 0, len)?, digest, count))
     }
 }

@@ -61,9 +61,11 @@ impl Indexes {
         if let Some(slot) = lock(&self.0).get(name).and_then(of_part) {
             return Ok(slot);
         }
+
         let index = objects::whole(env, &format!("{name}.index")).await.map_err(NotRead::Store)?;
         let slots = Vec::from_iter(index::decode(&index).unwrap_or_default().slots.iter().map(Slot::of));
-        let (slot, mut all) = (of_part(&slots).ok_or(NotRead::Damaged)?, lock(&self.0));
+        let slot = of_part(&slots).ok_or(NotRead::Damaged)?;
+        let mut all = lock(&self.0);
         if all.len() * slots.len() < knob!(MAX_SLOTS, 0, 8) {
             all.insert(name.into(), slots);
         }
@@ -103,7 +105,8 @@ impl<E: Env> Inner<E> {
         cluster: u64,
         task: &wire::Task,
     ) -> Result<(), NotStored> {
-        let (files, wire::Task { job, partition: map, attempt, .. }) = (self.map_files.clone(), *task);
+        let files = self.map_files.clone();
+        let wire::Task { job, partition: map, attempt, .. } = *task;
         let intact = self.env.blocking(move || files.intact(job, wire::FinishedMap { map, attempt })).await.flatten();
         let (segments, slots) = intact.ok_or(NotStored::Lost { map })?;
         let index = index::encode(&wire::SegmentIndex { slots, ..Default::default() });
@@ -124,7 +127,9 @@ impl<E: Env> Inner<E> {
             let name = commit::segments(cluster, task.job, map.map, map.attempt.unwrap_or_default().into());
             self.begin_stored(&name, indexes.slot(&self.env, &name, task.partition).await?).await
         };
-        let (mut begun, mut fetched) = (at_once(maps.iter().copied().map(begin)), Fetched::default());
+        let mut begun = at_once(maps.iter().copied().map(begin));
+        let mut fetched = Fetched::default();
+
         while let Some(begun) = begun.next().await {
             match self.finish_stored(begun, (lanes, lane)).await {
                 Err(NotRead::Disk(e)) => return Err(e),
@@ -150,12 +155,16 @@ impl<E: Env> Inner<E> {
             slot.ok_or_else(|| failure(Cause::Worker, format!("the plan lacks a segment of map {map}")))
         };
         let slots: Vec<(String, Slot)> = plan.segments.iter().enumerate().map(slot).collect::<Result<_, _>>()?;
-        let (lanes, mut named) = (self.lanes(task), Vec::new());
+        let lanes = self.lanes(task);
+        let mut named = Vec::new();
         let mut lane = lanes.take();
         let mut begun = at_once(slots.iter().map(|(object, slot)| self.begin_stored(object, *slot)));
+
         while let Some(begun) = begun.next().await {
-            let (map, (object, slot)) = (named.len(), &slots[named.len()]);
+            let map = named.len();
+            let (object, slot) = &slots[named.len()];
             let name = format!("segment {} of map {map} in {object} at byte {}", task.partition, slot.offset);
+
             // Fail the job instead of retrying the task: a retry would read the same bad bytes.
             let changed = |what| failure(Cause::InputChanged, format!("{what}; run the `--phase map` job again"));
             let kept = self.finish_stored(begun, (&lanes, &mut lane)).await.map_err(|why| match why {
@@ -164,10 +173,12 @@ impl<E: Env> Inner<E> {
                 NotRead::Store(e) => of_store(e),
                 NotRead::Disk(e) => of_scratch(e),
             })?;
+
             named.push((name, kept));
             let done = (map as u64 + 1) * u64::from(FETCHED_PPM) / slots.len() as u64;
             controls.progress.fetch_max(done as u32, Relaxed);
         }
+
         lanes.put(lane);
         controls.fetched.store(true, Relaxed);
         self.segments(lanes, named.into_iter()).await
@@ -188,7 +199,8 @@ impl<E: Env> Inner<E> {
         (lanes, lane): (&Lanes, &mut Lane),
     ) -> Result<Kept, NotRead> {
         let Begun { name, slot, first: mut bytes } = begun?;
-        let (offset, mut digester) = (lane.len(), Digester::default());
+        let offset = lane.len();
+        let mut digester = Digester::default();
         loop {
             digester.update(&bytes);
             lanes.write(&self.env, lane, bytes.into()).await.map_err(NotRead::Disk)?;

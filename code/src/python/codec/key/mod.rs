@@ -95,9 +95,11 @@ fn one(key: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<bool> {
         escaped(key.byte().and_then(|_| key.sized())?, out);
         return Some(false);
     }
+
     if key.0.starts_with(TAGGED) {
         return one(&mut Reader(&typed::plain(&tags::read(key, 0, &mut "")?)?), out, depth).map(|_| false);
     }
+
     let kind = key.byte()?;
     let mut same = true;
     match kind {
@@ -162,7 +164,10 @@ fn from_digits(digits: &[u8]) -> Option<Vec<u8>> {
     if digits.len() > LONGEST {
         return None;
     }
-    let (mut bytes, mut held, mut bits) = (Vec::new(), 0u32, 0);
+
+    let mut bytes = Vec::new();
+    let mut held = 0u32;
+    let mut bits = 0;
     for digit in digits.chunks_exact(2) {
         held |= u32::from(u16::from_le_bytes([digit[0], digit[1]])) << bits;
         bits += 15;
@@ -172,6 +177,7 @@ fn from_digits(digits: &[u8]) -> Option<Vec<u8>> {
             bits -= 8;
         }
     }
+
     bytes.push(held as u8);
     bytes.reverse();
     Some(bytes)
@@ -183,7 +189,8 @@ fn float(x: f64, out: &mut Vec<u8>) -> Option<bool> {
     } else if x.is_infinite() {
         out.push(if x > 0.0 { MORE } else { LESS });
     } else {
-        let (bits, fraction) = (x.trunc().to_bits(), x.fract());
+        let bits = x.trunc().to_bits();
+        let fraction = x.fract();
         let exponent = ((bits >> 52) & 0x7ff) as i32 - 1075;
         let mantissa = if exponent == -1075 { 0 } else { bits & ((1 << 52) - 1) | 1 << 52 };
         let magnitude = match exponent {
@@ -195,11 +202,13 @@ fn float(x: f64, out: &mut Vec<u8>) -> Option<bool> {
                 bytes
             }
         };
+
         put_integer(x < 0.0, trimmed(&magnitude), out)?;
         if fraction == 0.0 {
             out.push(WHOLE);
             return Some(false);
         }
+
         let bytes = fraction.abs().to_be_bytes();
         if fraction > 0.0 {
             out.push(WHOLE + 1);
@@ -233,7 +242,8 @@ pub(crate) fn decode(bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
 
 /// Formats an encoded key as it appears in an output line: text unchanged, tuples as JSON.
 pub(crate) fn written(bytes: &[u8]) -> Vec<u8> {
-    let (mut marshalled, mut out) = (Vec::new(), Vec::new());
+    let mut marshalled = Vec::new();
+    let mut out = Vec::new();
     let text = decode(bytes, &mut marshalled).and_then(|()| write(&mut Reader(&marshalled), &mut out, 0));
     text.map_or_else(|| bytes.to_vec(), |()| out)
 }
@@ -243,10 +253,12 @@ fn write(key: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<()> {
         key.0 = rest;
         return key.value().and_then(|_| write(key, out, depth));
     }
+
     if let Some(rest) = key.0.strip_prefix(ANNOTATED) {
         key.0 = rest;
         return write(key, out, depth).and_then(|()| key.value().map(drop));
     }
+
     match key.byte()? {
         mark::INT => out.extend_from_slice(key.number()?.to_string().as_bytes()),
         mark::LONG => {
@@ -254,6 +266,7 @@ fn write(key: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<()> {
             let magnitude = from_digits(key.take((digits.unsigned_abs() as usize).checked_mul(2)?)?)?;
             let magnitude = trimmed(&magnitude);
             out.extend_from_slice(if digits < 0 { b"-" } else { b"" });
+
             // Integers of more than 16 bytes are written in hexadecimal, which needs no arithmetic on large numbers.
             let text = match magnitude.len() {
                 ..=16 => magnitude.iter().fold(0u128, |n, byte| n << 8 | u128::from(*byte)).to_string(),
@@ -334,6 +347,7 @@ fn again(bytes: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<()> 
         }
         _ => return None,
     }
+
     if let Some(rest) = bytes.0.strip_prefix(&[ABOVE]) {
         bytes.0 = rest;
         let fraction = unescaped(bytes)?;

@@ -49,7 +49,9 @@ pub(super) fn plain(value: &Value<'_>) -> Option<Vec<u8>> {
 fn tuple<const N: usize>(start: &[u8], items: [Value<'_>; N]) -> Vec<u8> {
     let mut out = Vec::with_capacity(64);
     out.extend_from_slice(start);
-    items.iter().for_each(|item| tags::write(item, mark::TUPLE, &mut out));
+    for item in items.iter() {
+        tags::write(item, mark::TUPLE, &mut out);
+    }
     out
 }
 
@@ -57,13 +59,15 @@ fn tuple<const N: usize>(start: &[u8], items: [Value<'_>; N]) -> Vec<u8> {
 /// annotated with the Decimal's fraction.
 fn of_decimal(digits: &str) -> Option<Vec<u8>> {
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-    let (truncated, fraction) = (whole.parse::<i128>().ok()?, fraction.trim_end_matches('0'));
+    let truncated = whole.parse::<i128>().ok()?;
+    let fraction = fraction.trim_end_matches('0');
     if fraction.is_empty() {
         return Some(tuple(&[], [Value::Int(truncated)]));
     }
+
     let places = fraction.len();
-    let (unit, rest) =
-        (10i128.pow(Some(places).filter(|n| *n <= MAX_PLACES)? as u32), fraction.parse::<u128>().ok()? as i128);
+    let unit = 10i128.pow(Some(places).filter(|n| *n <= MAX_PLACES)? as u32);
+    let rest = fraction.parse::<u128>().ok()? as i128;
     let (floor, rest) =
         if whole.starts_with('-') { (truncated.checked_sub(1)?, unit - rest) } else { (truncated, rest) };
     let mut below = Value::Int(floor);
@@ -85,12 +89,14 @@ fn of_wide_decimal(digits: &str) -> Option<Vec<u8>> {
     let fraction = fraction.trim_end_matches('0');
     (digits.len() <= MAX_DIGITS && whole.bytes().chain(fraction.bytes()).all(|digit| digit.is_ascii_digit()))
         .then_some(())?;
+
     // The floor of a negative number with a fraction is its whole part minus 1. The remainder is the complement of the fraction.
     let is_beyond = is_negative && !fraction.is_empty();
     let complement = |(at, digit): (usize, u8)| b'9' + u8::from(at + 1 == fraction.len()) - (digit - b'0');
     let rest: Vec<u8> =
         if is_beyond { fraction.bytes().enumerate().map(complement).collect() } else { fraction.into() };
     let mut floor = vec![0; whole.len() / 2 + 1];
+
     for (factor, add) in whole.bytes().map(|digit| (10, digit - b'0')).chain([(1, is_beyond.into())]) {
         floor.iter_mut().rev().fold(u32::from(add), |carry, byte| {
             let sum = u32::from(*byte) * factor + carry;
@@ -98,7 +104,9 @@ fn of_wide_decimal(digits: &str) -> Option<Vec<u8>> {
             sum >> 8
         });
     }
-    let (mut below, nearest) = (Vec::new(), digits.parse::<f64>().ok()?);
+
+    let mut below = Vec::new();
+    let nearest = digits.parse::<f64>().ok()?;
     number(is_negative, super::trimmed(&floor), &mut below);
     if !fraction.is_empty() && whole.parse::<u64>().is_ok_and(|n| n + u64::from(is_beyond) < 1 << 53) {
         // A float has at most 1074 decimal places.
@@ -120,7 +128,8 @@ fn of_wide_decimal(digits: &str) -> Option<Vec<u8>> {
 /// their wrapping difference is exact.
 fn compare(nearest: f64, numerator: i128, denominator: i128) -> Ordering {
     let bits = nearest.to_bits();
-    let (mantissa, shift) = (i128::from(bits & ((1 << 52) - 1) | 1 << 52), 1075 - (bits >> 52 & 0x7ff) as i32);
+    let mantissa = i128::from(bits & ((1 << 52) - 1) | 1 << 52);
+    let shift = 1075 - (bits >> 52 & 0x7ff) as i32;
     let own = (if nearest < 0.0 { -mantissa } else { mantissa } << (-shift).max(0)).wrapping_mul(denominator);
     own.wrapping_sub(numerator.checked_shl(shift.max(0) as u32).unwrap_or(0)).cmp(&0)
 }

@@ -24,9 +24,13 @@ impl Table {
     /// Loads the parts of a side's dataset. `None` if they are damaged.
     pub(crate) fn load(join: &ByName, side: usize, parts: &[&[u8]]) -> Option<Self> {
         let mut table = Builder::with_capacity(0, parts.iter().map(|part| part.len()).sum());
-        let (mut rows, mut templates, mut types) = (Rows::default(), Templates::default(), KeyTypes::default());
+        let mut rows = Rows::default();
+        let mut templates = Templates::default();
+        let mut types = KeyTypes::default();
+
         for part in parts {
-            let (mut reader, mut fits) = (records::Reader::default(), true);
+            let mut reader = records::Reader::default();
+            let mut fits = true;
             reader.push(part, |record| {
                 rows.read(record, &join.keys[side], &mut templates).ok()?;
                 types.add(side, &rows.example, false);
@@ -63,7 +67,8 @@ pub(super) struct Probe {
 
 impl Probe {
     pub(super) fn new(join: &ByName, table: Arc<Table>) -> Self {
-        let (side, (reader, rows, next, given, sizes)) = (1 - table.side, Default::default());
+        let side = 1 - table.side;
+        let (reader, rows, next, given, sizes) = Default::default();
         Self {
             table,
             side,
@@ -88,14 +93,16 @@ impl Probe {
 
 impl Strategy for Probe {
     fn take(&mut self, bytes: &[u8], window: &mut Window) -> Result<usize, String> {
-        let (block, mut read) = (records::first(bytes), None);
+        let block = records::first(bytes);
+        let mut read = None;
         let whole = self.reader.push(block, |record| {
             read = Some(self.rows.read(record, &self.names, &mut window.templates[self.side]));
             Some(())
         });
         if whole.ok_or(DAMAGED).map(|()| read)?.transpose()?.is_some() {
             window.types.add(self.side, &self.rows.example, false);
-            (self.next, window.current) = (0, self.rows.batch.as_ref().map(|(batch, _)| batch.clone()));
+            self.next = 0;
+            window.current = self.rows.batch.as_ref().map(|(batch, _)| batch.clone());
             self.sizes.clear();
         }
         Ok(block.len())
@@ -106,7 +113,8 @@ impl Strategy for Probe {
     }
 
     fn resume(&mut self, window: &mut Window) -> Result<bool, String> {
-        let (table, len) = (&self.table.rows, self.rows.len());
+        let table = &self.table.rows;
+        let len = self.rows.len();
         while self.next < len {
             if window.is_full() {
                 return Ok(false);
@@ -114,6 +122,7 @@ impl Strategy for Probe {
             if self.next.is_multiple_of(AHEAD) && len > 1 {
                 table.prefetch((self.next..len).map(|row| self.rows.key(row)));
             }
+
             for other in table.all(self.rows.key(self.next)).skip(self.given) {
                 if window.is_full() {
                     return Ok(false);
@@ -124,12 +133,16 @@ impl Strategy for Probe {
                 self.add(Row::Stored(other), window);
                 self.given += 1;
             }
+
             window.types.has_match |= self.given > 0;
             if self.given == 0 && self.keeps_unmatched {
                 self.add(Row::Blank, window);
             }
-            (self.next, self.given) = (self.next + 1, 0);
+
+            self.next = self.next + 1;
+            self.given = 0;
         }
+
         // The next record replaces the current batch, so the window must be emptied first.
         Ok(if self.rows.batch.is_some() { window.is_empty() } else { !window.is_full() })
     }

@@ -77,10 +77,13 @@ impl Rows {
         };
         self.new_template = None;
         if let Some(template) = template {
-            let (known, mut bytes) = (templates.all.len(), Vec::new());
+            let known = templates.all.len();
+            let mut bytes = Vec::new();
             template.write_arrow(&mut bytes)?;
             let id = templates.add(&bytes)?;
-            self.batch.iter_mut().for_each(|(_, own)| *own = id);
+            for (_, own) in self.batch.iter_mut() {
+                *own = id;
+            }
             self.new_template = (templates.all.len() > known).then_some(bytes);
         }
         Ok(())
@@ -94,7 +97,9 @@ impl Rows {
             for row in 0..batch.len() {
                 key.clear();
                 begin(mark::TUPLE, names.len(), &mut key);
-                columns.iter().for_each(|cells| tags::write(&cells[row], mark::TUPLE, &mut key));
+                for cells in columns.iter() {
+                    tags::write(&cells[row], mark::TUPLE, &mut key);
+                }
                 self.add_key(&key, columns.iter().any(|cells| matches!(cells[row], Value::Null)))?;
             }
         }
@@ -110,7 +115,9 @@ impl Rows {
             self.add_key(key, (0..len).any(|_| items.value() == Some(&[mark::NONE])))?;
             self.value.extend_from_slice(row);
         }
-        let (mut fields, mut new) = (Reader(row.strip_prefix(&[mark::DICT]).unwrap_or_default()), Vec::new());
+
+        let mut fields = Reader(row.strip_prefix(&[mark::DICT]).unwrap_or_default());
+        let mut new = Vec::new();
         while let Some(name) = fields.byte().filter(|kind| *kind == mark::STR).and_then(|_| fields.sized()) {
             fields.value();
             if !known.contains(name) {
@@ -118,6 +125,7 @@ impl Rows {
                 new.push((name.into(), Value::Null));
             }
         }
+
         let template =
             || Batch::of_rows(&[Value::Struct(new.clone())]).ok_or("the rows of a join have too many fields");
         Ok((!new.is_empty()).then(template).transpose()?.map(|row| row.slice(0, 0)))
@@ -137,10 +145,13 @@ impl Rows {
     /// Calls `take` with the key and the bytes of each row.
     pub(super) fn each(&self, mut take: impl FnMut(&[u8], &[u8])) -> Result<(), String> {
         let Some((batch, id)) = self.batch.as_ref().filter(|_| self.len() > 0) else {
-            (0..self.len()).for_each(|row| take(self.key(row), &self.value));
+            for row in 0..self.len() {
+                take(self.key(row), &self.value);
+            }
             return Ok(());
         };
-        let (mut bytes, mut row) = ([&[mark::PACKED][..], &id.to_le_bytes()].concat(), 0);
+        let mut bytes = [&[mark::PACKED][..], &id.to_le_bytes()].concat();
+        let mut row = 0;
         let head = bytes.len();
         batch.pack_cells(&mut |cells| {
             bytes.truncate(head);

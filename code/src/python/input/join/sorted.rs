@@ -64,14 +64,22 @@ impl Shuffling {
 
     fn add(&mut self, record: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
         self.rows.read(record, &self.names, &mut self.templates)?;
-        let (side, parts, mut whole) = (self.side, self.parts, Vec::new());
+        let side = self.side;
+        let parts = self.parts;
+        let mut whole = Vec::new();
         let mut pack = |part, key: &[u8], value: &[u8]| {
             whole.clear();
             packed::number(part, parts, &mut whole);
             whole.extend(key.iter().chain(&[flipped(side) as u8]));
             packed::pack(&whole, value, out);
         };
-        self.rows.new_template.iter().for_each(|bytes| (0..parts).for_each(|part| pack(part, &[TEMPLATE], bytes)));
+
+        for bytes in self.rows.new_template.iter() {
+            for part in 0..parts {
+                pack(part, &[TEMPLATE], bytes);
+            }
+        }
+
         self.rows.each(|key, row| {
             if !key.is_empty() {
                 pack(packed::part_of(key, parts), key, row);
@@ -89,7 +97,8 @@ impl Shuffling {
 
 impl Session for Shuffling {
     fn exchange(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, Failed> {
-        let (mut reader, mut what) = (std::mem::take(&mut self.reader), DAMAGED.to_string());
+        let mut reader = std::mem::take(&mut self.reader);
+        let mut what = DAMAGED.to_string();
         let read = reader.push(input, |record| self.add(record, out).map_err(|e| what = e).ok());
         self.reader = reader;
         read.map(|()| input.len()).ok_or(Failed { what, words: Vec::new() })
@@ -140,12 +149,15 @@ impl Merge {
         packed::each(&self.record, |key, row| {
             parts = key.split_last().map(|(last, key)| (key, flipped((*last).into()), row))
         });
+
         let (key, side, row) = parts.filter(|(_, side, _)| *side <= RIGHT).ok_or(DAMAGED)?;
         if key != self.key {
             if self.keeps[RIGHT] && !self.are_joined && !self.rights.is_empty() {
-                (self.left, self.are_joined) = (Some(Vec::new()), true);
+                self.left = Some(Vec::new());
+                self.are_joined = true;
                 return Ok(false);
             }
+
             key.clone_into(&mut self.key);
             self.rights.clear();
             self.are_joined = false;
@@ -154,6 +166,7 @@ impl Merge {
                 window.types.add(side, alone(&decoded), false);
             }
         }
+
         match (key, side) {
             ([TEMPLATE], _) => drop(window.templates[side].add(row)?),
             ([END], _) => {}
@@ -190,9 +203,11 @@ impl Strategy for Merge {
                 }
                 continue;
             }
+
             if lacking(&self.record) > 0 {
                 return Ok(true);
             }
+
             self.rights.rewind();
             if self.handle(window)? {
                 self.record.clear();

@@ -50,18 +50,22 @@ impl Spool {
     }
 
     pub(super) fn rewind(&mut self) {
-        (self.number, self.offset) = (0, 0);
+        self.number = 0;
+        self.offset = 0;
     }
 
     pub(super) fn next(&mut self) -> std::io::Result<Option<&[u8]>> {
         if self.number < self.ends.len() && self.offset > 0 && self.offset == self.loaded.len() {
-            (self.number, self.offset) = (self.number + 1, 0);
+            self.number = self.number + 1;
+            self.offset = 0;
         }
+
         if let Some((file, end)) = self.file.as_ref().zip(self.ends.get(self.number)).filter(|_| self.offset == 0) {
             let start = self.number.checked_sub(1).map_or(0, |before| self.ends[before]);
             self.loaded.resize((end - start) as usize, 0);
             file.read_exact_at(&mut self.loaded, start)?;
         }
+
         let block = if self.number < self.ends.len() { &self.loaded } else { &self.last };
         let row = block[self.offset..]
             .split_first_chunk()

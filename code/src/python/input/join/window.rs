@@ -107,7 +107,9 @@ impl Window {
                 None => (Kind::Values, bytes),
             },
         });
-        let (kinds, count) = (parts.map(|(kind, _)| kind), self.groups.len());
+
+        let kinds = parts.map(|(kind, _)| kind);
+        let count = self.groups.len();
         let number = if self.groups.first().is_some_and(|(first, _)| *first == kinds) {
             0
         } else {
@@ -116,6 +118,7 @@ impl Window {
         if number == count {
             self.groups.push((kinds, Default::default()));
         }
+
         for ((own, row), (_, bytes)) in self.groups[number].1.iter_mut().zip(rows).zip(parts) {
             own.bytes.extend_from_slice(bytes);
             let (end, size) =
@@ -123,6 +126,7 @@ impl Window {
             own.ends.push(end);
             self.bytes += size;
         }
+
         if let Some(side) = kinds.iter().position(|kind| *kind == Kind::Blank) {
             self.bytes += self.templates[side].blank_size;
         }
@@ -141,6 +145,7 @@ impl Window {
                 to.batch(&self.join.zipped(&[left, right], kinds[LEFT] != Kind::Blank)?, out)?;
                 continue;
             }
+
             to.note = to.note.or(has_types.then_some(LOST_TYPES));
             let [left, right] = tables.map(|table| table.as_ref().map(Rows::of_batch).transpose());
             give_values(left?.as_ref().unwrap_or(&rows[LEFT]), right?.as_ref().unwrap_or(&rows[RIGHT]), to);
@@ -176,9 +181,11 @@ impl Window {
 
 /// Sends the pairs to the interpreter as `Matches` frames, in which each left row has exactly one match.
 fn give_values(lefts: &Rows, rights: &Rows, to: &mut Router) {
-    let (mut pairs, mut items) = (lefts.values().zip(rights.values()).peekable(), Vec::new());
+    let mut pairs = lefts.values().zip(rights.values()).peekable();
+    let mut items = Vec::new();
     while pairs.peek().is_some() {
-        let (mut count, mut head) = (0, Vec::new());
+        let mut count = 0;
+        let mut head = Vec::new();
         items.clear();
         while let Some((left, right)) = pairs.next_if(|_| items.len() < CACHED) {
             items.push(mark::NONE);
@@ -187,6 +194,7 @@ fn give_values(lefts: &Rows, rights: &Rows, to: &mut Router) {
             items.extend_from_slice(right);
             count += 3;
         }
+
         begin(mark::LIST, count, &mut head);
         frame::append(Down::Matches, &[&head, &items], to.for_code());
     }

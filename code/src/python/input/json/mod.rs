@@ -44,7 +44,8 @@ impl JsonRows {
 
     /// Parses a block of whole lines, and passes its rows to the router.
     pub(crate) fn push(&mut self, block: &[u8], to: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
-        let (is_utf8, earlier) = (str::from_utf8(block).is_ok(), self.bad.len());
+        let is_utf8 = str::from_utf8(block).is_ok();
+        let earlier = self.bad.len();
         let columns = std::mem::take(&mut self.columns);
         let rows = (is_utf8 && to.takes_values()).then(|| self.rows(block, &columns)).flatten();
         if !rows.map_or(Ok(false), |rows| to.rows(&rows, block.len(), out))? {
@@ -68,14 +69,17 @@ impl JsonRows {
                 to.held.push_lines(block);
             }
         }
-        (self.before, self.columns) = (self.before + block.len(), columns);
+
+        self.before = self.before + block.len();
+        self.columns = columns;
         Ok(())
     }
 
     /// Parses a block again with all fields, for an interpreter that has received only some fields and asks for whole
     /// rows.
     pub(super) fn whole(block: &[u8]) -> Vec<u8> {
-        let (mut own, mut answer) = (Self::new(u64::MAX, Vec::new()), Vec::new());
+        let mut own = Self::new(u64::MAX, Vec::new());
+        let mut answer = Vec::new();
         views::begin_rows(
             own.pickle(block, str::from_utf8(block).is_ok(), Fields::All).len(),
             block.len(),
@@ -109,15 +113,18 @@ impl JsonRows {
 
     /// Pickles the rows of a block into `self.content`. Returns the offset of each row's line in the block.
     fn pickle(&mut self, block: &[u8], is_utf8: bool, fields: Fields<'_>) -> Vec<u32> {
-        let (mut content, mut offsets) = (std::mem::take(&mut self.content), Vec::new());
+        let mut content = std::mem::take(&mut self.content);
+        let mut offsets = Vec::new();
         content.clear();
         let mut to = Pickler::new(&mut content);
         self.each_line(block, |line, start| {
             to.next_row();
-            let (mark, escaped) = (to.mark(), (!is_utf8).then(|| with_surrogates(line)));
+            let mark = to.mark();
+            let escaped = (!is_utf8).then(|| with_surrogates(line));
             let parsed = Parser { text: escaped.as_deref().unwrap_or(line), at: 0 }.line(fields, &mut to);
             parsed.map(|n| offsets.extend(std::iter::repeat_n(start as u32, n))).inspect_err(|_| to.return_to(mark))
         });
+
         to.finish();
         self.content = content;
         offsets
@@ -155,6 +162,7 @@ impl<'t> Parser<'t> {
         if !is_object && str::from_utf8(self.text).is_ok_and(|line| line.trim().is_empty()) {
             return Ok(0);
         }
+
         let mut n = 0;
         let what = loop {
             let parsed = match fields {
@@ -171,6 +179,7 @@ impl<'t> Parser<'t> {
                 Err(what) => break what,
             }
         };
+
         let column = self.text.iter().take(self.at).filter(|byte| **byte & 0xc0 != 0x80).count() + 1;
         Err(format!("the line is no JSON value: {what} at column {column}"))
     }
@@ -179,13 +188,12 @@ impl<'t> Parser<'t> {
     fn select(&mut self, columns: &'t [String], to: &mut impl Sink<'t>) -> Parsed {
         let mut starts = vec![None; columns.len()];
         self.members(|parser, name| {
-            columns
-                .iter()
-                .position(|own| own.as_bytes() == &*name)
-                .into_iter()
-                .for_each(|n| starts[n] = Some(parser.at));
+            for n in columns.iter().position(|own| own.as_bytes() == &*name) {
+                starts[n] = Some(parser.at);
+            }
             parser.value(1, &mut ())
         })?;
+
         to.begin(true);
         for (name, start) in columns.iter().zip(starts) {
             to.name(name.as_bytes().into());
@@ -194,6 +202,7 @@ impl<'t> Parser<'t> {
                 None => to.scalar(Value::Null),
             }
         }
+
         to.end(true);
         Ok(())
     }
@@ -295,6 +304,7 @@ impl<'t> Parser<'t> {
             Some(b'1'..=b'9') => digits(sign),
             _ => return Err(NONE),
         };
+
         // Length of a fraction or exponent at `from`: a prefix of `head` bytes (`.`, `e+`), then digits. 0 if no digit follows.
         let part = |from: usize, head: usize| Some(digits(from + head)).filter(|n| *n > 0).map_or(0, |n| head + n);
         let mut len = sign + whole;
@@ -304,6 +314,7 @@ impl<'t> Parser<'t> {
         if let [b'e' | b'E', after @ ..] = &rest[len..] {
             len += part(len, 1 + usize::from(matches!(after, [b'+' | b'-', ..])));
         }
+
         let number = &rest[..len];
         match whole {
             _ if len > sign + whole => {
@@ -316,6 +327,7 @@ impl<'t> Parser<'t> {
             19..=MAX_DIGITS => to.digits(number),
             _ => return Err("an integer has more than 4,300 digits"),
         }
+
         self.at += len;
         Ok(())
     }
@@ -365,6 +377,7 @@ impl<'t> Parser<'t> {
             self.at += 2;
             return Some(());
         }
+
         let (code, len) = match (code_unit(rest)?, code_unit(&rest[6..])) {
             (high @ 0xd800..0xdc00, Some(low @ 0xdc00..0xe000)) => (0x10000 + ((high & 0x3ff) << 10 | low & 0x3ff), 12),
             (code, _) => (code, 6),
@@ -373,6 +386,7 @@ impl<'t> Parser<'t> {
             Some(c) => out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
             None => out.extend([0xed, 0x80 | (code >> 6 & 0x3f) as u8, 0x80 | (code & 0x3f) as u8]),
         }
+
         self.at += len;
         Some(())
     }

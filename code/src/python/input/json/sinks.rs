@@ -80,7 +80,9 @@ impl<'t> Rows<'t> {
     /// Rolls back everything that was added after a mark.
     pub(super) fn return_to(&mut self, mark: usize) {
         self.around.truncate(1);
-        self.around.pop().into_iter().for_each(|(_, rows)| self.items = rows);
+        for (_, rows) in self.around.pop() {
+            self.items = rows;
+        }
         self.items.truncate(mark);
     }
 
@@ -99,6 +101,7 @@ fn repeats_name(fields: &Items<'_>) -> bool {
             .enumerate()
             .any(|(n, (name, _))| fields[..n].iter().any(|(other, _)| is_same(name, other)));
     }
+
     let mut names = Vec::from_iter(fields.iter().map(|(name, _)| &**name));
     names.sort_unstable();
     names.windows(2).any(|pair| pair[0] == pair[1])

@@ -33,10 +33,12 @@ pub(super) fn divide(chunks: &[(usize, &ColumnChunkMetaData)], memory: u64) -> V
         let sizes = chunks.iter().map(|(_, chunk)| chunk.uncompressed_size().saturating_add(chunk.compressed_size()));
         sizes.map(|bytes| bytes.clamp(0, PAGES_BYTES) as u64).sum()
     };
-    let (mut bands, mut room) = (Vec::<Vec<usize>>::new(), 0);
+    let mut bands = Vec::<Vec<usize>>::new();
+    let mut room = 0;
     if held(chunks) <= memory {
         return bands;
     }
+
     for column in chunks.chunk_by(|a, b| a.0 == b.0) {
         match bands.last_mut() {
             Some(band) if held(column) <= room => band.push(column[0].0),
@@ -58,18 +60,22 @@ pub(super) fn joined(
     input: &Windows,
 ) -> Result<Batches> {
     let file = scratch.temporary().map_err(|e| input.fail(io::Error::other(e)))?;
-    let (mut all, mut ranges) = (Stored { file, range: 0..0, input: input.clone() }, Vec::new());
+    let mut all = Stored { file, range: 0..0, input: input.clone() };
+    let mut ranges = Vec::new();
     for band in bands {
-        let (band, start) = (band?, all.range.end);
+        let band = band?;
+        let start = all.range.end;
         let mut stream = StreamWriter::try_new(BufWriter::with_capacity(BUFFER_BYTES, &mut all), &band.schema())?;
         for batch in band {
             let (schema, arrays, rows) = batch?.into_parts();
             stream.write(&assembled(schema, arrays.iter().map(compacted).collect(), rows)?)?;
         }
+
         stream.into_inner()?.flush()?;
         ranges.push(start..all.range.end);
         input.release();
     }
+
     let file = Arc::<dyn Temporary>::from(all.file);
     let open =
         |range| StreamReader::try_new(BufReader::new(Stored { file: file.clone(), range, input: input.clone() }), None);

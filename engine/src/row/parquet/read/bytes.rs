@@ -54,7 +54,9 @@ impl Windows {
 
     /// Frees the windows.
     pub(super) fn release(&self) {
-        self.0.columns.iter().for_each(|(_, window)| *lock(window) = Window::default());
+        for (_, window) in self.0.columns.iter() {
+            *lock(window) = Window::default();
+        }
     }
 
     fn fetch(&self, range: Range<u64>) -> Result<Bytes> {

@@ -94,7 +94,9 @@ impl Reader {
             let metadata = ArrowReaderMetadata::try_new(with_row_count(footer).into(), Default::default())?;
             Ok((metadata.schema().metadata.clone(), types::corrected(metadata)?))
         })?;
-        let (mut groups, mut first_row) = (Vec::new(), 0u64);
+        let mut groups = Vec::new();
+        let mut first_row = 0u64;
+
         for (number, group) in metadata.metadata().row_groups().iter().enumerate() {
             let rows = u64::try_from(group.num_rows()).unwrap_or(0);
             // Clamp the offset to the file's length, so that some task reads the group even if the footer is wrong.
@@ -102,6 +104,7 @@ impl Reader {
             groups.push(Group { number, skipped: 0, offset, first_row, rows });
             first_row = first_row.saturating_add(rows);
         }
+
         let roots = Vec::from_iter(0..metadata.schema().fields().len());
         Ok(Self {
             read,
@@ -127,7 +130,8 @@ impl Reader {
 
     /// Finds a duplicate column name among `names`, or among all columns if `names` is empty.
     pub(crate) fn repeated(&self, names: &[String]) -> Option<&str> {
-        let (all, mut seen) = (self.metadata.schema().fields().iter(), std::collections::BTreeSet::new());
+        let all = self.metadata.schema().fields().iter();
+        let mut seen = std::collections::BTreeSet::new();
         let mut selected = all.map(|field| field.name()).filter(|name| names.is_empty() || names.contains(name));
         selected.find(|name| !seen.insert(*name)).map(String::as_str)
     }
@@ -137,7 +141,8 @@ impl Reader {
         folders.retain(|(name, ..)| self.metadata.schema().index_of(name).is_err());
         // Empty strings are written to the same folder as nulls. The stored partition value tells them apart.
         for folder in folders.iter_mut().filter(|folder| self.partition.typed(folder).1 == Value::text(b"")) {
-            (folder.1, folder.2) = (Value::text(b""), false);
+            folder.1 = Value::text(b"");
+            folder.2 = false;
         }
         folders
     }
@@ -149,7 +154,8 @@ impl Reader {
         (names, scan): (&[String], &Scan),
         folders: Vec<FolderColumn>,
     ) -> Result<(), String> {
-        let (schema, folders) = (self.metadata.schema(), self.unstored(folders));
+        let schema = self.metadata.schema();
+        let folders = self.unstored(folders);
         let tested = || scan.filter.iter().flatten().map(|condition| &condition.column);
         let is_all = names.is_empty() && !scan.only_counts;
         let wanted =
@@ -171,6 +177,7 @@ impl Reader {
                 })
             }
         };
+
         let named = names.iter().map(column).collect::<Result<_, _>>()?;
         // Test the untyped value from the folder name if the condition can be compared with it, otherwise the typed
         // value.
@@ -183,9 +190,12 @@ impl Reader {
             true => self.columns.extend(folders.iter().map(of_folder)),
             false => self.columns = if scan.only_counts { Vec::new() } else { named },
         }
-        (self.mask, self.roots) = (ProjectionMask::roots(self.metadata.parquet_schema(), roots.clone()), roots);
+
+        self.mask = ProjectionMask::roots(self.metadata.parquet_schema(), roots.clone());
+        self.roots = roots;
         let typed = Vec::from_iter(folders.iter().map(|folder| self.partition.typed(folder)));
         let is_excluded = scan.batch_rows == Some(0) || scan.excludes(&folders) || scan.excludes(&typed);
+
         // If damaged statistics cause a panic, keep the row group.
         let may_pass = |group: &Group| {
             catch_unwind(AssertUnwindSafe(|| prune::may_pass(&scan.filter, &self.metadata, group.number)))
@@ -206,12 +216,14 @@ impl Reader {
         if decoded.len() == self.roots.len() {
             return;
         }
+
         for column in self.columns.iter_mut().chain(&mut self.tested) {
             if let Column::Stored(n) = *column {
                 let unread = |_| Column::Unread(Field::new(name(n), DataType::Null, true).into());
                 *column = decoded.binary_search(&n).map_or_else(unread, Column::Stored);
             }
         }
+
         self.roots = decoded.iter().map(|n| whole.roots[*n]).collect();
         self.mask = ProjectionMask::roots(self.metadata.parquet_schema(), self.roots.clone());
         self.whole = Some(whole);
@@ -242,12 +254,14 @@ impl Reader {
         if files.saturating_mul(self.metadata.metadata().num_row_groups()) >= ENOUGH_GROUPS {
             return;
         }
+
         for group in std::mem::take(&mut self.groups) {
             let stored = self.metadata.metadata().row_group(group.number).columns().iter().map(range_of);
             let bytes = stored.map(|chunk| chunk.end).max().unwrap_or(0).min(self.len).saturating_sub(group.offset);
             let slices = (bytes / SLICE_BYTES).clamp(1, MAX_SLICES);
             let slice = |n: u64| {
-                let (offset, skipped) = (group.offset + bytes / slices * n, group.rows / slices * n);
+                let offset = group.offset + bytes / slices * n;
+                let skipped = group.rows / slices * n;
                 let rows = if n + 1 == slices { group.rows - skipped } else { group.rows / slices };
                 Group { offset, ..group.part(skipped, rows) }
             };
@@ -273,24 +287,30 @@ impl Reader {
 
     /// The rows of a group. The batches depend only on the file and the decoded columns.
     pub(crate) fn batches(&self, group: &Group) -> impl Iterator<Item = io::Result<Batch>> {
-        let (chunks, group) = (self.decoded(group), *group);
+        let chunks = self.decoded(group);
+        let group = *group;
         let file = Windows::new(self.read.clone(), self.len, chunks.iter().copied().map(range_of).collect());
-        let (mut is_new, mut reader, mut left) = (true, None, group.rows);
+        let mut is_new = true;
+        let mut reader = None;
+        let mut left = group.rows;
         std::iter::from_fn(move || {
             let before = left;
             let next = guarded(&file, || {
                 if std::mem::take(&mut is_new) {
                     reader = Some(self.decode(&file, &group)?);
                 }
+
                 let batch = reader.as_mut().and_then(Iterator::next).transpose()?;
                 match &batch {
                     Some(batch) => left = left.saturating_sub(batch.num_rows() as u64),
                     None if left > 0 => return Err(ParquetError::General(format!("a row group lacks {left} rows"))),
                     None => {}
                 }
+
                 let both = |batch| Ok((self.arranged(&batch, &self.columns)?, self.arranged(&batch, &self.tested)?));
                 batch.map(both).transpose()
             });
+
             let passing = |(batch, tested)| match self.scan.filter.is_empty() {
                 true => Ok(batch),
                 false => prune::passing(&self.scan.filter, &tested, batch)
@@ -301,7 +321,8 @@ impl Reader {
             let origin = self.whole.clone().map(|file| Origin { file, rows });
             let next = next.map(|next| next.map(|batch| Batch(batch.0, origin)));
             if next.is_err() {
-                (reader, left) = (None, 0);
+                reader = None;
+                left = 0;
             }
             next.transpose()
         })
@@ -309,7 +330,8 @@ impl Reader {
 
     /// Decodes a group into batches that contain only the decoded columns.
     fn decode(&self, file: &Windows, group: &Group) -> Result<bands::Batches, ParquetError> {
-        let (chunks, schema) = (self.decoded(group), self.metadata.parquet_schema());
+        let chunks = self.decoded(group);
+        let schema = self.metadata.parquet_schema();
         let all = u64::try_from(self.metadata.metadata().row_group(group.number).num_rows()).unwrap_or(0);
         let rows = batch_rows(&chunks, all, self.scan.batch_rows);
         let reader = |mask| {
@@ -320,6 +342,7 @@ impl Reader {
                 false => builder.build(),
             }
         };
+
         let leaves = (0..schema.num_columns()).filter(|n| self.mask.leaf_included(*n));
         let chunks = Vec::from_iter(leaves.map(|n| schema.get_column_root_idx(n)).zip(chunks));
         if let Some((memory, scratch)) = self.limit.as_ref().filter(|_| chunks.len() > WIDE)
@@ -375,11 +398,13 @@ fn batch_rows(chunks: &[&ColumnChunkMetaData], rows: u64, chosen: Option<u64>) -
 /// Corrects the footer's row count. Some writers leave it at 0, and the `parquet` crate caps the batch size at this
 /// count.
 fn with_row_count(footer: ParquetMetaData) -> ParquetMetaData {
-    let (file, groups) = (footer.file_metadata(), footer.row_groups());
+    let file = footer.file_metadata();
+    let groups = footer.row_groups();
     let rows = groups.iter().map(|group| group.num_rows()).fold(0, i64::saturating_add);
     if rows == file.num_rows() {
         return footer;
     }
+
     let file = FileMetaData::new(
         file.version(),
         rows,

@@ -18,8 +18,11 @@ pub(super) fn may_pass(filter: &[Vec<Condition>], file: &ArrowReaderMetadata, gr
 /// Whether a row of the group might meet the condition. `None` if the group has no trustworthy statistics.
 fn may_hold(condition: &Condition, file: &ArrowReaderMetadata, group: usize) -> Option<bool> {
     let statistics = StatisticsConverter::try_new(&condition.column, file.schema(), file.parquet_schema()).ok()?;
-    let (leaf, group) = (statistics.parquet_column_index()?, file.metadata().row_group(group));
-    let (column, order) = (group.column(leaf), file.metadata().file_metadata().column_order(leaf));
+    let leaf = statistics.parquet_column_index()?;
+    let group = file.metadata().row_group(group);
+    let column = group.column(leaf);
+    let order = file.metadata().file_metadata().column_order(leaf);
+
     // Old writers computed bounds by comparing all values as signed numbers or signed bytes, so their bounds are valid
     // only for signed numbers. See `Statistics` in parquet.thrift.
     let is_signed = match column.column_type() {
@@ -33,7 +36,8 @@ fn may_hold(condition: &Condition, file: &ArrowReaderMetadata, group: usize) -> 
         return None;
     }
 
-    let (least, most) = (statistics.row_group_mins([group]).ok()?, statistics.row_group_maxes([group]).ok()?);
+    let least = statistics.row_group_mins([group]).ok()?;
+    let most = statistics.row_group_maxes([group]).ok()?;
     let bound = |array| values::cell(statistics.arrow_field(), array, 0, 1).unwrap_or(Value::Null);
     (!least.is_empty() && !most.is_empty()).then(|| condition.may_hold(&bound(&*least), &bound(&*most)))
 }
@@ -41,7 +45,8 @@ fn may_hold(condition: &Condition, file: &ArrowReaderMetadata, group: usize) -> 
 /// The rows of `batch` that pass a filter. `tested` has the same rows, with one column for each condition of the
 /// filter.
 pub(super) fn passing(filter: &[Vec<Condition>], tested: &Batch, batch: Batch) -> Result<Batch, String> {
-    let (mut passes, mut columns) = (vec![false; batch.len()], 0..);
+    let mut passes = vec![false; batch.len()];
+    let mut columns = 0..;
     for all in filter {
         let mut holds = vec![true; batch.len()];
         for (condition, n) in all.iter().zip(&mut columns) {
@@ -49,7 +54,9 @@ pub(super) fn passing(filter: &[Vec<Condition>], tested: &Batch, batch: Batch) -
                 *holds &= condition.holds(&cell)?;
             }
         }
-        passes.iter_mut().zip(holds).for_each(|(passes, holds)| *passes |= holds);
+        for (passes, holds) in passes.iter_mut().zip(holds) {
+            *passes |= holds;
+        }
     }
     filter_record_batch(&batch.0, &BooleanArray::from(passes)).map(Batch::new).map_err(|e| e.to_string())
 }

@@ -34,8 +34,8 @@ fn written_leaves(metadata: &ArrowReaderMetadata) -> Option<Vec<DataType>> {
         .key_value_metadata()?
         .iter()
         .find(|one| one.key == ARROW_SCHEMA_META_KEY)?;
-    let (schema, mut leaves) =
-        (try_schema_from_ipc_buffer(&STANDARD.decode(stored.value.as_ref()?).ok()?).ok()?, Vec::new());
+    let schema = try_schema_from_ipc_buffer(&STANDARD.decode(stored.value.as_ref()?).ok()?).ok()?;
+    let mut leaves = Vec::new();
     with_leaves(schema.fields(), &mut |leaf| {
         leaves.push(leaf.clone());
         DataType::Null
@@ -60,9 +60,11 @@ pub(super) fn corrected(metadata: ArrowReaderMetadata) -> Result<ArrowReaderMeta
         (DataType::Date64, Some(Physical::INT32), _) => DataType::Date32,
         _ => leaf.clone(),
     });
+
     if fields == *metadata.schema().fields() {
         return Ok(metadata);
     }
+
     let options = ArrowReaderOptions::new().with_schema(Schema::new(fields).into());
     ArrowReaderMetadata::try_new(metadata.metadata().clone(), options)
 }

@@ -39,7 +39,10 @@ fn as_text(event: &api::AuditEvent) -> String {
     let user = if event.user.is_empty() { "-" } else { &event.user };
     let refused = if event.refused.is_empty() { String::new() } else { format!("  refused: {}", event.refused) };
     let times = if event.times > 1 { format!("  ({} times)", event.times) } else { String::new() };
-    let (id, time, from, action) = (event.id, date(event.time_ms), &event.from, &event.action);
+    let id = event.id;
+    let time = date(event.time_ms);
+    let from = &event.from;
+    let action = &event.action;
     let line = format!("{id:>8}  {time}  {user:<12}  {from:<21}  {action:<22}  {}{refused}{times}", event.target);
     one_line(line.trim_end()) + "\n"
 }

@@ -56,6 +56,7 @@ pub(super) fn key(program: &str, of: &ArgMatches) -> Result<(), Failure> {
     if what == "ls" {
         return ls(of, &done(client.keys(request(api::KeysRequest {})))?.keys);
     }
+
     let at_once = of.get_flag("at-once");
     let kid = done(client.rotate_keys(request(api::RotateKeysRequest { at_once })))?.kid;
     let earlier = if at_once { "are rejected from now on" } else { "stay valid until they expire" };

@@ -63,11 +63,13 @@ pub(super) fn commands(program: &str) -> [Command; 5] {
 
 pub(super) fn login(program: &str, of: &ArgMatches) -> Result<(), Failure> {
     let (address, channel) = ClusterArgs::from_arg_matches(of)?.open()?;
-    let (store, passwords) = (Store::new()?, Passwords::of(of));
+    let store = Store::new()?;
+    let passwords = Passwords::of(of);
     if !passwords.is_stdin() && std::io::stdin().is_terminal() {
         // Make a cheap call first, so that a wrong address is reported before the user types a password.
         done(AccessClient::new(channel.clone()).jwks(request(api::JwksRequest {})))?;
     }
+
     let user = match of.get_one::<String>("user") {
         Some(user) => user.clone(),
         None if passwords.is_stdin() => {
@@ -80,7 +82,8 @@ pub(super) fn login(program: &str, of: &ArgMatches) -> Result<(), Failure> {
     let must_change = answer.must_change;
     let entry = Entry::of(answer);
     finish(store.keep(&address, Some(entry.clone())))?;
-    let (user, until) = (&entry.user, date(entry.session_expires_ms));
+    let user = &entry.user;
+    let until = date(entry.session_expires_ms);
     say(&format!("{program}: logged in to {address} as {user} until {until} UTC"));
     let channel = channel.with_token(&entry.access_token)?;
     finish(masters::learn(&address, &channel))?;
@@ -89,6 +92,7 @@ pub(super) fn login(program: &str, of: &ArgMatches) -> Result<(), Failure> {
             "{program}: the token from the environment takes precedence over this login; unset it to act as {user}"
         ));
     }
+
     match must_change {
         true => change_first(program, &passwords, &channel, &password),
         false => Ok(()),
@@ -106,6 +110,7 @@ fn change_first(program: &str, passwords: &Passwords, channel: &Client, old: &Se
             Some(passwords.new_one("new password: ")?)
         }
     };
+
     match new {
         Some(new) => change(program, channel, old, &new),
         None => {
@@ -166,6 +171,7 @@ fn end(channel: Client, all: bool) -> Result<Ended, Failure> {
 pub(super) fn logout(program: &str, of: &ArgMatches) -> Result<(), Failure> {
     let (address, channel) = ClusterArgs::from_arg_matches(of)?.open()?;
     let given = bearer::from_environment()?;
+
     // A token from an environment variable is not in the credentials file, so leave that file alone.
     let store = if given.is_some() { None } else { Store::new().ok() };
     let stored = store
@@ -176,6 +182,7 @@ pub(super) fn logout(program: &str, of: &ArgMatches) -> Result<(), Failure> {
         say(&format!("{program}: not logged in to {address}"));
         return Ok(());
     }
+
     let ended = end(finish(channel.with_saved_login(&stored))?, of.get_flag("all"))?;
     let until = kept.as_ref().map_or(0, |entry| entry.session_expires_ms);
     let holds = match until {
@@ -192,9 +199,11 @@ pub(super) fn logout(program: &str, of: &ArgMatches) -> Result<(), Failure> {
             )));
         }
     };
+
     if let Some(store) = store {
         finish(store.keep(&stored, None))?;
     }
+
     say(&format!("{program}: {told}"));
     Ok(())
 }
@@ -210,6 +219,7 @@ pub(super) fn whoami(of: &ArgMatches) -> Result<(), Failure> {
         0 => String::new(),
         ms => format!("{} UTC, in {} min", date(ms), left.as_secs() / 60),
     };
+
     let rows = vec![
         ("user", me.user.clone()),
         ("role", me.role),

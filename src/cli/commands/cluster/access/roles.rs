@@ -84,7 +84,8 @@ fn rights(of: &ArgMatches) -> Result<(), Failure> {
 
 fn put(program: &str, of: &ArgMatches) -> Result<(), Failure> {
     let rights: Vec<String> = of.get_many::<String>("right").into_iter().flatten().cloned().collect();
-    let (name, n) = (text(of, "name"), rights.len());
+    let name = text(of, "name");
+    let n = rights.len();
     done(users(of)?.put_role(request(api::Role { name: name.clone(), rights, built_in: false })))?;
     say(&format!("{program}: role {name} now has {}", counted(n as u64, "right")));
     Ok(())

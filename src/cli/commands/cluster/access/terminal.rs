@@ -44,6 +44,7 @@ fn line_until(interrupt: Option<u8>) -> Result<Option<Secret>, Failure> {
             Ok(_) => line.push(byte[0]),
         }
     }
+
     line.pop_if(|last| *last == b'\r');
     let text = String::from_utf8(std::mem::take(&mut *line));
     let text = text.map_err(|_| Failure::Usage("a line of standard input is not UTF-8".into()))?;
@@ -82,6 +83,7 @@ impl HiddenInput {
         let before = tcgetattr(stdin())?;
         let mut unseen = before.clone();
         let key = before.special_codes[SpecialCodeIndex::VINTR];
+
         // 0 means that the terminal has no interrupt key.
         let interrupt = (key != 0).then_some(key);
         unseen.local_modes.remove(LocalModes::ECHO);
@@ -89,6 +91,7 @@ impl HiddenInput {
             unseen.local_modes.remove(LocalModes::ISIG);
             unseen.special_codes[SpecialCodeIndex::VEOL] = key;
         }
+
         tcsetattr(stdin(), OptionalActions::Now, &unseen)?;
         Ok(Self { before, interrupt })
     }

@@ -228,6 +228,7 @@ fn add(program: &str, name: String, of: &ArgMatches) -> Result<(), Failure> {
         prefix: text(of, "prefix"),
         service_account: text(of, "service-account"),
     };
+
     let made = done(users(of)?.add(request(user)))?;
     say(&format!("{program}: added user {name}"));
     print_made_up(made.password)
@@ -265,7 +266,8 @@ fn state(user: &api::User) -> &'static str {
 
 fn list_users(of: &ArgMatches) -> Result<(), Failure> {
     let mut client = users(of)?;
-    let (mut all, mut page_token) = (Vec::new(), String::new());
+    let mut all = Vec::new();
+    let mut page_token = String::new();
     loop {
         let page = api::ListUsersRequest { name: String::new(), page_size: PAGE, page_token };
         let page = done(client.list(request(page)))?;
@@ -275,11 +277,16 @@ fn list_users(of: &ArgMatches) -> Result<(), Failure> {
             break;
         }
     }
+
     let head = ["USER", "ROLE", "STATE", "JOBS", "SESSIONS", "FILES", "QUOTA", "CREATED", "ACCOUNT"];
     let row = |user: &api::User| {
-        let (jobs, sessions) = (user.jobs.to_string(), user.sessions.to_string());
-        let (quota, created) = (quota_text(user.quota.as_ref()), date(user.created_ms));
-        let (name, role, files) = (user.name.clone(), user.role.clone(), user.prefix.clone());
+        let jobs = user.jobs.to_string();
+        let sessions = user.sessions.to_string();
+        let quota = quota_text(user.quota.as_ref());
+        let created = date(user.created_ms);
+        let name = user.name.clone();
+        let role = user.role.clone();
+        let files = user.prefix.clone();
         vec![name, role, state(user).into(), jobs, sessions, files, quota, created, user.service_account.clone()]
     };
     list(of, &all, (&head, 5), row, as_json)

@@ -34,11 +34,13 @@ pub(super) fn put(folder: &Path, files: &[File<'_>], force: bool) -> Result<(), 
     if let Some(taken) = files.iter().map(|file| folder.join(&file.name)).find(|path| path.exists() && !force) {
         return Err(exists(&taken));
     }
+
     std::fs::create_dir_all(folder).map_err(failed(folder))?;
     // Write all files under temporary names before renaming any of them.
     let written = files.iter().map(|file| write(folder, file).map_err(failed(&folder.join(&file.name))));
     let written = written.collect::<Result<Vec<TempPath>, _>>()?;
     let mut fresh = Fresh::default();
+
     for (file, text) in files.iter().zip(written) {
         let path = folder.join(&file.name);
         if force {
@@ -51,6 +53,7 @@ pub(super) fn put(folder: &Path, files: &[File<'_>], force: bool) -> Result<(), 
             fresh.0.push(path);
         }
     }
+
     fresh.0.clear();
     std::fs::File::open(folder).and_then(|folder| folder.sync_all()).map_err(failed(folder))
 }

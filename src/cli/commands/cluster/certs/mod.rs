@@ -155,6 +155,7 @@ fn init(program: &str, of: &ArgMatches) -> Result<(), Failure> {
     for (name, roles) in ROLES {
         pairs.push((name.to_string(), sign(&authority, roles, of)?));
     }
+
     put(of, &pairs)?;
     let dir = folder(of);
     let dir = dir.display();
@@ -193,6 +194,7 @@ fn show(of: &ArgMatches) -> Result<(), Failure> {
         let none = || wrong("it contains an invalid certificate".into());
         shown.push(table(&rows(&der, &x509::Certificate::read(&der).ok_or_else(none)?)));
     }
+
     if shown.is_empty() {
         return Err(wrong("it contains no certificate; use a PEM file, with a line 'BEGIN CERTIFICATE'".into()));
     }

@@ -77,6 +77,7 @@ fn name_of(url: &Url, dest: &str, several: bool) -> Result<String, Failure> {
     if !several && !dest.ends_with('/') {
         return Ok(dest.into());
     }
+
     let last = url.path_segments().and_then(|mut parts| parts.next_back()).unwrap_or_default();
     if last.is_empty() {
         return Err(Failure::Usage(format!(
@@ -97,11 +98,13 @@ fn client() -> Result<Client, Failure> {
 }
 
 pub(super) fn fetch(program: &str, store: &crate::client::Client, of: &ArgMatches) -> Result<(), Failure> {
-    let (given, dest) = (values(of, "source"), of.get_one::<String>("dest").cloned().unwrap_or_default());
+    let given = values(of, "source");
+    let dest = of.get_one::<String>("dest").cloned().unwrap_or_default();
     let sha256 = of.get_one::<String>("sha256");
     if sha256.is_some() && given.len() > 1 {
         return Err(Failure::Usage("--sha256 works with a single URL; fetch the files one by one".into()));
     }
+
     let mut wanted = Vec::new();
     for one in &given {
         let url = Url::parse(one).map_err(|e| Failure::Usage(format!("'{one}' is not a URL: {e}")))?;
@@ -112,9 +115,12 @@ pub(super) fn fetch(program: &str, store: &crate::client::Client, of: &ArgMatche
         Name::new(name.as_str()).map_err(|e| Failure::Usage(e.to_string()))?;
         wanted.push((url, name));
     }
+
     let temp = of.get_one::<PathBuf>("temp").cloned().unwrap_or_else(std::env::temp_dir);
     let web = client()?;
-    let (mut files, mut bytes) = (0, 0);
+    let mut files = 0;
+    let mut bytes = 0;
+
     for (url, name) in wanted {
         let file = tempfile::tempfile_in(&temp);
         let mut file =
@@ -124,6 +130,7 @@ pub(super) fn fetch(program: &str, store: &crate::client::Client, of: &ArgMatche
         if let Some(want) = sha256 {
             check(&url, &mut file, want)?;
         }
+
         bar.finish_and_clear();
         let on_disk = |source| Failure::File { action: "read", path: temp.clone(), source };
         file.rewind().map_err(on_disk)?;
@@ -133,8 +140,10 @@ pub(super) fn fetch(program: &str, store: &crate::client::Client, of: &ArgMatche
         finish(store.upload(&name, overwrite, Box::new(bar.wrap_read(file)), Path::new(url.as_str())))?;
         bar.finish_and_clear();
         stdout::print(name + "\n")?;
-        (files, bytes) = (files + 1, bytes + length);
+        files = files + 1;
+        bytes = bytes + length;
     }
+
     say(&format!("{program}: fetched {}, {}", counted(files, "file"), Size(bytes)));
     Ok(())
 }
@@ -154,7 +163,9 @@ fn permanent(url: &Url, why: impl std::fmt::Display) -> End {
 async fn download(web: &Client, url: &Url, file: &mut File, bar: &ProgressBar) -> Result<(), Failure> {
     // Version of the remote file that the bytes downloaded so far came from. Needed to resume.
     let mut version = None;
-    let (mut tried, mut pause) = (1, PAUSE.0);
+    let mut tried = 1;
+    let mut pause = PAUSE.0;
+
     loop {
         let before = length(file)?;
         let why = match attempt(web, url, file, &mut version, bar).await {
@@ -163,13 +174,16 @@ async fn download(web: &Client, url: &Url, file: &mut File, bar: &ProgressBar) -
             Err(End::Later(why)) => why,
         };
         if length(file)? > before {
-            (tried, pause) = (1, PAUSE.0);
+            tried = 1;
+            pause = PAUSE.0;
         }
+
         if tried >= TRIES {
             return Err(Failure::Output(format!(
                 "cannot fetch {url}: {why}; gave up after {TRIES} attempts, try again later"
             )));
         }
+
         tried += 1;
         tokio::time::sleep(pause).await;
         pause = PAUSE.1.min(pause * 2);
@@ -194,6 +208,7 @@ async fn attempt(
     {
         request = request.header(RANGE, format!("bytes={here}-")).header(IF_RANGE, version);
     }
+
     let later = |e: reqwest::Error| End::Later(words(&e));
     let mut answer = match request.send().await {
         Err(e) if e.is_redirect() || e.is_builder() => return Err(permanent(url, words(&e))),
@@ -214,6 +229,7 @@ async fn attempt(
         }
         status => return Err(permanent(url, format!("the server answered {status}; check the URL"))),
     };
+
     file.set_len(from).map_err(disk)?;
     file.seek(io::SeekFrom::Start(from)).map_err(disk)?;
     *version = version_of(answer.headers());
@@ -223,6 +239,7 @@ async fn attempt(
         file.write_all(&piece).map_err(disk)?;
         bar.inc(piece.len() as u64);
     }
+
     let came = self::length(file).map_err(End::Never)? - from;
     match length {
         Some(length) if length != came => {
@@ -253,7 +270,8 @@ fn words(e: &reqwest::Error) -> String {
 fn check(url: &Url, file: &mut File, want: &str) -> Result<(), Failure> {
     let mut hash = || {
         file.rewind()?;
-        let (mut digest, mut buffer) = (Sha256::new(), vec![0; 256 << 10]);
+        let mut digest = Sha256::new();
+        let mut buffer = vec![0; 256 << 10];
         loop {
             match file.read(&mut buffer)? {
                 0 => return Ok(digest.finalize()),
@@ -261,6 +279,7 @@ fn check(url: &Url, file: &mut File, want: &str) -> Result<(), Failure> {
             }
         }
     };
+
     let digest = hash().map_err(|e: io::Error| Failure::System("read a temporary file", e))?;
     let is: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
     match is == want {

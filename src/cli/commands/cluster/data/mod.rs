@@ -110,6 +110,7 @@ fn ls(client: &Client, of: &ArgMatches) -> Result<(), Failure> {
     if files.is_empty() && !pattern.is_empty() {
         return Err(none(&pattern));
     }
+
     stdout::print(match format(of) {
         "json" => {
             let file = |f: &api::FileInfo| json!({"name": f.name, "bytes": f.bytes, "modified_ms": f.modified_ms});
@@ -136,7 +137,8 @@ fn none(pattern: &str) -> Failure {
 }
 
 fn rm(program: &str, client: &Client, of: &ArgMatches) -> Result<(), Failure> {
-    let (mut client, mut files) = (DataClient::new(client.clone()), 0);
+    let mut client = DataClient::new(client.clone());
+    let mut files = 0;
     for name in values(of, "source") {
         let request = api::RemoveDataRequest { name, recursive: of.get_flag("recursive") };
         let request = grpc_status::request(request, REMOVED_WITHIN);

@@ -27,6 +27,7 @@ pub(super) fn bar(total: Option<u64>) -> ProgressBar {
     if let Ok(style) = ProgressStyle::with_template(template) {
         bar.set_style(style);
     }
+
     bar.set_length(length);
     bar
 }
@@ -69,11 +70,13 @@ pub(in crate::cli::commands::cluster) fn walk(
             return Err(Failure::Usage(format!("the name of {} is not valid UTF-8; rename it", path.display())));
         };
         let name = if name.is_empty() { own } else { format!("{name}/{own}") };
+
         // Links to folders are skipped, because they may form cycles. Links to files are followed.
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
             walk(&path, &name, found)?;
             continue;
         }
+
         let meta = fs::metadata(&path).map_err(file_error("look up", &path))?;
         if meta.is_file() {
             found.push(Source { path: Some(path), name, bytes: meta.len() });
@@ -87,6 +90,7 @@ fn to_store(given: &[String], dest: &str) -> Result<Vec<Source>, Failure> {
     let into = dest.ends_with('/') || given.len() > 1;
     let below = |name: String| if folder.is_empty() { name } else { format!("{folder}/{name}") };
     let mut found = Vec::new();
+
     for one in given {
         if one == "-" {
             if into {
@@ -97,6 +101,7 @@ fn to_store(given: &[String], dest: &str) -> Result<Vec<Source>, Failure> {
             found.push(Source { path: None, name: folder.into(), bytes: 0 });
             continue;
         }
+
         let path = Path::new(one);
         let meta = fs::metadata(path).map_err(file_error("look up", path))?;
         let name = if into && !one.ends_with('/') { below(last(path)?) } else { folder.to_string() };
@@ -105,6 +110,7 @@ fn to_store(given: &[String], dest: &str) -> Result<Vec<Source>, Failure> {
             false => found.push(Source { path: Some(path.into()), name, bytes: meta.len() }),
         }
     }
+
     // Report invalid names before anything is sent.
     for source in &found {
         Name::new(source.name.as_str()).map_err(|e| Failure::Usage(e.to_string()))?;
@@ -117,7 +123,9 @@ pub(super) fn put(program: &str, client: &Client, of: &ArgMatches) -> Result<(),
     let sources = to_store(&values(of, "source"), &dest)?;
     let known = sources.iter().all(|source| source.path.is_some());
     let bar = bar(known.then(|| sources.iter().map(|source| source.bytes).sum()));
-    let (mut files, mut bytes) = (0, 0);
+    let mut files = 0;
+    let mut bytes = 0;
+
     for source in sources {
         let reader: Box<dyn Read + Send> = match &source.path {
             None => Box::new(io::stdin()),
@@ -126,8 +134,10 @@ pub(super) fn put(program: &str, client: &Client, of: &ArgMatches) -> Result<(),
         let shown = source.path.unwrap_or_else(|| "standard input".into());
         let reader = Box::new(bar.wrap_read(reader));
         let stored = finish(client.upload(&source.name, of.get_flag("overwrite"), reader, &shown))?;
-        (files, bytes) = (files + 1, bytes + stored.bytes);
+        files = files + 1;
+        bytes = bytes + stored.bytes;
     }
+
     bar.finish_and_clear();
     say(&format!("{program}: stored {}, {}", counted(files, "file"), Size(bytes)));
     Ok(())
@@ -168,7 +178,8 @@ fn to_here(
 }
 
 pub(super) fn get(program: &str, client: &Client, of: &ArgMatches) -> Result<(), Failure> {
-    let (patterns, dest) = (values(of, "source"), of.get_one::<String>("dest").cloned().unwrap_or_default());
+    let patterns = values(of, "source");
+    let dest = of.get_one::<String>("dest").cloned().unwrap_or_default();
     let mut wanted = Vec::new();
     for pattern in &patterns {
         let found = list(client, pattern)?;
@@ -177,6 +188,7 @@ pub(super) fn get(program: &str, client: &Client, of: &ArgMatches) -> Result<(),
         }
         wanted.extend(to_here(pattern, &dest, patterns.len() > 1, found)?);
     }
+
     let bar = bar(Some(wanted.iter().map(|(file, _)| file.bytes).sum()));
     if dest == "-" {
         let mut out = stdout::open()?;
@@ -188,10 +200,13 @@ pub(super) fn get(program: &str, client: &Client, of: &ArgMatches) -> Result<(),
         bar.finish_and_clear();
         return out.flush().map_err(|e| Error::Stdout(e).into());
     }
-    let (files, bytes) = (wanted.len() as u64, wanted.iter().map(|(file, _)| file.bytes).sum());
+
+    let files = wanted.len() as u64;
+    let bytes = wanted.iter().map(|(file, _)| file.bytes).sum();
     for (file, to) in &wanted {
         bring_to(client, file, to, of.get_flag("overwrite"), &bar)?;
     }
+
     bar.finish_and_clear();
     say(&format!("{program}: downloaded {}, {}", counted(files, "file"), Size(bytes)));
     Ok(())
@@ -209,6 +224,7 @@ fn bring_to(
     if !overwrite && to.symlink_metadata().is_ok() {
         return Err(exists());
     }
+
     let above = to.parent().filter(|above| !above.as_os_str().is_empty()).unwrap_or(Path::new("."));
     fs::create_dir_all(above).map_err(file_error("create", above))?;
     let mut builder = tempfile::Builder::new();

@@ -71,6 +71,7 @@ pub(super) fn access(of: &ArgMatches) -> Result<Access, Failure> {
         password: secret("admin-password-file")?,
         reset: secret("recover-admin")?,
     };
+
     Ok(Access {
         login,
         accounts,
@@ -84,13 +85,16 @@ fn password(path: &Path) -> Result<Secret, Failure> {
     let failed = |source| Failure::File { action: "read", path: path.into(), source };
     let file = std::fs::File::open(path).map_err(failed)?;
     let mut line = String::with_capacity(2 * BYTES.end());
+
     // Read up to twice the maximum length, so that an overlong password is rejected instead of truncated.
     BufReader::new(file.take(2 * *BYTES.end() as u64)).read_line(&mut line).map_err(failed)?;
     line.truncate(line.trim_end_matches(['\n', '\r']).len());
     if BYTES.contains(&line.len()) {
         return Ok(line.into());
     }
-    let (path, bytes) = (path.display(), line.len());
+
+    let path = path.display();
+    let bytes = line.len();
     let what = format!(
         "the password in the first line of {path} has {bytes} bytes, but must have {} to {}",
         BYTES.start(),

@@ -18,8 +18,12 @@ pub(super) fn id() -> Result<String, Failure> {
         if let Ok(Some(id)) = linked(&ReadCache::new(&mut program)) {
             return Ok(id);
         }
+
         program.rewind()?;
-        let (mut length, mut checksum, mut piece) = (0, 0, vec![0; 1 << 20]);
+        let mut length = 0;
+        let mut checksum = 0;
+        let mut piece = vec![0; 1 << 20];
+
         loop {
             match program.read(&mut piece)? {
                 0 => return Ok(format!("{length:08x}{checksum:08x}")),

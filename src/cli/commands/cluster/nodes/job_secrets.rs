@@ -71,10 +71,12 @@ pub(super) fn secrets(of: &ArgMatches, has_worker: bool) -> Result<Vec<JobSecret
         if provided(of).filter(|other| other.name == name).count() > 1 {
             return Err(wrong("it is given twice; list all roles in one flag".into()));
         }
+
         let secret = JobSecret::new(name.clone(), roles);
         if !has_worker {
             return Ok(secret);
         }
+
         let file = file.ok_or_else(|| wrong("a worker needs its value; add ,file=FILE".into()))?;
         read(&file).map_err(wrong)?;
         Ok(secret.with_value(move || read(&file)))
@@ -84,7 +86,8 @@ pub(super) fn secrets(of: &ArgMatches, has_worker: bool) -> Result<Vec<JobSecret
 
 /// The text of a file, without a leading byte order mark and trailing line ends.
 fn read(file: &Path) -> Result<Secret, String> {
-    let (shown, mut text) = (file.display(), String::new());
+    let shown = file.display();
+    let mut text = String::new();
     let read = std::fs::File::open(file).and_then(|file| file.take(MAX_BYTES + 1).read_to_string(&mut text));
     let bytes = read.map_err(|e| format!("cannot read {shown}: {e}"))?;
     match text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {

@@ -46,6 +46,7 @@ pub(super) fn config(of: &ArgMatches) -> Result<Option<Config>, Failure> {
     if !of.get_flag("kubernetes-tokens") {
         return Ok(None);
     }
+
     let text = |name| of.get_one::<String>(name).cloned();
     let nowhere = || {
         Failure::Usage(
@@ -58,6 +59,7 @@ pub(super) fn config(of: &ArgMatches) -> Result<Option<Config>, Failure> {
         folder: of.get_one::<PathBuf>("kubernetes-folder").cloned().unwrap_or_else(|| FOLDER.into()),
         audience: text("kubernetes-audience").unwrap_or_else(|| AUDIENCE.into()),
     };
+
     // Report unreadable files at startup, not when the first token arrives.
     config.check().map_err(|(path, source)| Failure::File { action: "read", path, source })?;
     Ok(Some(config))

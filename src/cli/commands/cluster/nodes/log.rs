@@ -81,7 +81,9 @@ impl Log {
         if let Some(line) = line_of(&self.program, note) {
             let admitted =
                 self.bounds.lock().unwrap_or_else(PoisonError::into_inner).admit(discriminant(note), Instant::now());
-            admitted.into_iter().for_each(|left_out| self.write(&line, left_out));
+            for left_out in admitted {
+                self.write(&line, left_out);
+            }
         }
     }
 
@@ -130,6 +132,7 @@ fn json(line: &Line, left_out: u64, since: Duration) -> String {
     let head = [("time", Value::from(time)), ("level", level.into()), ("message", line.message.as_str().into())];
     let tail = (left_out > 0).then(|| ("left_out", left_out.into()));
     let mut text = Vec::new();
+
     // Writing JSON values to memory does not fail.
     let _ = serde_json::Serializer::new(&mut text)
         .collect_map(head.into_iter().chain(line.fields.iter().cloned()).chain(tail));
@@ -174,7 +177,8 @@ fn line_of(program: &str, note: &Note) -> Option<Line> {
         // A worker that shuts down returns its tasks. That is logged once for the worker, not for each task.
         Note::AttemptFailed { cause: Cause::Returned, .. } => return None,
         Note::AttemptFailed { job, stage, partition, attempt, worker, cause } => {
-            let (task, attempt) = (task_name(*stage, *partition), attempt_name(*attempt));
+            let task = task_name(*stage, *partition);
+            let attempt = attempt_name(*attempt);
             let cause = word(cause.as_str_name(), "CAUSE_");
             let text = format!("{task} of job {job} failed on {worker}, attempt {attempt}: {cause}");
             let fields = vec![
@@ -208,7 +212,8 @@ fn line_of(program: &str, note: &Note) -> Option<Line> {
 }
 
 fn job_ended(job: &str, state: JobState, reason: Reason, took: Duration) -> Line {
-    let (state, seconds) = (word(state.as_str_name(), "JOB_STATE_"), took.as_secs_f64());
+    let state = word(state.as_str_name(), "JOB_STATE_");
+    let seconds = took.as_secs_f64();
     let mut text = format!("job {job} {state} after {seconds:.1} s");
     let mut fields = vec![("job", job.into()), ("state", state.as_str().into()), ("seconds", seconds.into())];
     if reason != Reason::Unspecified {
@@ -216,6 +221,7 @@ fn job_ended(job: &str, state: JobState, reason: Reason, took: Duration) -> Line
         text += &format!(": {reason}");
         fields.push(("reason", reason.into()));
     }
+
     let level = if state == "failed" { Level::WARN } else { Level::INFO };
     Line::new(level, "job ended", fields, text)
 }

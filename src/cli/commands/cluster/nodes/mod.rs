@@ -137,6 +137,7 @@ fn wire(role: &str, data: &Path, of: &ArgMatches) -> Result<Wire, Failure> {
         "worker" => Roles::WORKER,
         _ => Roles::BOTH,
     };
+
     let tls = Tls::load(&Files { authority, own: Some((cert, key)), roles });
     tls.map(Wire::Tls).map_err(|e| Failure::Usage(e.to_string()))
 }
@@ -308,14 +309,18 @@ pub(super) fn run(program: &str, role: &str, here: &[Entry], of: &ArgMatches) ->
         );
         return Err(Failure::Usage(what));
     }
+
     if capabilities.len() < CAPABILITIES && !capabilities.iter().any(|word| word == ARCH) {
         capabilities.push(ARCH.into());
     }
-    let (restore, peers): (_, Vec<String>) = (text("restore"), texts("peers"));
+
+    let restore = text("restore");
+    let peers: Vec<String> = texts("peers");
     if restore.is_some() && peers.len() > 1 {
         let what = "--restore starts a cluster with one master; remove --peers, and let other masters --join it later";
         return Err(Failure::Usage(what.into()));
     }
+
     let master = access.map(|access| MasterPart {
         join: text("join"),
         peers,
@@ -325,6 +330,7 @@ pub(super) fn run(program: &str, role: &str, here: &[Entry], of: &ArgMatches) ->
         #[cfg(feature = "kubernetes")]
         kubernetes_pools,
     });
+
     let machine = available_parallelism().map_or(1, |n| u32::try_from(n.get()).unwrap_or(1));
     let of_environment = std::env::var(SCRATCH).ok().map(|text| text.parse::<Size>()).transpose();
     let of_environment = of_environment.map_err(|e| Failure::Usage(format!("{SCRATCH} is invalid: {e}")))?;
@@ -343,15 +349,18 @@ pub(super) fn run(program: &str, role: &str, here: &[Entry], of: &ArgMatches) ->
             capabilities,
         }
     });
+
     // Only a worker restricts the apps. A master keeps all of them, because it needs them to plan jobs and never runs
     // them.
     let of_worker = match &mut worker {
         Some(part) => super::code::of_worker(here, of, part)?,
         None => Vec::new(),
     };
-    let (build, secrets) = (build::id()?, job_secrets::secrets(of, worker.is_some())?);
+    let build = build::id()?;
+    let secrets = job_secrets::secrets(of, worker.is_some())?;
     let log = Log::new(program, of.get_one::<Format>("log-format").copied().unwrap_or(Format::Text));
-    let (told, libraries) = (log.clone(), log.clone());
+    let told = log.clone();
+    let libraries = log.clone();
     library_log::install(move |level, event| libraries.library(level, event));
     let notes = Arc::new(move |note: Note| told.note(&note));
     let ready = |here: &str| log.ready(role, here);
@@ -360,18 +369,22 @@ pub(super) fn run(program: &str, role: &str, here: &[Entry], of: &ArgMatches) ->
     let done = runtime.block_on(async {
         let mut stop = pin!(stopped(&log).map_err(|e| Failure::System("install signal handlers", e))?);
         let apps = |entries: &[Entry]| Apps::new(entries.iter().cloned(), build.clone()).with_secrets(secrets.clone());
-        let (master, worker) = (master.map(|part| (part, apps(here))), worker.map(|part| (part, apps(&of_worker))));
+        let master = master.map(|part| (part, apps(here)));
+        let worker = worker.map(|part| (part, apps(&of_worker)));
         let mut node = tokio::select! {
             node = Node::start_with(common, network::network(of), master, worker, notes) => node?,
             () = &mut stop => return Ok(()),
         };
+
         if let Ok(Some(retention)) = of.try_get_one::<Duration>("retention") {
             node.set_retention(*retention);
         }
+
         node.serve(ready, stop).await?;
         node.stop().await;
         Ok(())
     });
+
     // Do not wait for blocking threads: nobody reads their results.
     runtime.shutdown_background();
     done.map_err(|failure: Failure| match log.is_json() {
@@ -385,7 +398,8 @@ pub(super) fn run(program: &str, role: &str, here: &[Entry], of: &ArgMatches) ->
 
 /// Waits for a signal to shut down. A second signal exits the process at once.
 fn stopped(log: &Log) -> std::io::Result<impl Future<Output = ()>> {
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
     let log = log.clone();
     Ok(async move {
         next_signal(&mut interrupt, &mut terminate).await;

@@ -75,6 +75,7 @@ pub(super) fn config(of: &ArgMatches) -> Option<Config> {
     if pools.is_none() && !operator {
         return None;
     }
+
     Some(Config {
         namespace: text("namespace"),
         prefix: text("pool-prefix").unwrap_or_else(|| PREFIX.into()),

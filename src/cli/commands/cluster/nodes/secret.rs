@@ -29,6 +29,7 @@ pub(super) fn proof(role: &str, data: &Path, of: &ArgMatches) -> Result<Option<P
         wait_for(path)?;
         return read(path).map(Some);
     }
+
     let joins = |name| of.try_contains_id(name).unwrap_or_default();
     match role {
         _ if flag("no-login") => Ok(None),
@@ -75,7 +76,8 @@ fn read(path: &Path) -> Result<Proof, Failure> {
     file.take(*BYTES.end() as u64 + 1).read_to_end(&mut secret).map_err(failed)?;
     let trimmed = secret.trim_ascii();
     if !BYTES.contains(&trimmed.len()) {
-        let (path, bytes) = (path.display(), trimmed.len());
+        let path = path.display();
+        let bytes = trimmed.len();
         let what =
             format!("the node secret in {path} has {bytes} bytes, but must have {} to {}", BYTES.start(), BYTES.end());
         return Err(Failure::Usage(what));

@@ -57,6 +57,7 @@ impl Connection {
             true => json!({"job": submitted.job}),
             false => self.follow(&submitted.job, reader, watch).inspect_err(|_| self.cancel(&submitted.job))?,
         };
+
         report["shipping"] = submitted.notes.into();
         Ok(report)
     }
@@ -80,7 +81,8 @@ impl Connection {
         mut reader: Option<Reader>,
         watch: &ProgressObserver,
     ) -> Result<Value, Failure> {
-        let (page, mut logs) = (format!("{}/ui/jobs/{job}", self.address), Logs::new(job, watch));
+        let page = format!("{}/ui/jobs/{job}", self.address);
+        let mut logs = Logs::new(job, watch);
         let mut follow = |client: &Client| {
             until_cancelled(async {
                 let slow = async {
@@ -91,6 +93,7 @@ impl Connection {
                     }
                     std::future::pending().await
                 };
+
                 let read = async {
                     if let Some(reader) = &mut reader {
                         reader.deliver(client).await?;
@@ -102,12 +105,14 @@ impl Connection {
                     Err(failure) = read => return Err(failure),
                     never = slow => never,
                 };
+
                 if logs.read(client, false).await.is_err() {
                     watch.note(&format!("the job's logs cannot be read now; see {page}"));
                 }
                 Ok(status)
             })
         };
+
         let status = match follow(&self.client) {
             Err(Failure::Refused(ErrorKind::Unauthenticated, _)) => self.reconnect().and_then(|_| follow(&self.client)),
             status => status,
@@ -120,7 +125,9 @@ impl Connection {
 
 /// Waits for the end of a job, retrying indefinitely while the cluster is unreachable.
 async fn ended(client: &Client, job: &str, watch: &ProgressObserver) -> Result<api::JobStatus, client::Error> {
-    let (mut statuses, mut lost, mut is_told) = (client.watch(job), None, false);
+    let mut statuses = client.watch(job);
+    let mut lost = None;
+    let mut is_told = false;
     loop {
         let error = match statuses.receive().await {
             Ok(status) if status.state() >= api::JobState::Completed => return Ok(status),
@@ -134,15 +141,18 @@ async fn ended(client: &Client, job: &str, watch: &ProgressObserver) -> Result<a
             }
             Err(error) => error,
         };
+
         if matches!(
             error.code(),
             Code::NotFound | Code::PermissionDenied | Code::Unauthenticated | Code::InvalidArgument
         ) {
             return Err(error.into());
         }
+
         if lost.get_or_insert_with(Instant::now).elapsed() >= OUTAGE && !std::mem::replace(&mut is_told, true) {
             watch.note(&format!("the cluster does not answer; waiting for it, as job {job} goes on there"));
         }
+
         sleep(PAUSE).await;
         statuses = client.watch(job);
     }
@@ -211,7 +221,8 @@ impl<'l> Logs<'l> {
     }
 
     fn pass_on(&mut self, line: api::LogLine) {
-        let (watch, job) = (self.watch, self.job);
+        let watch = self.watch;
+        let job = self.job;
         let within = |count: &mut usize, most: usize, what: &str| {
             *count += 1;
             if *count == most + 1 {
@@ -219,6 +230,7 @@ impl<'l> Logs<'l> {
             }
             *count <= most
         };
+
         match line.kind() {
             Kind::Printed if within(&mut self.printed, MAX_PRINTED, "lines") => watch.log(&line.task, &line.line),
             Kind::Note if !line.data.is_empty() => {

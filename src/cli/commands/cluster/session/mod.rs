@@ -110,7 +110,9 @@ impl Connection {
         let flags = ClusterArgs::among(&Vec::from_iter(flags.iter().map(OsString::from)));
         let flags = flags.ok_or_else(|| Failure::Usage("name either a context or an address".into()))?;
         let (address, client, me) = log_in(&flags)?;
-        let (folder, runtime) = (format!("{}{SESSIONS}{}", me.prefix, jobs::key()), runtime()?);
+        let folder = format!("{}{SESSIONS}{}", me.prefix, jobs::key());
+        let runtime = runtime()?;
+
         // Keep the runtime running between requests, so that it renews the token and answers the cluster's pings.
         let idle = std::thread::Builder::new().spawn(|| runtime.block_on(std::future::pending::<()>()));
         idle.map_err(|e| Failure::System("start threads", e))?;
@@ -144,7 +146,8 @@ impl Connection {
             Request::Level => until_cancelled(async { Ok(level(client).await) }),
             Request::Workers => until_cancelled(async { Ok(workers(client).await) }),
             Request::Sizes(folder) => until_cancelled(async {
-                let (below, sizes) = (format!("{folder}/"), |file: api::FileInfo| (file.name, file.bytes));
+                let below = format!("{folder}/");
+                let sizes = |file: api::FileInfo| (file.name, file.bytes);
                 let files = transfer::list(client, &below).await?;
                 Ok(files
                     .into_iter()
@@ -159,7 +162,9 @@ impl Connection {
             }
             Request::Remove(folders) => {
                 let runtime = runtime()?;
-                folders.iter().for_each(|folder| drop(runtime.spawn(remove(client.clone(), folder.clone()))));
+                for folder in folders.iter() {
+                    drop(runtime.spawn(remove(client.clone(), folder.clone())));
+                }
                 Ok(Value::Null)
             }
             Request::Submit(folder, arguments) => self.submit(program, folder.as_ref(), arguments, None, watch),
@@ -184,7 +189,8 @@ impl Connection {
 
 /// Connects to the cluster that the flags currently select. Returns its address, a client, and the logged-in user.
 fn log_in(flags: &ClusterArgs) -> Result<(String, Client, api::WhoAmIResponse), Failure> {
-    let (address, client) = (flags.clone().page()?, flags.clone().channel()?);
+    let address = flags.clone().page()?;
+    let client = flags.clone().channel()?;
     let me = block_on(answered(AccessClient::new(client.clone()).who_am_i(request(api::WhoAmIRequest {}))))?;
     Ok((address, client, me))
 }

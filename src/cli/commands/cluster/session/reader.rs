@@ -53,19 +53,23 @@ impl Reader {
         while let Some(first) = read(client, &self.job, self.part, self.offset).await?.filter(|first| !first.ended) {
             let Some(piece) = first.chunk else { continue };
             self.append(&piece.content)?;
-            let (job, part) = (self.job.clone(), self.part);
+            let job = self.job.clone();
+            let part = self.part;
             let offsets = (self.offset..first.part_bytes).step_by(piece.content.len().max(1));
             let mut rest = stream::iter(offsets).map(|offset| read(client, &job, part, offset)).buffered(FETCHED);
+
             // The offsets above rely on all pieces of a part, except the last, having the same size as the first.
             while let Some(piece) = rest.next().await.transpose()?.flatten().and_then(|answer| answer.chunk) {
                 self.append(&piece.content)?;
             }
+
             if self.offset == first.part_bytes {
                 // Skip an empty part, because an empty chunk marks the end of the stream.
                 if self.offset > 0 {
                     self.publish()?;
                 }
-                (self.part, self.offset) = (self.part + 1, 0);
+                self.part = self.part + 1;
+                self.offset = 0;
                 self.wait_for_room(client).await?;
             }
         }
@@ -80,6 +84,7 @@ impl Reader {
             {
                 return Ok(());
             }
+
             sleep(LOOK).await;
             if asked_at.elapsed() >= SIGN_OF_LIFE {
                 read(client, &self.job, self.part, u64::MAX).await?;

@@ -24,7 +24,8 @@ pub(super) async fn put(client: &Client, folder: &str, path: &Path) -> Result<()
 }
 
 pub(super) async fn get(client: &Client, name: String, path: PathBuf) -> Result<(), Error> {
-    let (name, path) = (&name, &path);
+    let name = &name;
+    let path = &path;
     retried(|| async move {
         let mut download = client.get(name).await?;
         let mut file = File::create(path).map_err(|e| Error::file("create", path, e))?;

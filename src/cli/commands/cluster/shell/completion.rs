@@ -44,7 +44,10 @@ impl Completion {
         let space = line.char_indices().rfind(|(_, c)| c.is_whitespace());
         let start = space.map_or(0, |(at, c)| at + c.len_utf8());
         let (before, begun) = line.split_at(start);
-        let (mut below, mut flags, mut global) = (&self.commands, Vec::<String>::new(), vec!["--help".to_string()]);
+        let mut below = &self.commands;
+        let mut flags = Vec::<String>::new();
+        let mut global = vec!["--help".to_string()];
+
         for word in before.split_whitespace() {
             if let Some(command) = below.iter().find(|command| command.name == word) {
                 below = &command.below;
@@ -52,6 +55,7 @@ impl Completion {
                 global.extend(command.global.iter().cloned());
             }
         }
+
         let names = below.iter().map(|command| command.name.clone());
         let all: Vec<String> =
             if begun.starts_with('-') { flags.into_iter().chain(global).collect() } else { names.collect() };

@@ -85,6 +85,7 @@ fn place(tree: &Command, words: &[String]) -> Option<usize> {
     if words.first().is_some_and(|word| word == "submit") {
         return (words.len() > 1 && !words[1].starts_with('-')).then_some(2);
     }
+
     let mut command = tree;
     for (n, word) in words.iter().enumerate() {
         command = command.find_subcommand(word)?;
@@ -184,6 +185,7 @@ impl Shell<'_> {
             // The file may not exist yet.
             let _ = editor.load_history(history);
         }
+
         stay();
         let prompt = format!("{} {address}> ", self.program);
         loop {
@@ -198,6 +200,7 @@ impl Shell<'_> {
                 // Ignore errors: the shell works without a history.
                 let _ = editor.append_history(history);
             }
+
             match self.line(&line) {
                 Ok(Next::Line) => {}
                 Ok(Next::End) => return Ok(()),

@@ -40,12 +40,16 @@ pub(super) fn follow(
 ) -> Result<(), Failure> {
     let done = completed(program, channel, job, reporting, interrupts)?;
     if reporting.talks || reporting.json {
-        notes::read(program, channel.clone(), job)?.iter().for_each(|note| reporting.note(note));
+        for note in notes::read(program, channel.clone(), job)?.iter() {
+            reporting.note(note);
+        }
         report(&done, reporting)?;
     }
+
     if done.next.is_empty() {
         return Ok(());
     }
+
     reporting.tell(&format!("continuing with job {}", done.next));
     follow(program, channel, &done.next, reporting, interrupts)
 }
@@ -60,15 +64,20 @@ fn report(done: &api::JobStatus, reporting: &mut Reporting) -> Result<(), Failur
             reporting.tell(&format!("step {}: {}", step.name, step_result(step)));
         }
     }
-    let (output, counters) = (done.spec.as_ref().map_or("", |spec| &spec.output), done.all_counters());
+
+    let output = done.spec.as_ref().map_or("", |spec| &spec.output);
+    let counters = done.all_counters();
     reporting.tell(&format!("wrote {} to {output}", counted(done.output_records, "record")));
     if done.bad_records > 0 {
-        let (bad, list) = (counted(done.bad_records, "bad record"), bad_records(done));
+        let bad = counted(done.bad_records, "bad record");
+        let list = bad_records(done);
         reporting.tell(&format!("skipped {bad}: see {output}/{list}"));
     }
+
     if !counters.is_empty() {
         reporting.tell(&counters_line(&counters));
     }
+
     let step =
         |s: &api::StepStatus| json!({"name": s.name, "rounds": s.rounds, "records": s.records, "bytes": s.bytes});
     let seconds = done.ended_ms.saturating_sub(done.submitted_ms) as f64 / 1e3;
@@ -90,7 +99,8 @@ fn completed(
 ) -> Result<api::JobStatus, Failure> {
     let bars = (io::stderr().is_terminal() && reporting.progress != ShowProgress::Never).then(Bars::new);
     let ended = async {
-        let (mut watch, mut last) = (channel.watch(job), None);
+        let mut watch = channel.watch(job);
+        let mut last = None;
         while let Some(now) = watch.next().await? {
             match &bars {
                 Some(bars) => bars.show(&state(&now), &now),
@@ -100,6 +110,7 @@ fn completed(
         }
         Ok(watch.wait().await?)
     };
+
     block_on(async {
         tokio::select! {
             ended = ended => ended,
@@ -114,16 +125,19 @@ fn completed(
 /// Prints progress lines for a change in the job's status, depending on `reporting`.
 fn show(program: &str, now: &api::JobStatus, last: Option<&api::JobStatus>, reporting: &Reporting) {
     let counts = |counts: Option<&api::TaskCounts>| counts.map_or((0, 0), |c| (c.done, c.total));
-    let ((maps, all_maps), (parts, all_parts)) = (counts(now.maps.as_ref()), counts(now.reduces.as_ref()));
+    let (maps, all_maps) = counts(now.maps.as_ref());
+    let (parts, all_parts) = counts(now.reduces.as_ref());
     let line = format!("{program}: {:<10} map {maps}/{all_maps}, reduce {parts}/{all_parts}", state(now));
     let shows = reporting.progress != ShowProgress::Never;
     if let Some(pass) = now.pass.as_ref().filter(|_| shows && last.is_none_or(|last| last.pass != now.pass)) {
         say(&format!("{program}: {}: job {}", pass.label, pass.job));
     }
+
     let is_new_state = now.steps.is_empty() && last.is_none_or(|last| last.state != now.state);
     if reporting.progress == ShowProgress::Always || (shows && is_new_state) {
         say(&line);
     }
+
     // Print why the job waits, if the reason has changed.
     if let Some(waits) = now.notices.first().filter(|waits| last.and_then(|last| last.notices.first()) != Some(*waits))
     {

@@ -143,6 +143,7 @@ pub(crate) fn command(program: &str, apps: &[Entry]) -> Result<Command, Failure>
         if !entry.command().get_arguments().any(|theirs| theirs.get_long() == Some("key")) {
             ours = ours.mut_arg("job.submission-key", |arg| arg.visible_alias("key"));
         }
+
         let one = tree::beside(entry, ours)?;
         Ok(submit.subcommand(one.after_help(format!(
             "Example:\n  {program} submit {} {}",
@@ -156,12 +157,14 @@ pub(crate) fn command(program: &str, apps: &[Entry]) -> Result<Command, Failure>
 fn arguments(entry: &Entry, of: &ArgMatches) -> Vec<String> {
     let mut flags = Vec::new();
     let mut values = Vec::new();
+
     // Skip flags that the app defines but that configure the job, such as those that name inputs.
     for arg in entry.command().get_arguments().filter(|arg| !arg.get_id().as_str().starts_with("job.")) {
         let name = arg.get_id().as_str();
         if of.value_source(name) != Some(ValueSource::CommandLine) {
             continue;
         }
+
         let raw = of.get_raw_occurrences(name).into_iter().flatten();
         let given: Vec<Vec<String>> =
             raw.map(|one| one.map(|value| value.to_string_lossy().into_owned()).collect()).collect();
@@ -174,6 +177,7 @@ fn arguments(entry: &Entry, of: &ArgMatches) -> Vec<String> {
             (Some(long), _) => flags.push(format!("--{long}")),
         }
     }
+
     if !values.is_empty() {
         flags.push("--".into());
         flags.extend(values);
@@ -203,6 +207,7 @@ pub(crate) fn of_pushed(
         _ => return Ok((arguments, None)),
     };
     let known = here.iter().any(|entry| entry.name() == name) || name == "help" || name.starts_with('-');
+
     // The app is not built in, so only the cluster flags can be parsed at this point.
     let at = (!known).then(|| ClusterArgs::among(&arguments[3..])).flatten();
     let Some(pushed) = at.map(|at| super::app::find(at, &name)).transpose()?.flatten() else {
@@ -210,6 +215,7 @@ pub(crate) fn of_pushed(
     };
     let app = pushed.app.unwrap_or_default();
     let called = format!("{}@{}", pushed.name, pushed.version);
+
     // Validate the stored flags again. The app's author must not be able to redirect the job, or to upload files from
     // this machine.
     let files: Vec<&str> = app.files.iter().map(|file| file.path.as_str()).collect();
@@ -266,10 +272,14 @@ fn spec(
     // Report wrong flags before anything is sent.
     run_flags::check(of)?;
     let job = entry.job(of, if pushed.is_some() { Files::Elsewhere } else { Files::Here })?;
-    job.notes().iter().for_each(|note| reporting.note(note));
+    for note in job.notes().iter() {
+        reporting.note(note);
+    }
+
     let list = of.get_one::<PathBuf>("job.inputs-from");
     let request = Request::new(of, !flags.input.is_empty() || list.is_some()).map_err(Failure::Usage)?;
     let mut app = api::App { name: entry.name().into(), arguments: arguments(entry, of), ..Default::default() };
+
     // Loading an mrjob script adds a flag that lists the files it needs. Those files must be uploaded too, so the
     // arguments are parsed again into `with_steps`.
     let mut with_steps = None;
@@ -277,7 +287,9 @@ fn spec(
         app.flags = app.arguments.iter().filter(|word| !pushed.flags.contains(word)).cloned().collect();
         // Remove a trailing `--` that no arguments follow.
         app.flags.pop_if(|last| last == "--");
-        (app.pushed, app.files, app.steps) = (pushed.called, pushed.files, pushed.steps);
+        app.pushed = pushed.called;
+        app.files = pushed.files;
+        app.steps = pushed.steps;
     } else {
         // Only load apps that were not pushed: a pushed app's flags must not make this machine run or upload anything.
         if let Some(steps) = super::steps::load(entry, of, reporting.talks)? {
@@ -288,11 +300,13 @@ fn spec(
         let tell = &mut |note: &str| reporting.note(note);
         app.files = super::code::portable((&flags.at, &flags.require), (entry, of), &mut app.arguments, tell)?;
     }
+
     if app.steps.is_empty() {
         request.without_steps().map_err(Failure::Usage)?;
     } else if let Ok(graph) = app.steps.parse() {
         flags.table.check_joins(&graph)?;
     }
+
     app.files = super::app::bring(&flags.at, (entry, with_steps.as_ref().unwrap_or(of)), app.files)?;
     let named =
         request.inputs.iter().flat_map(|(name, inputs)| inputs.iter().map(|input| (name.clone(), input.clone())));
@@ -302,10 +316,12 @@ fn spec(
         let listed = crate::cli::inputs::read_list(list, list.as_os_str() == "-")?;
         inputs.extend(listed.iter().map(|input| input.to_string_lossy().into_owned()));
     }
+
     if let Ok(Some(more)) = of.try_get_many::<OsString>(MORE_INPUT) {
         let more = more.flat_map(|list| crate::cli::inputs::divided(list));
         inputs.extend(more.map(|input| input.to_string_lossy().into_owned()));
     }
+
     let compress = flags.compress.map(|codec| node::codec(codec.into())).unwrap_or_default();
     let phase = match flags.phase.as_deref() {
         Some("map") => api::Phase::Map,
@@ -339,6 +355,7 @@ fn spec(
         secrets: flags.secrets.clone(),
         ..Default::default()
     };
+
     Steps::of(&spec).map_err(Failure::Usage)?;
     Ok(spec)
 }
@@ -358,11 +375,13 @@ fn follower(
         let text = "put --then, --detach, --submission-key and cluster flags outside of the quoted arguments of --then";
         return Err(Failure::Usage(text.into()));
     }
+
     if run_flags::REPORTING.into_iter().any(|id| of.value_source(id) == Some(ValueSource::CommandLine)) {
         return Err(Failure::Usage(
             "put --quiet, --json and --progress outside of the quoted arguments of --then".into(),
         ));
     }
+
     flags.at = at.clone();
     spec((entry, of), &flags, None, reporting)
 }
@@ -386,6 +405,7 @@ fn submit_spec(
         };
         return stdout::print(line + "\n");
     }
+
     reporting.tell(&format!("job {} {}", done.job, if done.existed { "was already submitted" } else { "submitted" }));
     follow::follow(program, &channel, &done.job, &mut reporting, &mut interrupts)
 }

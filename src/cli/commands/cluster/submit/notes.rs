@@ -32,6 +32,7 @@ pub(super) fn read(program: &str, channel: Client, job: &str) -> Result<Vec<Stri
         }
         Some(())
     };
+
     let is_complete = block_on(async { Ok(tokio::time::timeout(WITHIN, read).await == Ok(Some(()))) })?;
     let more = (!is_complete).then(|| format!("the job's logs may have more notes; see {program} job logs {job}"));
     Ok(notes.into_iter().take(PRINTED).chain(more).collect())

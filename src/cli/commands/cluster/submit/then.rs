@@ -20,6 +20,7 @@ pub(super) fn follow(
     if then.is_empty() {
         return Ok(None);
     }
+
     let command = super::command(program, apps)?;
     let job = |text: &String| super::follower(apps, &parse(&command, text)?, at, reporting);
     let specs: Vec<api::JobSpec> = then.iter().map(job).collect::<Result<_, _>>()?;

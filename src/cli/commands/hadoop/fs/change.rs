@@ -33,7 +33,8 @@ pub(super) fn mkdir(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failu
 }
 
 pub(super) fn rm(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
-    let (ignores_missing, with_folders) = (shell.has("f"), shell.has("r") || shell.has("R"));
+    let ignores_missing = shell.has("f");
+    let with_folders = shell.has("r") || shell.has("R");
     for path in paths {
         let Some(found) = shell.report(shell.hdfs.expand(path)) else { continue };
         if found.is_empty() && !ignores_missing {
@@ -73,7 +74,8 @@ pub(super) fn rmdir(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failu
 
 /// Creates empty files, and updates the modification time of existing ones. `-touchz` refuses files that are not empty.
 pub(super) fn touch(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
-    let (only_empty, only_existing) = (shell.name == "touchz", shell.has("c"));
+    let only_empty = shell.name == "touchz";
+    let only_existing = shell.has("c");
     each(shell, paths, |place| {
         match Item::at(place.clone()) {
             Ok(item) if item.is_folder() => return Err(format!("`{}': Is a directory", place.shown)),
@@ -83,17 +85,20 @@ pub(super) fn touch(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failu
             Err(_) if only_existing => return Ok(()),
             _ => place.writable()?,
         }
+
         let file = File::options().append(true).create(true).open(&place.path);
         file.and_then(|file| file.set_modified(SystemTime::now())).map_err(|e| fault(place, &e))
     })
 }
 
 pub(super) fn chmod(shell: &mut Shell<'_>, arguments: &[String]) -> Result<(), Failure> {
-    let (mode, paths) = (&arguments[0], &arguments[1..]);
+    let mode = &arguments[0];
+    let paths = &arguments[1..];
     let Some(mode) = u32::from_str_radix(mode, 8).ok().filter(|mode| *mode <= 0o1777) else {
         return Err(Failure::Usage(format!("chmod : mode '{mode}' is not octal, as 755 is")));
     };
     let mut items = shell.items(paths);
+
     while let Some(item) = items.pop() {
         // Change a folder before its content, because listing it may need the new permissions.
         let set =

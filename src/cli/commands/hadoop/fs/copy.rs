@@ -37,6 +37,7 @@ pub(super) fn put(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure
         shell.report(done);
         return Ok(());
     }
+
     // Do not expand globs: the user's shell has already done that for local files.
     let items = sources.iter().filter_map(|path| shell.report(shell.hdfs.local(path).and_then(Item::at))).collect();
     transfer(
@@ -110,6 +111,7 @@ fn transfer(shell: &mut Shell<'_>, (items, named): (Vec<Item>, usize), target: &
     if items.is_empty() || shell.report(check_target(shell, target, several)).is_none() {
         return;
     }
+
     let into = target.path.is_dir();
     let name = |path: &Path| path.file_name().map(OsStr::to_os_string);
     for item in items {
@@ -154,6 +156,7 @@ fn one(shell: &mut Shell<'_>, item: &Item, target: &Place, way: Way) {
     if shell.report(done).is_none() || way == Way::Rename {
         return;
     }
+
     // For a link, copy its target, but delete only the link itself.
     let is_link = item.place.path.is_symlink();
     if item.is_folder() {
@@ -164,6 +167,7 @@ fn one(shell: &mut Shell<'_>, item: &Item, target: &Place, way: Way) {
             }
         }
     }
+
     if way == Way::CopyAndDelete {
         // `remove_dir` keeps a folder that is not empty, which happens if some of its files could not be copied.
         let remove = if item.is_folder() && !is_link { fs::remove_dir } else { fs::remove_file };
@@ -196,6 +200,7 @@ fn file(shell: &Shell<'_>, item: &Item, target: &Place) -> Result<(), String> {
     if target.path.is_dir() || target.exists() && !shell.has("f") {
         return Err(format!("`{}': File exists", target.shown));
     }
+
     // Only a copy out of HDFS gets the empty `_SUCCESS` that `Item::open` presents. Other copies keep the manifest.
     let mut source: Box<dyn Read> = match shell.name {
         "get" | "copyToLocal" => item.open()?,
@@ -205,6 +210,7 @@ fn file(shell: &Shell<'_>, item: &Item, target: &Place) -> Result<(), String> {
     if !shell.has("p") {
         return Ok(());
     }
+
     let set = || {
         // Set the time first, because the new permissions may make the file read-only.
         File::options().append(true).open(&target.path)?.set_modified(item.meta.modified()?)?;
@@ -239,13 +245,16 @@ pub(super) fn merge(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failu
         shell.report::<()>(Err(format!("`{}': Is a directory", target.shown)));
         return Ok(());
     }
+
     let mut files = Vec::new();
     for item in shell.items(sources) {
         let found = if item.is_folder() { item.children() } else { Ok(vec![item]) };
         files.extend(shell.report(found).into_iter().flatten().filter(|item| !item.is_folder()));
     }
+
     if !shell.failed {
-        let (line, skips_empty) = (shell.has("nl"), shell.has("skip-empty-file"));
+        let line = shell.has("nl");
+        let skips_empty = shell.has("skip-empty-file");
         let ending = |item: &Item| if line && !(skips_empty && item.len() == 0) { "\n" } else { "" };
         shell.report(append_all(&files, &target, true, ending));
     }
@@ -266,6 +275,7 @@ pub(super) fn append(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Fail
             files.and_then(|files| append_all(&files, &target, false, |_| "")).map(|()| 0)
         }
     };
+
     shell.report(done);
     Ok(())
 }

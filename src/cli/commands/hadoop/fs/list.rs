@@ -45,11 +45,13 @@ fn contents(shell: &mut Shell<'_>, folder: &Item, widths: &mut Widths) -> Result
     if !shell.has("R") && !shell.has("C") && !items.is_empty() {
         shell.print(&format!("Found {} items", items.len()))?;
     }
+
     if shell.has("t") {
         items.sort_by_key(|item| Reverse(shown_time(shell, item)));
     } else if shell.has("S") {
         items.sort_by_key(|item| Reverse(item.len()));
     }
+
     if shell.has("r") {
         items.reverse();
     }
@@ -64,6 +66,7 @@ fn rows(shell: &mut Shell<'_>, items: Vec<Item>, widths: &mut Widths) -> Result<
             *width = text.chars().count().max(*width);
         }
     }
+
     for (item, Row { permissions, copies, owner, group, size, time }) in items.iter().zip(all) {
         let [to_owner, to_group, to_size] = widths.0;
         let path = &item.place.shown;
@@ -73,6 +76,7 @@ fn rows(shell: &mut Shell<'_>, items: Vec<Item>, widths: &mut Widths) -> Result<
                 format!("{permissions} {copies:>3} {owner:to_owner$} {group:to_group$} {size:>to_size$} {time} {path}")
             }
         })?;
+
         if shell.has("R") && !shell.has("d") && item.is_folder() {
             contents(shell, item, widths)?;
         }
@@ -103,6 +107,7 @@ pub(super) fn du(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure>
     if shell.has("v") {
         rows.push(["SIZE", "DISK_SPACE_CONSUMED_WITH_ALL_REPLICAS", "FULL_PATH_NAME"].map(String::from));
     }
+
     for item in shell.items(if paths.is_empty() { &here } else { paths }) {
         let items = if item.is_folder() && !shell.has("s") { item.children() } else { Ok(vec![item]) };
         for item in shell.report(items).unwrap_or_default() {
@@ -112,8 +117,10 @@ pub(super) fn du(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure>
             }
         }
     }
+
     let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
-    let (first, second) = (width(0), width(1));
+    let first = width(0);
+    let second = width(1);
     rows.iter().try_for_each(|[bytes, space, path]| shell.print(&format!("{bytes:first$}  {space:second$}  {path}")))
 }
 
@@ -126,6 +133,7 @@ pub(super) fn count(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failu
         let quotas = quota(shell, ["QUOTA", "REM_QUOTA", "SPACE_QUOTA", "REM_SPACE_QUOTA"]);
         shell.print(&format!("{quotas}{:>12} {:>12} {:>18} PATHNAME", "DIR_COUNT", "FILE_COUNT", "CONTENT_SIZE"))?;
     }
+
     for item in shell.items(paths) {
         let Some(Summary { folders, files, bytes }) = shell.report(item.summary()) else { continue };
         let [folders, files, bytes] = [folders, files, bytes].map(|n| size(n, shell.has("h")));
@@ -143,6 +151,7 @@ pub(super) fn stat(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failur
     if paths.is_empty() {
         return Err(Failure::Usage("Not enough arguments: expected 1 but got 0".into()));
     }
+
     let mut items = shell.items(paths);
     // Use `items` as a stack, so that a folder's contents are printed directly after the folder.
     items.reverse();
@@ -157,18 +166,21 @@ pub(super) fn stat(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failur
 
 /// Replaces each `%` placeholder with a property of the item. For example, `%b` becomes its length.
 fn formatted(format: &str, item: &Item) -> String {
-    let (is_folder, meta) = (item.is_folder(), &item.meta);
+    let is_folder = item.is_folder();
+    let meta = &item.meta;
     let modified = meta.modified().unwrap_or(SystemTime::UNIX_EPOCH);
     let accessed = meta.accessed().unwrap_or(SystemTime::UNIX_EPOCH);
     let date = |at| time::utc(at, "%Y-%m-%d %H:%M:%S");
     let ms = |at: SystemTime| at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis().to_string();
     let mut out = String::new();
     let mut letters = format.chars();
+
     while let Some(letter) = letters.next() {
         if letter != '%' {
             out.push(letter);
             continue;
         }
+
         out += &match letters.next() {
             None => break,
             Some('a') => format!("{:o}", meta.mode() & 0o1777),
@@ -208,6 +220,7 @@ pub(super) fn test(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failur
         "w" => may(item, Access::WRITE_OK),
         _ => true,
     };
+
     shell.failed = found.is_empty() || !found.iter().all(is_so);
     Ok(())
 }

@@ -112,7 +112,9 @@ struct Shell<'s> {
 /// Runs a command, such as `-ls /logs`.
 pub(super) fn run(hdfs: &Hdfs, arguments: &[String]) -> Result<(), Failure> {
     let Some((called, rest)) = without_generic(arguments).split_first() else {
-        COMMANDS.iter().for_each(|command| say(&usage_of(command)));
+        for command in COMMANDS.iter() {
+            say(&usage_of(command));
+        }
         return Err(Failure::Reported(WRONG_USAGE));
     };
     let name = called.strip_prefix('-').unwrap_or_default();
@@ -125,11 +127,13 @@ pub(super) fn run(hdfs: &Hdfs, arguments: &[String]) -> Result<(), Failure> {
         }
         return Err(Failure::Reported(WRONG_USAGE));
     };
+
     let mut shell = Shell { hdfs, name, options: Vec::new(), out: None, failed: false };
     if let Some((_, new, option)) = old {
         say(&format!("{name}: DEPRECATED: Please use '{new} -{option}' instead."));
         shell.options.push(option.to_string());
     }
+
     let done = divided(command, rest, &mut shell.options).map_err(Failure::Usage);
     match done.and_then(|paths| (command.run)(&mut shell, paths)) {
         Err(Failure::Usage(text)) => {
@@ -166,6 +170,7 @@ fn divided<'a>(
         if name == "-" {
             break;
         }
+
         let is_meant = |option: &&str| match option.strip_suffix('*') {
             Some(letter) => name.starts_with(letter),
             None => option.trim_end_matches('=') == name,
@@ -176,7 +181,9 @@ fn divided<'a>(
         }
         options.push(option.trim_end_matches(['=', '*']).into());
     }
-    let (n, (least, most)) = (arguments.len(), command.paths);
+
+    let n = arguments.len();
+    let (least, most) = command.paths;
     match n {
         _ if n < least => Err(format!("Not enough arguments: expected {least} but got {n}")),
         _ if n > most => Err(format!("Too many arguments: expected {most} but got {n}")),

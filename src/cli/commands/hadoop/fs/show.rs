@@ -21,7 +21,8 @@ pub(super) fn cat(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure
 /// Like `cat`, but decompresses compressed files.
 pub(super) fn text(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
     each(shell, paths, |item| {
-        let (mut file, mut head) = (item.open()?, Vec::new());
+        let mut file = item.open()?;
+        let mut head = Vec::new();
         let failed = |e: io::Error| format!("`{}': {e}", item.place.shown);
         file.by_ref().take(HEAD as u64).read_to_end(&mut head).map_err(failed)?;
         let found = detect(&item.place.path, &head);
