@@ -18,14 +18,12 @@ def all_code(code: types.CodeType) -> Iterator[types.CodeType]:
 @functools.lru_cache(maxsize=4096)
 def operands(code: types.CodeType, *operations: str) -> list[str]:
     """The names that these opcodes reference in a function and its nested functions."""
-    return sorted(
-        {
-            op.argval
-            for inner in all_code(code)
-            for op in dis.get_instructions(inner)
-            if op.opname in operations
-        }
-    )
+    names = set()
+    for inner in all_code(code):
+        for instruction in dis.get_instructions(inner):
+            if instruction.opname in operations:
+                names.add(instruction.argval)
+    return sorted(names)
 
 
 def cells_of(function: types.FunctionType) -> Iterator[tuple[str, Any]]:

@@ -21,11 +21,14 @@ COUNTING = threading.RLock()
 
 
 class Params(Dict[str, str]):
-    r"""The parameters of a job file, as text: the values of `--param NAME=VALUE`, or of `params` in `run`.
+    """The parameters of a job file, as text: the values of `--param NAME=VALUE`, or of `params` in
+    `run`.
 
     Examples:
         >>> from pathlib import Path
-        >>> _ = Path("job.py").write_text("from gristmill import params\ndef map(_, line): yield params['unit'], 1")
+        >>> _ = Path("job.py").write_text('''
+        ... from gristmill import params
+        ... def map(_, line): yield params["unit"], 1''')
         >>> gm.run("job.py", "examples/books", params={"unit": "line"}).output.first()
         ('line', 1)
     """
@@ -66,7 +69,10 @@ class Scope:
         self.skips: list[Skip] = []
 
     def skip(self, skip: Skip) -> None:
-        (self.report or self.skips.append)(skip)
+        if self.report:
+            self.report(skip)
+        else:
+            self.skips.append(skip)
 
     def take(self) -> Tally:
         """Returns and clears the counters and skipped records so far."""
@@ -78,9 +84,10 @@ class Scope:
         return counts, skips
 
     def add(self, tally: Tally) -> None:
-        for name, amount in tally[0].items():
+        counts, skips = tally
+        for name, amount in counts.items():
             add(self.counts, name, amount)
-        for skip in tally[1]:
+        for skip in skips:
             self.skip(skip)
 
     def reset(self, counts: dict[str, int] | None) -> None:
@@ -136,7 +143,8 @@ def interpreter() -> Interpreter:
                 "actors", "a function has called interpreter(); add interpreters=... to its method"
             )
         raise RuntimeError(
-            "only a class or a function with options has interpreters of its own; add interpreters=... to its method"
+            "only a class or a function with options has interpreters of its own; add "
+            "interpreters=... to its method"
         )
     return own
 
@@ -199,7 +207,8 @@ def input_file() -> str:
         raise RuntimeError("input_file works only in a function that a job has called")
     if scope.file is None:
         raise Unstorable(
-            "input_file works only before a shuffle or a cache; there, write .map(lambda record: (input_file(), record))"
+            "input_file works only before a shuffle or a cache; there, write .map(lambda record: "
+            "(input_file(), record))"
         )
     if not scope.file:
         raise Joined("input_file is unknown for a batch with the records of several files")

@@ -20,7 +20,8 @@ copies: list[tuple[Any, bytes]] = []
 
 
 def shared(name: str) -> Any:
-    return getattr(importlib.import_module(SHARED[name][0]), SHARED[name][1])
+    module, attribute = SHARED[name]
+    return getattr(importlib.import_module(module), attribute)
 
 
 def name_of(value: object) -> str | None:
@@ -28,14 +29,10 @@ def name_of(value: object) -> str | None:
 
     Otherwise returns None.
     """
-    return next(
-        (
-            name
-            for name, (module, own) in SHARED.items()
-            if value is getattr(sys.modules.get(module), own, name)
-        ),
-        None,
-    )
+    for name, (module, attribute) in SHARED.items():
+        if value is getattr(sys.modules.get(module), attribute, name):
+            return name
+    return None
 
 
 def is_generator(value: object) -> bool:
@@ -57,13 +54,11 @@ def seed(seeds: Mapping[str, int], task: str) -> None:
 def restored(names: Iterable[str]) -> Iterator[None]:
     """Restores the state of these modules' shared generators on exit."""
     with contextlib.ExitStack() as stack:
-        for own in map(shared, names):
-            get, set_ = (
-                (own.getstate, own.setstate)
-                if hasattr(own, "getstate")
-                else (own.get_state, own.set_state)
-            )
-            stack.callback(set_, get())
+        for generator in map(shared, names):
+            if hasattr(generator, "getstate"):
+                stack.callback(generator.setstate, generator.getstate())
+            else:
+                stack.callback(generator.set_state, generator.get_state())
         yield
 
 
@@ -77,6 +72,7 @@ def check() -> None:
     if drawn:
         copies.clear()
         warn(
-            f"each interpreter has a copy of the {type(drawn[0]).__name__} that a function draws from, so random numbers repeat; "
-            "call the functions of the module, as in random.random(), or create the generator within the function"
+            f"each interpreter has a copy of the {type(drawn[0]).__name__} that a function draws "
+            "from, so random numbers repeat; call the functions of the module, as in "
+            "random.random(), or create the generator within the function"
         )

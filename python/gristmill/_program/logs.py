@@ -34,11 +34,11 @@ def is_handled(name: str) -> bool:
     it must not handle it again.
     """
     logger = logging.getLogger(name)
-    while logger.parent and all(
-        type(handler) is logging.NullHandler for handler in logger.handlers
-    ):
+    while logger.parent:
+        if any(type(handler) is not logging.NullHandler for handler in logger.handlers):
+            return True
         logger = logger.parent
-    return bool(logger.parent)
+    return False
 
 
 class Forwarder(logging.Handler):
@@ -55,7 +55,8 @@ class Forwarder(logging.Handler):
         self.sent += 1
         if self.sent == MAX_RECORDS + 1:
             user_warnings.warn(
-                f"an interpreter has logged more than {MAX_RECORDS:,} records; the others are left out"
+                f"an interpreter has logged more than {MAX_RECORDS:,} records; the others are left "
+                "out"
             )
 
         if self.sent > MAX_RECORDS:
@@ -66,17 +67,18 @@ class Forwarder(logging.Handler):
         except Exception:
             return self.handleError(record)
 
-        fields = {
+        attributes = {
             name: value
             for name, value in vars(record).items()
             if name not in ("args", "exc_info", "msg", "message")
         }
-        fields = {
-            name: value
-            if type(value) in (int, float, bool, type(None))
-            else truncated(str(value), MAX_TEXT)
-            for name, value in fields.items()
-        }
+        fields = {}
+        for name, value in attributes.items():
+            if type(value) in (int, float, bool, type(None)):
+                fields[name] = value
+            else:
+                fields[name] = truncated(str(value), MAX_TEXT)
+
         message = truncated(record.message, MAX_TEXT)
         data = json.dumps(
             {
@@ -85,22 +87,24 @@ class Forwarder(logging.Handler):
                 "is_handled": is_handled(record.name),
             }
         )
-        user_warnings.unsent.append(
-            f"{record.levelname}: {' '.join(message.split())}\n{data}".encode("utf-8", "replace")
-        )
+        line = f"{record.levelname}: {' '.join(message.split())}"
+        user_warnings.unsent.append(f"{line}\n{data}".encode("utf-8", "replace"))
 
 
-def forward(given: Mapping[str, int]) -> None:
-    logging.root.handlers[:] = [
-        *(one for one in logging.root.handlers if type(one) is not Forwarder),
-        Forwarder(),
-    ]
-    for name, level in given.items():
+def forward(logger_levels: Mapping[str, int]) -> None:
+    others = [handler for handler in logging.root.handlers if type(handler) is not Forwarder]
+    logging.root.handlers[:] = [*others, Forwarder()]
+    for name, level in logger_levels.items():
         logging.getLogger(name).setLevel(level)
 
 
-def issue(told: Mapping[str, Any]) -> None:
-    record = logging.makeLogRecord(told["log"])
+def issue(entry: Mapping[str, Any]) -> None:
+    record = logging.makeLogRecord(entry["log"])
     logger = logging.getLogger(record.name)
-    if logger.isEnabledFor(record.levelno) and (logging.root.handlers or not told["is_handled"]):
-        (logging.root if told["is_handled"] else logger).handle(record)
+    if not logger.isEnabledFor(record.levelno):
+        return
+
+    if not entry["is_handled"]:
+        logger.handle(record)
+    elif logging.root.handlers:
+        logging.root.handle(record)

@@ -25,11 +25,11 @@ HIDDEN = sorted(filter(None, {*VALUES, *LINES, *ESCAPED}), key=lambda text: (-le
 def masked(data: AnyStr) -> AnyStr:
     """Replaces secrets with asterisks. Bytes keep their length, so that a pickle stays valid."""
     for value in HIDDEN:
-        data = (
-            data.replace(value, "***")
-            if isinstance(data, str)
-            else data.replace(value.encode(), b"*" * len(value.encode()))
-        )
+        if isinstance(data, str):
+            data = data.replace(value, "***")
+        else:
+            secret = value.encode()
+            data = data.replace(secret, b"*" * len(secret))
     return data
 
 

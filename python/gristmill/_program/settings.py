@@ -26,11 +26,9 @@ def decimal_context(context: Any) -> dict[str, Any]:
 
 
 def set_decimal(decimal: ModuleType, context: dict[str, Any]) -> None:
-    decimal.setcontext(
-        decimal.Context(
-            **{**context, "traps": [getattr(decimal, name) for name in context["traps"]]}
-        )
-    )
+    traps = [getattr(decimal, name) for name in context["traps"]]
+    arguments = {**context, "traps": traps}
+    decimal.setcontext(decimal.Context(**arguments))
 
 
 def pandas_options(pandas: ModuleType) -> dict[str, Any]:
@@ -43,13 +41,25 @@ def pandas_options(pandas: ModuleType) -> dict[str, Any]:
         value = getattr(config, "_global_config", {})
         for part in name.split("."):
             value = value[part]
-        if (
-            isinstance(value, (int, float, str, type(None)))
-            and value != option.defval
-            and not name.startswith("display.")
-        ):
+        is_scalar = isinstance(value, (int, float, str, type(None)))
+        if is_scalar and value != option.defval and not name.startswith("display."):
             changed[name] = value
     return changed
+
+
+def set_pandas_options(pandas: ModuleType, options: dict[str, Any]) -> None:
+    for name, value in options.items():
+        pandas.set_option(name, value)
+
+
+def locale_categories(locale: ModuleType) -> dict[str, str]:
+    values = {name: locale.setlocale(getattr(locale, name)) for name in LOCALE}
+    return {name: value for name, value in values.items() if value != "C"}
+
+
+def set_locale(locale: ModuleType, values: dict[str, str]) -> None:
+    for name, value in values.items():
+        locale.setlocale(getattr(locale, name), value)
 
 
 def set_zone(_: ModuleType, zone: str) -> None:
@@ -65,18 +75,7 @@ SETTINGS = {
         lambda sys, n: sys.set_int_max_str_digits(n),
         4300,
     ),
-    "the locale": Setting(
-        "locale",
-        lambda locale: {
-            name: value
-            for name in LOCALE
-            if (value := locale.setlocale(getattr(locale, name))) != "C"
-        },
-        lambda locale, values: [
-            locale.setlocale(getattr(locale, name), value) for name, value in values.items()
-        ],
-        {},
-    ),
+    "the locale": Setting("locale", locale_categories, set_locale, {}),
     "the context of decimal": Setting(
         "decimal",
         lambda decimal: decimal_context(decimal.getcontext()),
@@ -109,12 +108,7 @@ SETTINGS = {
         lambda numpy, actions: numpy.seterr(**actions),
         {"divide": "warn", "over": "warn", "under": "ignore", "invalid": "warn"},
     ),
-    "the options of pandas": Setting(
-        "pandas",
-        pandas_options,
-        lambda pandas, all_: [pandas.set_option(*one) for one in all_.items()],
-        {},
-    ),
+    "the options of pandas": Setting("pandas", pandas_options, set_pandas_options, {}),
 }
 
 

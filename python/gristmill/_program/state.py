@@ -45,7 +45,9 @@ class Walk:
         while self.waiting and len(self.values) + len(seen) < MAX_VALUES:
             path, value = self.waiting.popleft()
             if type(value) in IMMUTABLE:
-                self.values[path] = shown(value[:200] if isinstance(value, (str, bytes)) else value)
+                if isinstance(value, (str, bytes)):
+                    value = value[:200]
+                self.values[path] = shown(value)
             elif id(value) not in seen:
                 seen[id(value)] = value
                 # A proxy object may raise on any attribute access, and another thread may mutate a
@@ -54,76 +56,81 @@ class Walk:
                     self.add(path, value)
 
     def add(self, path: str, value: Any) -> None:
-        parts: Iterable[tuple[str, object]] = ()
         if isinstance(value, types.FunctionType):
             self.add_function(value)
-        elif isinstance(
-            value, (types.MethodType, types.BuiltinMethodType, staticmethod, classmethod)
-        ):
-            parts = ("", getattr(value, "__self__", ())), ("", getattr(value, "__func__", ()))
-        elif isinstance(value, functools.partial):
-            parts = ("", value.func), (".args", value.args), (".keywords", value.keywords)
-        elif isinstance(value, dict):
-            parts = (
-                (f"[{shown(key)}]", item) for key, item in value.items() if type(key) in IMMUTABLE
-            )
-        elif isinstance(value, (list, tuple, set, deque, bytearray)):
-            self.values.update({} if isinstance(value, tuple) else {path: f"{len(value)} items"})
-            parts = (
-                (f"[{n}]", item)
-                for n, item in enumerate(() if isinstance(value, (set, bytearray)) else value)
-            )
-        elif (cls := value if isinstance(value, type) else type(value)).__name__ in (
-            "SimpleNamespace",
-            "count",
-        ):
-            parts = (("", vars(value) if hasattr(value, "__dict__") else repr(value)),)
-        elif not is_installed(cls.__module__):
-            slots = {name: getattr(value, name, None) for name in getattr(cls, "__slots__", ())}
-            own = {**getattr(value, "__dict__", slots), "__class__": cls}
-            parts = (
-                (f".{name}", item)
-                for name, item in own.items()
-                if name in ("__call__", "__class__") or not name.startswith("__")
-            )
-        elif callable(value):
-            parts = (("", getattr(value, "__wrapped__", ())),)
-        self.waiting += [(path + name, part) for name, part in islice(parts, MAX_ITEMS)]
+            return
+
+        if isinstance(value, (list, set, deque, bytearray)):
+            self.values[path] = f"{len(value)} items"
+
+        parts = islice(parts_of(value), MAX_ITEMS)
+        self.waiting += [(path + suffix, part) for suffix, part in parts]
 
     def add_function(self, function: types.FunctionType) -> None:
         code = function.__code__
         namespace = function.__globals__
-        found = {name: cell.cell_contents for name, cell in cells_of(function)}
+        variables = {name: cell.cell_contents for name, cell in cells_of(function)}
         if not is_installed(namespace.get("__name__")):
             self.assigned.update(operands(code, "STORE_GLOBAL", "STORE_DEREF", "STORE_ATTR"))
-            found.update(
-                (name, namespace[name])
-                for name in operands(code, "LOAD_GLOBAL", "LOAD_NAME")
-                if name in namespace
-            )
-            found.update(
-                zip(
-                    reversed(code.co_varnames[: code.co_argcount]),
-                    reversed(function.__defaults__ or ()),
-                )
-            )
-            found.update({**vars(function), **(function.__kwdefaults__ or {})})
-            for module in [
-                value
-                for value in found.values()
-                if isinstance(value, types.ModuleType) and not is_installed(value.__name__)
-            ]:
-                found.update(
-                    (name, vars(module)[name])
-                    for inner in all_code(code)
-                    for name in inner.co_names
-                    if name in vars(module)
-                )
+            for name in operands(code, "LOAD_GLOBAL", "LOAD_NAME"):
+                if name in namespace:
+                    variables[name] = namespace[name]
 
-        for name, value in found.items():
+            parameters = code.co_varnames[: code.co_argcount]
+            defaults = function.__defaults__ or ()
+            variables.update(zip(reversed(parameters), reversed(defaults)))
+            variables.update(vars(function))
+            variables.update(function.__kwdefaults__ or {})
+
+            user_modules = [
+                value
+                for value in variables.values()
+                if isinstance(value, types.ModuleType) and not is_installed(value.__name__)
+            ]
+            for module in user_modules:
+                for inner in all_code(code):
+                    for name in inner.co_names:
+                        if name in vars(module):
+                            variables[name] = vars(module)[name]
+
+        for name, value in variables.items():
             path = f"{code.co_name}:{code.co_firstlineno} {name}"
-            self.variables.update({path: name} if type(value) in IMMUTABLE else {})
+            if type(value) in IMMUTABLE:
+                self.variables[path] = name
             self.waiting.append((path, value))
+
+
+def parts_of(value: Any) -> Iterable[tuple[str, object]]:
+    """The values that a value refers to, each with the suffix that it adds to the path."""
+    if isinstance(value, (types.MethodType, types.BuiltinMethodType, staticmethod, classmethod)):
+        return [("", getattr(value, "__self__", ())), ("", getattr(value, "__func__", ()))]
+    if isinstance(value, functools.partial):
+        return [("", value.func), (".args", value.args), (".keywords", value.keywords)]
+
+    if isinstance(value, dict):
+        return ((f"[{shown(key)}]", item) for key, item in value.items() if type(key) in IMMUTABLE)
+    if isinstance(value, (set, bytearray)):
+        return []
+    if isinstance(value, (list, tuple, deque)):
+        return ((f"[{n}]", item) for n, item in enumerate(value))
+
+    cls = value if isinstance(value, type) else type(value)
+    if cls.__name__ in ("SimpleNamespace", "count"):
+        content = vars(value) if hasattr(value, "__dict__") else repr(value)
+        return [("", content)]
+
+    if not is_installed(cls.__module__):
+        slots = {name: getattr(value, name, None) for name in getattr(cls, "__slots__", ())}
+        attributes = {**getattr(value, "__dict__", slots), "__class__": cls}
+        return (
+            (f".{name}", item)
+            for name, item in attributes.items()
+            if name in ("__call__", "__class__") or not name.startswith("__")
+        )
+
+    if callable(value):
+        return [("", getattr(value, "__wrapped__", ()))]
+    return []
 
 
 class Watch:
@@ -160,12 +167,15 @@ class Watch:
             for path, text in now.items()
             if before.get(path, "None") in UNSET and text != before.get(path)
         }
-        whole = shown(record, 10_000) if new else ""
-        loaded.update(
-            (path, text)
-            for path, text in new.items()
-            if not (text[-1:] in "'\"" and text.lstrip("b")[1:-1] in whole)
-        )
+        if not new:
+            return now
+
+        record_text = shown(record, 10_000)
+        for path, text in new.items():
+            is_string = text[-1:] in "'\""
+            is_from_record = is_string and text.lstrip("b")[1:-1] in record_text
+            if not is_from_record:
+                loaded[path] = text
         return now
 
 
@@ -173,11 +183,7 @@ def changed(before: Summary, now: Summary) -> str | None:
     """The name of the first variable that differs between two summaries, ignoring those in
     `loaded`. None if there is no change.
     """
-    return next(
-        (
-            path.partition(" ")[2]
-            for path, text in now.items()
-            if text not in (before.get(path, text), loaded.get(path))
-        ),
-        None,
-    )
+    for path, text in now.items():
+        if text not in (before.get(path, text), loaded.get(path)):
+            return path.partition(" ")[2]
+    return None

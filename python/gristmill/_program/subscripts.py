@@ -40,12 +40,19 @@ def fields_read(function: object) -> set[str] | None:
     if type(function) is operator.itemgetter:
         names = function.__reduce__()[1]
         return set(names) if all(type(name) is str for name in names) else None
-    if type(function) is not types.FunctionType or not (code := function.__code__).co_argcount:
+    if type(function) is not types.FunctionType:
+        return None
+
+    code = function.__code__
+    if not code.co_argcount:
         return None
     if any(REFLECTION.intersection(inner.co_names) for inner in all_code(code)):
         return None
-    found = list(uses(code, code.co_varnames[0]))
-    return None if None in found else {name for name in found if name is not None}
+
+    fields = list(uses(code, code.co_varnames[0]))
+    if None in fields:
+        return None
+    return {name for name in fields if name is not None}
 
 
 def uses(code: types.CodeType, variable: str) -> Iterator[str | None]:
@@ -53,25 +60,27 @@ def uses(code: types.CodeType, variable: str) -> Iterator[str | None]:
 
     Includes inner functions that capture it.
     """
-    instructions = [one for one in dis.get_instructions(code) if one.opname not in IGNORED]
+    instructions = [op for op in dis.get_instructions(code) if op.opname not in IGNORED]
     is_cell = variable in code.co_cellvars + code.co_freevars
-    for n, one in enumerate(instructions):
+    for n, op in enumerate(instructions):
         # From Python 3.13 on, one instruction may name two variables.
-        names = one.argval if type(one.argval) is tuple else (one.argval,)
-        if (
-            one.opcode not in dis.haslocal and one.opcode not in dis.hasfree
-        ) or variable not in names:
+        names = op.argval if type(op.argval) is tuple else (op.argval,)
+        names_variables = op.opcode in dis.haslocal or op.opcode in dis.hasfree
+        if not names_variables or variable not in names:
             continue
 
         # A fused instruction leaves its last variable on top of the stack, unless it ends in a
         # store.
-        is_load = "LOAD" in one.opname and not one.opname.endswith(("STORE_FAST", "CLEAR"))
-        if not is_load or (one.opname.startswith("STORE") and names[0] == variable):
+        is_load = "LOAD" in op.opname and not op.opname.endswith(("STORE_FAST", "CLEAR"))
+        if not is_load or (op.opname.startswith("STORE") and names[0] == variable):
             yield None
-        elif not is_cell or "DEREF" in one.opname:
+        elif not is_cell or "DEREF" in op.opname:
             # For a cell variable, only DEREF instructions read the value. Other loads just build a
             # closure, and are ignored.
-            yield None if variable in names[:-1] else field_of(instructions[n + 1 : n + 5])
+            if variable in names[:-1]:
+                yield None
+            else:
+                yield field_of(instructions[n + 1 : n + 5])
 
     for inner in code.co_consts:
         if isinstance(inner, types.CodeType) and variable in inner.co_freevars:
@@ -83,22 +92,24 @@ def field_of(following: Sequence[dis.Instruction]) -> str | None:
     anything else with it.
     """
     is_get = following[0].opname in ("LOAD_METHOD", "LOAD_ATTR") and following[0].argval == "get"
-    key, *rest = following[is_get:]
+    if is_get:
+        following = following[1:]
+
+    key, *rest = following
     if key.opname != "LOAD_CONST" or type(key.argval) is not str:
         return None
 
     if not is_get:
-        return (
-            key.argval
-            if rest[0].opname == "BINARY_SUBSCR"
-            or (rest[0].opname, rest[0].argrepr) == ("BINARY_OP", "[]")
-            else None
+        op = rest[0]
+        is_subscript = op.opname == "BINARY_SUBSCR" or (op.opname, op.argrepr) == (
+            "BINARY_OP",
+            "[]",
         )
+        return key.argval if is_subscript else None
 
     has_default = rest[0].opname in ("LOAD_CONST", "LOAD_SMALL_INT")
-    call = rest[has_default]
-    return (
-        key.argval
-        if call.opname in ("CALL", "CALL_METHOD", "CALL_FUNCTION") and call.arg == 1 + has_default
-        else None
-    )
+    arguments = 2 if has_default else 1
+    call = rest[arguments - 1]
+    if call.opname in ("CALL", "CALL_METHOD", "CALL_FUNCTION") and call.arg == arguments:
+        return key.argval
+    return None

@@ -36,7 +36,7 @@ class GristmillWarning(UserWarning):
         ...     gm.from_list([("ann", [1]), ("ann", [2])]).sum_by_key().collect()
         Traceback (most recent call last):
         GristmillWarning: sum_by_key joins values of type list; if you mean that, write reduce_by_key(operator.add)
-    """
+    """  # noqa: E501
 
     __module__ = "gristmill"
 
@@ -47,12 +47,12 @@ def warn(text: str) -> None:
     """
     frame: FrameType | None = sys._getframe()
     level = 1
-    while frame and frame.f_globals.get("__name__", "").partition(".")[0] in (
-        "gristmill",
-        "contextlib",
-    ):
+    while frame:
+        package = frame.f_globals.get("__name__", "").partition(".")[0]
+        if package not in ("gristmill", "contextlib"):
+            break
         frame = frame.f_back
-        level = level + 1
+        level += 1
 
     is_users = frame and not frame.f_code.co_filename.endswith("/harness.py")
     warnings.warn(text, GristmillWarning, stacklevel=level if is_users else 2)
@@ -81,28 +81,24 @@ class ByName(type):
 
 def filters() -> list[tuple[Any, ...]]:
     """The warning filters of this process, to be passed to `use_filters` in a job's interpreter."""
-    own: Any = warnings.filters
+    active: Any = warnings.filters
     return [
         (action, text, name_of(category), *where)
-        for action, text, category, *where in own
+        for action, text, category, *where in active
         if isinstance(category, type)
     ]
 
 
-def use_filters(given: Sequence[tuple[Any, ...]]) -> None:
+def use_filters(callers_filters: Sequence[tuple[Any, ...]]) -> None:
     warnings.resetwarnings()
     seen.clear()
     notes.clear()
-    own: Any = warnings.filters
-    for action, text, name, *where in given:
-        own.append(
-            (
-                action if action in ("error", "ignore") else "default",
-                text,
-                ByName(name, (Warning,), {}),
-                *where,
-            )
-        )
+    active: Any = warnings.filters
+    for action, text, name, *where in callers_filters:
+        if action not in ("error", "ignore"):
+            action = "default"
+        category = ByName(name, (Warning,), {})
+        active.append((action, text, category, *where))
 
 
 def forward() -> None:
@@ -110,31 +106,27 @@ def forward() -> None:
 
     Each entry is a readable line, followed by JSON for `issue`.
     """
-    usual = warnings.showwarning
+    show_as_usual = warnings.showwarning
     owner = os.getpid()
 
     def show(
         message: object, category: Any, filename: str, lineno: int, *_: object, **__: object
     ) -> None:
         if os.getpid() != owner:
-            return usual(str(message), category, filename, lineno)
+            return show_as_usual(str(message), category, filename, lineno)
 
         frame: FrameType | None = sys._getframe()
         while frame and frame.f_code.co_filename != filename:
             frame = frame.f_back
 
         text = truncated(str(message), MAX_TEXT)
-        module = frame and frame.f_globals.get("__name__")
-        data = json.dumps(
-            [text, list(map(name_of, category.__mro__)), filename, lineno, module or filename]
-        )
+        module = frame.f_globals.get("__name__") if frame else None
+        class_names = [name_of(cls) for cls in category.__mro__]
+        data = json.dumps([text, class_names, filename, lineno, module or filename])
         if data not in seen and len(seen) < MAX_WARNINGS:
             seen.add(data)
-            unsent.append(
-                f"{category.__name__}: {' '.join(text.split())}\n{data}".encode(
-                    "utf-8", "backslashreplace"
-                )
-            )
+            line = f"{category.__name__}: {' '.join(text.split())}"
+            unsent.append(f"{line}\n{data}".encode("utf-8", "backslashreplace"))
 
     warnings.showwarning = show
 
@@ -151,12 +143,12 @@ def issue(data: str) -> None:
     """
     text, names, filename, lineno, module = json.loads(data)
     for name in names:
-        category: Any = sys.modules.get(name.partition(":")[0])
-        for attribute in name.partition(":")[2].split("."):
+        class_module, _, qualified_name = name.partition(":")
+        category: Any = sys.modules.get(class_module)
+        for attribute in qualified_name.split("."):
             category = getattr(category, attribute, None)
         if isinstance(category, type) and issubclass(category, Warning):
             warning = category.__new__(category)
             warning.args = (text,)
-            return warnings.warn_explicit(
-                warning, category, filename, lineno, module, registries.setdefault(module, {})
-            )
+            registry = registries.setdefault(module, {})
+            return warnings.warn_explicit(warning, category, filename, lineno, module, registry)

@@ -42,13 +42,9 @@ def outline(value: Any, levels: int = LEVELS) -> Any:
 
 def outline_of(value: Any, levels: int) -> Any:
     if type(value) in PLAIN:
-        return (
-            (len(value), value[:1000])
-            if isinstance(value, (str, bytes))
-            else hex(value)
-            if type(value) is int
-            else repr(value)
-        )
+        if isinstance(value, (str, bytes)):
+            return len(value), value[:1000]
+        return hex(value) if type(value) is int else repr(value)
 
     if isinstance(value, (date, time, timedelta, Decimal, enum.Enum)):
         return str(value)
@@ -56,31 +52,26 @@ def outline_of(value: Any, levels: int) -> Any:
         return type(value).__name__
 
     if isinstance(value, (set, frozenset)):
-        return len(value), len(value) <= ITEMS and sorted(
-            repr(outline(item, levels - 1)) for item in value
-        )
+        if len(value) > ITEMS:
+            return len(value), False
+        return len(value), sorted(repr(outline(item, levels - 1)) for item in value)
 
     if isinstance(value, dict):
+        entries = list(islice(value.items(), ITEMS))
+        if len(value) > ITEMS:
+            return len(value), False
         # Sort the items: a dictionary filled from a set has a different order in each interpreter.
-        items = (
-            [outline(part, levels - 1) for part in item]
-            for item in list(islice(value.items(), ITEMS))
-        )
-        return len(value), len(value) <= ITEMS and sorted(map(repr, items))
+        items = ([outline(part, levels - 1) for part in entry] for entry in entries)
+        return len(value), sorted(map(repr, items))
 
     if isinstance(value, (list, tuple)):
         return len(value), [outline(item, levels - 1) for item in value[:ITEMS]]
 
     cls = value if isinstance(value, type) else type(value)
     if cls.__module__ in ("argparse", "types") or not is_installed(cls.__module__):
-        return outline(
-            {
-                name: item
-                for name, item in getattr(value, "__dict__", {}).items()
-                if not name.startswith("__")
-            },
-            levels,
-        )
+        attributes = getattr(value, "__dict__", {})
+        public = {name: item for name, item in attributes.items() if not name.startswith("__")}
+        return outline(public, levels)
     return cls.__name__
 
 
@@ -90,8 +81,10 @@ def checksum(module: Any, name: str) -> int:
     Returns 0 if the value contains the module's folder, because that path differs on a cluster.
     """
     text = repr(outline(vars(module).get(name)))
-    is_path = (os.path.dirname(getattr(module, "__file__", None) or "") or "\0") in text
-    return 0 if is_path else zlib.crc32(text.encode("utf-8", "backslashreplace")) & 0xFFFF
+    folder = os.path.dirname(getattr(module, "__file__", None) or "")
+    if (folder or "\0") in text:
+        return 0
+    return zlib.crc32(text.encode("utf-8", "backslashreplace")) & 0xFFFF
 
 
 # For each module, the checksums that its variables had before a function ran.
@@ -114,8 +107,10 @@ def compare(callers: Mapping[tuple[str, str], int]) -> Iterator[Any]:
         if generators.is_generator(vars(module).get(name)):
             yield vars(module)[name]
 
-        if first.setdefault(module, {}).setdefault(name, checksum(module, name)) != wanted:
+        checksums = first.setdefault(module, {})
+        if checksums.setdefault(name, checksum(module, name)) != wanted:
             warn(
-                f"{module_name}.{name} has another value in the job than in your program, because the job imports {module_name} "
-                f"anew; to send your program's values, call cloudpickle.register_pickle_by_value({module_name})"
+                f"{module_name}.{name} has another value in the job than in your program, because "
+                f"the job imports {module_name} anew; to send your program's values, call "
+                f"cloudpickle.register_pickle_by_value({module_name})"
             )
