@@ -25,26 +25,26 @@ def is_installed() -> bool:
     return importlib.util.find_spec("pyarrow") is not None
 
 
-def types_in(of: pa.DataType) -> Iterator[pa.DataType]:
+def types_in(type_: pa.DataType) -> Iterator[pa.DataType]:
     """Yields a type and all types nested in it."""
-    yield of
-    inner = (
-        [of.storage_type]
-        if hasattr(of, "storage_type")
-        else [of.value_type]
-        if hasattr(of, "index_type")
-        else []
-    )
-    for one in inner or (of.field(n).type for n in range(of.num_fields)):
-        yield from types_in(one)
+    yield type_
+    if hasattr(type_, "storage_type"):
+        yield from types_in(type_.storage_type)
+    elif hasattr(type_, "index_type"):
+        yield from types_in(type_.value_type)
+    else:
+        for n in range(type_.num_fields):
+            yield from types_in(type_.field(n).type)
 
 
-def name_of(of: pa.DataType) -> str:
-    return (
-        "extension"
-        if hasattr(of, "storage_type")
-        else str(of).partition("<")[0].partition("[")[0].partition("(")[0].rstrip("0123456789")
-    )
+def name_of(type_: pa.DataType) -> str:
+    if hasattr(type_, "storage_type"):
+        return "extension"
+
+    name = str(type_)
+    for bracket in "<[(":
+        name = name.partition(bracket)[0]
+    return name.rstrip("0123456789")
 
 
 # Types that the program converts to the same Python values as pyarrow, unless they have nanoseconds
@@ -77,41 +77,45 @@ SIMPLE |= {"list", "large_list", "fixed_size_list", "map"}
 
 
 @functools.lru_cache(maxsize=4096)
-def is_storable(of: pa.DataType) -> bool:
+def is_storable(type_: pa.DataType) -> bool:
     """Whether the program can store a type, sort it, and write it in all formats."""
 
-    def is_known(one: pa.DataType) -> bool:
-        name = name_of(one)
+    def is_known(part: pa.DataType) -> bool:
+        name = name_of(part)
         if name == "struct":
-            return bool(0 < one.num_fields == len({field.name for field in one}))
-        return (name in SIMPLE or name in ("halffloat", "extension")) and 0 <= getattr(
-            one, "scale", 0
-        ) <= getattr(one, "precision", 0)
+            return bool(0 < part.num_fields == len({field.name for field in part}))
+        if name not in SIMPLE and name not in ("halffloat", "extension"):
+            return False
+        return 0 <= getattr(part, "scale", 0) <= getattr(part, "precision", 0)
 
-    return all(map(is_known, types_in(of)))
+    return all(map(is_known, types_in(type_)))
 
 
 @functools.lru_cache(maxsize=4096)
-def is_simple(of: pa.DataType) -> bool:
+def is_simple(type_: pa.DataType) -> bool:
     return all(
-        name_of(one) in SIMPLE
-        and getattr(one, "unit", None) != "ns"
-        and getattr(one, "tz", None) in (None, "UTC")
-        for one in types_in(of)
+        name_of(part) in SIMPLE
+        and getattr(part, "unit", None) != "ns"
+        and getattr(part, "tz", None) in (None, "UTC")
+        for part in types_in(type_)
     )
 
 
 def all_types(schema: pa.Schema, test: Any) -> bool:
     # Bypass the cache of `test` for extension types that are defined in Python, because they cannot
     # be hashed.
-    return all((test if of.__hash__ else test.__wrapped__)(of) for of in schema.types)
+    for type_ in schema.types:
+        check = test if type_.__hash__ else test.__wrapped__
+        if not check(type_):
+            return False
+    return True
 
 
 def empty_batch(schema: pa.Schema) -> pa.RecordBatch:
     import pyarrow
 
     return pyarrow.RecordBatch.from_arrays(
-        [pyarrow.nulls(0, of) for of in schema.types], schema=schema
+        [pyarrow.nulls(0, type_) for type_ in schema.types], schema=schema
     )
 
 
@@ -119,7 +123,8 @@ def serialised(batch: pa.RecordBatch) -> pa.Buffer:
     """A batch as a stream in Arrow's IPC format."""
     import pyarrow
 
-    with pyarrow.ipc.new_stream(sink := pyarrow.BufferOutputStream(), batch.schema) as stream:
+    sink = pyarrow.BufferOutputStream()
+    with pyarrow.ipc.new_stream(sink, batch.schema) as stream:
         stream.write_batch(batch)
     return sink.getvalue()
 
@@ -128,11 +133,9 @@ def parsed(stream: pa.Buffer | memoryview | bytes) -> pa.RecordBatch:
     import pyarrow
 
     batch = pyarrow.ipc.open_stream(stream).read_next_batch()
-    return (
-        batch.replace_schema_metadata(metadata_of(batch.schema) or None)
-        if OWN_ROWS in (batch.schema.metadata or ())
-        else batch
-    )
+    if OWN_ROWS in (batch.schema.metadata or ()):
+        return batch.replace_schema_metadata(metadata_of(batch.schema) or None)
+    return batch
 
 
 def metadata_of(schema: pa.Schema) -> dict[bytes, bytes]:
@@ -140,35 +143,31 @@ def metadata_of(schema: pa.Schema) -> dict[bytes, bytes]:
 
     The program stores metadata as text.
     """
-    own = (schema.metadata or {}).items()
-    return {
-        key: value
-        for key, value in own
-        if key != OWN_ROWS
-        and (both := key + b" " + value).decode("utf-8", "replace").encode() == both
-    }
+    entries = {}
+    for key, value in (schema.metadata or {}).items():
+        text = key + b" " + value
+        is_utf8 = text.decode("utf-8", "replace").encode() == text
+        if key != OWN_ROWS and is_utf8:
+            entries[key] = value
+    return entries
 
 
 def streams_of(batch: pa.RecordBatch) -> Iterator[pa.Buffer]:
     """Splits a batch into IPC streams of about `BYTES` and at most `ROWS` rows, for the program."""
-    batch = batch.replace_schema_metadata(
-        {
-            **metadata_of(batch.schema),
-            **({} if all_types(batch.schema, is_simple) else {OWN_ROWS: b""}),
-        }
-        or None
-    )
+    metadata = metadata_of(batch.schema)
+    if not all_types(batch.schema, is_simple):
+        metadata[OWN_ROWS] = b""
+    batch = batch.replace_schema_metadata(metadata or None)
     if len(batch) <= ROWS and batch.get_total_buffer_size() <= BYTES:
         return iter([serialised(batch)])
 
-    size = sum(
-        (column.indices if hasattr(column, "indices") else column).nbytes
-        for column in batch.columns
-    )
+    size = 0
+    for column in batch.columns:
+        size += column.indices.nbytes if hasattr(column, "indices") else column.nbytes
+
     rows = max(1, min(ROWS, len(batch) * BYTES // (size + 1)))
-    return (
-        serialised(compact(batch.slice(start, rows))) for start in range(0, len(batch) or 1, rows)
-    )
+    starts = range(0, len(batch) or 1, rows)
+    return (serialised(compact(batch.slice(start, rows))) for start in starts)
 
 
 def compact(batch: pa.RecordBatch) -> pa.RecordBatch:
@@ -179,25 +178,23 @@ def compact(batch: pa.RecordBatch) -> pa.RecordBatch:
     import pyarrow
     import pyarrow.compute
 
-    def own(array: pa.Array) -> pa.Array:
+    def compact_column(array: pa.Array) -> pa.Array:
         name = name_of(array.type)
         if name in ("string_view", "binary_view"):
-            return array.cast(
-                pyarrow.large_string() if name == "string_view" else pyarrow.large_binary()
-            ).cast(array.type)
+            plain = pyarrow.large_string() if name == "string_view" else pyarrow.large_binary()
+            return array.cast(plain).cast(array.type)
 
-        if (
-            name != "dictionary"
-            or array.type.ordered
-            or array.dictionary.nbytes <= SMALL_DICTIONARY
-        ):
+        if name != "dictionary" or array.type.ordered:
+            return array
+        if array.dictionary.nbytes <= SMALL_DICTIONARY:
             return array
 
         used = array.indices.drop_null().unique().sort()
         indices = pyarrow.compute.index_in(array.indices, used).cast(array.type.index_type)
         return pyarrow.DictionaryArray.from_arrays(indices, array.dictionary.take(used))
 
-    return pyarrow.RecordBatch.from_arrays(list(map(own, batch.columns)), schema=batch.schema)
+    columns = [compact_column(column) for column in batch.columns]
+    return pyarrow.RecordBatch.from_arrays(columns, schema=batch.schema)
 
 
 def combined(batches: list[pa.RecordBatch]) -> pa.RecordBatch | None:
@@ -218,13 +215,14 @@ def concatenated(batches: Iterable[pa.RecordBatch]) -> pa.Table | None:
     """
     import pyarrow
 
-    own = list(batches)
+    batches = list(batches)
     try:
-        if all(batch.schema.equals(own[0].schema) for batch in own):
-            return pyarrow.Table.from_batches(own)
-        tables = with_common_decimals(
-            with_plain_types([pyarrow.Table.from_batches([batch]) for batch in own])
-        )
+        if all(batch.schema.equals(batches[0].schema) for batch in batches):
+            return pyarrow.Table.from_batches(batches)
+
+        tables = [pyarrow.Table.from_batches([batch]) for batch in batches]
+        tables = with_plain_types(tables)
+        tables = with_common_decimals(tables)
         return pyarrow.concat_tables(tables, promote_options="permissive")
     except (pyarrow.ArrowException, TypeError):
         return None
@@ -238,22 +236,23 @@ def with_plain_types(tables: list[pa.Table]) -> list[pa.Table]:
     import pyarrow
 
     types: dict[str, set[str]] = {}
-    for field in (
-        field for table in tables for field in table.schema if name_of(field.type) != "null"
-    ):
-        types.setdefault(field.name, set()).add(str(field.type))
+    for table in tables:
+        for field in table.schema:
+            if name_of(field.type) != "null":
+                types.setdefault(field.name, set()).add(str(field.type))
 
     def plain(table: pa.Table) -> pa.Table:
-        for at, (name, of) in enumerate(zip(table.schema.names, table.schema.types)):
-            if len(types.get(name, ())) > 1 and (
-                name_of(of) == "dictionary" or getattr(of, "tz", None)
-            ):
-                own = (
-                    of.value_type
-                    if name_of(of) == "dictionary"
-                    else pyarrow.timestamp(of.unit, "UTC")
-                )
-                table = table.set_column(at, name, table.column(at).cast(own))
+        for index, (name, type_) in enumerate(zip(table.schema.names, table.schema.types)):
+            if len(types.get(name, ())) <= 1:
+                continue
+
+            if name_of(type_) == "dictionary":
+                target = type_.value_type
+            elif getattr(type_, "tz", None):
+                target = pyarrow.timestamp(type_.unit, "UTC")
+            else:
+                continue
+            table = table.set_column(index, name, table.column(index).cast(target))
         return table
 
     return list(map(plain, tables))
@@ -269,32 +268,27 @@ def with_common_decimals(tables: list[pa.Table]) -> list[pa.Table]:
     import pyarrow
 
     types: dict[str, set[pa.DataType]] = {}
-    for field in (
-        field
-        for table in tables
-        for field in table.schema
-        if name_of(field.type) in ("decimal", "int", "uint")
-    ):
-        types.setdefault(field.name, set()).add(field.type)
+    for table in tables:
+        for field in table.schema:
+            if name_of(field.type) in ("decimal", "int", "uint"):
+                types.setdefault(field.name, set()).add(field.type)
 
     places = {
-        name: max(getattr(of, "scale", -1) for of in own)
-        for name, own in types.items()
-        if len(own) > 1
+        name: max(getattr(type_, "scale", -1) for type_ in column_types)
+        for name, column_types in types.items()
+        if len(column_types) > 1
     }
 
     def widened(table: pa.Table) -> pa.Table:
-        for at, field in enumerate(table.schema):
-            if (
-                places.get(field.name, -1) >= 0
-                and field.type in types[field.name]
-                and "decimal256" not in str(types[field.name])
-            ):
-                table = table.set_column(
-                    at,
-                    field.name,
-                    table.column(at).cast(pyarrow.decimal128(38, places[field.name])),
-                )
+        for index, field in enumerate(table.schema):
+            scale = places.get(field.name, -1)
+            if scale < 0 or field.type not in types[field.name]:
+                continue
+            if "decimal256" in str(types[field.name]):
+                continue
+
+            column = table.column(index).cast(pyarrow.decimal128(38, scale))
+            table = table.set_column(index, field.name, column)
         return table
 
     try:

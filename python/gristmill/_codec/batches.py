@@ -41,7 +41,8 @@ class Rebatcher:
             batch = batch.slice(min(len(batch), self.size - self.rows))
             self.pieces.append(piece)
             self.rows += len(piece)
-            self.bytes += piece.get_total_buffer_size() if self.rows < self.size else 0
+            if self.rows < self.size:
+                self.bytes += piece.get_total_buffer_size()
             if self.rows == self.size or self.bytes > MAX_BYTES:
                 yield from self.take()
 
@@ -65,10 +66,14 @@ def formatted(batch: Any, format_: str) -> Any:
         return batch if is_list else batch.to_pylist()
     if format_ == "pandas":
         return as_frame(as_dicts(batch), None) if is_list else libraries.as_pandas(batch)
-    batch = as_arrow(batch, format_ == "numpy") if is_list else batch
+
+    if is_list:
+        batch = as_arrow(batch, stacks=format_ == "numpy")
     if format_ == "polars":
         return libraries.as_polars(batch)
-    return libraries.as_arrays(batch) if format_ == "numpy" else batch
+    if format_ == "numpy":
+        return libraries.as_arrays(batch)
+    return batch
 
 
 class Empty(NamedTuple):

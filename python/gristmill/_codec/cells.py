@@ -70,10 +70,12 @@ def packable(value: Any) -> Any:
     if kind is list or kind is tuple:
         return value if set(map(type, value)) <= PLAIN else kind(map(packable, value))
 
-    found = tagged(value)
-    if found:
-        return (..., *found)
-    return float(value) if isinstance(value, Decimal) else packable(simpler(value))
+    tag_and_content = tagged(value)
+    if tag_and_content:
+        return (..., *tag_and_content)
+    if isinstance(value, Decimal):
+        return float(value)
+    return packable(simpler(value))
 
 
 def are_read_back(cells: Sequence[Any], depth: int = 0) -> bool:
@@ -87,21 +89,19 @@ def are_read_back(cells: Sequence[Any], depth: int = 0) -> bool:
 
     if kind is dict:
         names = list(present[0])
-        is_struct = set(map(type, names)) == {str} and all(list(cell) == names for cell in present)
-        return is_struct and all(
-            are_read_back(column, depth + 1) for column in zip(*map(dict.values, present))
-        )
+        if set(map(type, names)) != {str} or not all(list(cell) == names for cell in present):
+            return False
+        columns = zip(*map(dict.values, present))
+        return all(are_read_back(column, depth + 1) for column in columns)
 
     if kind is Decimal and len({cell.as_tuple().exponent for cell in present}) > 1:
         return False
     if kind in (Decimal, datetime, time, timedelta):
         return with_tags(present) is not None
 
-    return (
-        min(present) in INT64 and max(present) in INT64
-        if kind is int
-        else kind in (str, float, bool, bytes, date)
-    )
+    if kind is int:
+        return min(present) in INT64 and max(present) in INT64
+    return kind in (str, float, bool, bytes, date)
 
 
 def are_same(cells: Sequence[Any], others: Sequence[Any]) -> bool:
@@ -119,7 +119,8 @@ def are_same(cells: Sequence[Any], others: Sequence[Any]) -> bool:
 
 def without_references(cells: Sequence[Any]) -> bytes:
     """Pickles without the memo, so that object identity does not affect the bytes."""
-    pickler = pickle.Pickler(file := io.BytesIO(), 4)
+    file = io.BytesIO()
+    pickler = pickle.Pickler(file, 4)
     pickler.fast = True
     pickler.dump(list(cells))
     return file.getvalue()
@@ -133,11 +134,9 @@ def weight(value: Any, depth: int = 0) -> int:
     if isinstance(value, (str, bytes)):
         return SMALL + len(value)
     if isinstance(value, (list, tuple, dict)) and value and depth < MAX_DEPTH:
-        return (
-            sum(weight(item, depth + 1) for item in value.values())
-            if isinstance(value, dict)
-            else len(value) * weight(value[0], depth + 1)
-        )
+        if isinstance(value, dict):
+            return sum(weight(item, depth + 1) for item in value.values())
+        return len(value) * weight(value[0], depth + 1)
     return SMALL + (getattr(value, "nbytes", 0) if is_array(value) else 0)
 
 
@@ -161,9 +160,8 @@ def as_array(value: Any) -> np.ndarray:
     if hasattr(value, "detach"):
         value = value.detach().cpu()
         # NumPy lacks PyTorch's bfloat16 and float8.
-        value = (
-            value.float() if "bfloat" in str(value.dtype) or "float8" in str(value.dtype) else value
-        )
+        if "bfloat" in str(value.dtype) or "float8" in str(value.dtype):
+            value = value.float()
     return numpy.asarray(value)
 
 
@@ -188,9 +186,11 @@ class Numbers(NamedTuple):
             if isinstance(level, int):
                 column = pyarrow.FixedSizeListArray.from_arrays(column, level)
                 continue
-            offsets = numpy.concatenate([[0], numpy.frombuffer(level, "u4").cumsum()]).astype("i4")
+            lengths = numpy.frombuffer(level, "u4")
+            offsets = numpy.concatenate([[0], lengths.cumsum()]).astype("i4")
             is_missing = numpy.zeros(len(offsets), bool)
-            is_missing[numpy.frombuffer(b"" if depth else self.missing, "u4")] = True
+            if depth == 0:
+                is_missing[numpy.frombuffer(self.missing, "u4")] = True
             column = pyarrow.ListArray.from_arrays(pyarrow.array(offsets, mask=is_missing), column)
         return column
 
@@ -206,7 +206,7 @@ def as_numbers(cells: Sequence[Any], stacks: bool) -> Numbers | None:
         return None
 
     arrays = [None if cell is None else as_array(cell) for cell in cells]
-    forms = {(one.dtype, one.ndim) for one in arrays if one is not None}
+    forms = {(item.dtype, item.ndim) for item in arrays if item is not None}
     if len(forms) != 1:
         return None
 
@@ -214,17 +214,16 @@ def as_numbers(cells: Sequence[Any], stacks: bool) -> Numbers | None:
     if dtype.kind not in "iuf" or dtype.itemsize > 8 or not dtype.isnative:
         return None
 
-    missing = array("I", [n for n, one in enumerate(arrays) if one is None])
-    nothing = bytes(0 if dimensions else dtype.itemsize)
-    shapes = [(0,) * dimensions if one is None else one.shape for one in arrays]
+    missing = array("I", [n for n, item in enumerate(arrays) if item is None])
+    filler = bytes(0 if dimensions else dtype.itemsize)
+    shapes = [(0,) * dimensions if item is None else item.shape for item in arrays]
     levels: list[int | bytes] = list(shapes[0])
-    if not (stacks and len(set(shapes)) == 1 and all(shapes[0])):
-        levels = [
-            array(
-                "I", chain(*(repeat(shape[n], math.prod(shape[:n])) for shape in shapes))
-            ).tobytes()
-            for n in range(dimensions)
-        ]
+    is_fixed = stacks and len(set(shapes)) == 1 and all(shapes[0])
+    if not is_fixed:
+        levels = []
+        for n in range(dimensions):
+            lengths = (repeat(shape[n], math.prod(shape[:n])) for shape in shapes)
+            levels.append(array("I", chain(*lengths)).tobytes())
 
-    data = b"".join(nothing if one is None else one.tobytes() for one in arrays)
+    data = b"".join(filler if item is None else item.tobytes() for item in arrays)
     return Numbers(f"{dtype.kind}{dtype.itemsize}", data, levels, missing.tobytes())

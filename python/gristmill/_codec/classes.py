@@ -39,8 +39,9 @@ def token_of(cls: type) -> str | None:
     """
     if met is not None:
         if cls not in tokens and not is_importable(cls):
-            name = f"{cls.__module__}.{cls.__qualname__}#"
-            register({f"{name}{sum(token.startswith(name) for token in by_token)}": cls})
+            prefix = f"{cls.__module__}.{cls.__qualname__}#"
+            number = sum(token.startswith(prefix) for token in by_token)
+            register({f"{prefix}{number}": cls})
         if cls in tokens:
             met[tokens[cls]] = cls
     return tokens.get(cls)
@@ -56,8 +57,11 @@ class_of.__module__ = "gristmill._worker.classes"
 
 class Pickler(pickle.Pickler):
     def reducer_override(self, value: object) -> Any:
-        token = isinstance(value, type) and token_of(value)
-        return (class_of, (token,)) if token else NotImplemented
+        if isinstance(value, type):
+            token = token_of(value)
+            if token:
+                return class_of, (token,)
+        return NotImplemented
 
 
 def dumps(value: object) -> bytes:

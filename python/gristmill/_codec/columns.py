@@ -30,10 +30,12 @@ def decimals(numbers: Any, places: int) -> Iterable[Decimal]:
     If the first 256 values have many duplicates, each distinct Decimal is built only once.
     """
     unit = Decimal((0, (1,), -places))
-    distinct = len(set(numbers[:256])) > 128
-    own = numbers if distinct else list(set(numbers))
-    made = map(EXACT.multiply, own, repeat(unit))
-    return made if distinct else map(dict(zip(own, made)).__getitem__, numbers)
+    if len(set(numbers[:256])) > 128:
+        return map(EXACT.multiply, numbers, repeat(unit))
+
+    distinct = list(set(numbers))
+    by_number = dict(zip(distinct, map(EXACT.multiply, distinct, repeat(unit))))
+    return map(by_number.__getitem__, numbers)
 
 
 def cells_of(form: str, data: Any) -> Any:
@@ -43,20 +45,20 @@ def cells_of(form: str, data: Any) -> Any:
     for microseconds without a zone or in UTC. For Decimals it is the number of places. Any other
     form means integers.
     """
-    if form in ("", "s"):
-        return data.decode("utf-8", "surrogateescape").split("\0")[:-1] if form else data
+    if form == "":
+        return data
+    if form == "s":
+        return data.decode("utf-8", "surrogateescape").split("\0")[:-1]
 
     numbers: Any = array("d" if form == "f" else "q", data)
     if form in ("l", "z"):
-        return map(add, repeat(UTC_EPOCH if form == "z" else EPOCH), spans_of(numbers))
-
-    return (
-        map(date.fromordinal, numbers)
-        if form == "d"
-        else decimals(numbers, int(form))
-        if form.isdigit()
-        else numbers
-    )
+        epoch = UTC_EPOCH if form == "z" else EPOCH
+        return map(add, repeat(epoch), spans_of(numbers))
+    if form == "d":
+        return map(date.fromordinal, numbers)
+    if form.isdigit():
+        return decimals(numbers, int(form))
+    return numbers
 
 
 @functools.lru_cache(maxsize=MAX_COMPILED)
@@ -67,9 +69,12 @@ def maker(width: int) -> Callable[..., list[dict[str, Any]]]:
     """
     if not 0 < width <= MAX_COMPILED:
         return lambda rows, *names: [dict(zip(names, row)) for row in rows]
-    names, cells = ([f"{letter}{n}" for n in range(width)] for letter in "nc")
-    fields = ", ".join(map("{}: {}".format, names, cells))
-    return eval(f"lambda rows, {', '.join(names)}: [{{{fields}}} for {', '.join(cells)}, in rows]")  # type: ignore[no-any-return]
+
+    names = [f"n{n}" for n in range(width)]
+    cells = [f"c{n}" for n in range(width)]
+    fields = ", ".join(f"{name}: {cell}" for name, cell in zip(names, cells))
+    source = f"lambda rows, {', '.join(names)}: [{{{fields}}} for {', '.join(cells)}, in rows]"
+    return eval(source)  # type: ignore[no-any-return]
 
 
 def columns_in(content: memoryview) -> tuple[list[str], list[Iterable[Any]]]:
@@ -77,7 +82,9 @@ def columns_in(content: memoryview) -> tuple[list[str], list[Iterable[Any]]]:
     names = []
     columns = []
     for name, form, data, missing in pickle.loads(content[8:]):
-        cells: Any = list(cells_of(form, data)) if missing else cells_of(form, data)
+        cells = cells_of(form, data)
+        if missing:
+            cells = list(cells)
         for row in missing:
             cells[row] = None
         names.append(name)
@@ -86,21 +93,22 @@ def columns_in(content: memoryview) -> tuple[list[str], list[Iterable[Any]]]:
 
 
 def lists_of_rows(content: memoryview) -> Iterator[list[dict[str, Any]]]:
-    (n,), (names, columns) = struct.unpack_from("<I", content), columns_in(content)
-    rows = zip(*columns) if columns else repeat((), n)
-    make = maker(len(names))
-    most = CELLS // (len(names) + 1) + 1
-    while made := make(islice(rows, most), *names):
-        yield made
+    (row_count,) = struct.unpack_from("<I", content)
+    names, columns = columns_in(content)
+    rows = zip(*columns) if columns else repeat((), row_count)
+    make_rows = maker(len(names))
+    rows_per_list = CELLS // (len(names) + 1) + 1
+    while dicts := make_rows(islice(rows, rows_per_list), *names):
+        yield dicts
 
 
 def spans_in(data: bytes | memoryview) -> Iterator[tuple[int, int]]:
     """Start and length of each record in a frame."""
-    at = 0
-    while at < len(data):
-        (length,) = struct.unpack_from("<I", data, at)
-        yield at + 4, length
-        at += 4 + length
+    offset = 0
+    while offset < len(data):
+        (length,) = struct.unpack_from("<I", data, offset)
+        yield offset + 4, length
+        offset += 4 + length
 
 
 def pickled_lists(content: memoryview) -> Iterator[list[Any]]:

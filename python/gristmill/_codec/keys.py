@@ -17,7 +17,7 @@ import struct
 import types
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
-from typing import Any
+from typing import Any, Iterable
 
 from gristmill._codec.classes import dumps
 from gristmill._codec.types import Unknown, is_missing, is_named, is_uuid, simpler, tagged
@@ -25,10 +25,21 @@ from gristmill._program.failures import Wrong
 from gristmill._program.modules import is_installed
 from gristmill._program.values import PLAIN, shown
 
-TYPES = "str, bytes, numbers, None, dates, times, Decimals, UUIDs, enums, frozensets, frozen dataclasses or tuples of these"
+TYPES = (
+    "str, bytes, numbers, None, dates, times, Decimals, UUIDs, enums, frozensets, frozen "
+    "dataclasses or tuples of these"
+)
 BASES = (tuple, str, bytes, int, float, frozenset, enum.Enum, date, time, timedelta, Decimal)
 # Maximum digits of a Decimal on either side of its point.
 MAX_DIGITS = 4000
+# The name of the type behind each tag letter of `tagged`.
+TYPE_NAMES = {
+    b"l": "datetime",
+    b"z": "datetime with a zone",
+    b"t": "time",
+    b"p": "timedelta",
+    b"u": "UUID",
+}
 
 
 def sent(key: Any, sorts: bool = False) -> Any:
@@ -42,8 +53,9 @@ def sent(key: Any, sorts: bool = False) -> Any:
     changed: list[object] = []
     classes: set[type] = set()
     plain = sortable(key, changed, classes)
-    for cls in () if sorts else classes:
-        refuse_own_equality(cls)
+    if not sorts:
+        for cls in classes:
+            refuse_own_equality(cls)
 
     if not changed:
         return plain
@@ -52,15 +64,15 @@ def sent(key: Any, sorts: bool = False) -> Any:
         return StopIteration, plain, dumps(key)
     except Exception as error:
         # A subclass defined inside a function cannot be pickled, but still works as its base type.
-        if all(isinstance(one, (tuple, str, bytes, int, float)) for one in changed):
+        if all(isinstance(part, (tuple, str, bytes, int, float)) for part in changed):
             return plain
         raise Wrong(f"a key cannot be pickled: {error}") from error
 
 
 def restored(key: Any) -> Any:
-    return (
-        pickle.loads(key[2]) if key.__class__ is tuple and key and key[0] is StopIteration else key
-    )
+    if key.__class__ is tuple and key and key[0] is StopIteration:
+        return pickle.loads(key[2])
+    return key
 
 
 def sortable(key: Any, changed: list[object], classes: set[type]) -> Any:
@@ -77,13 +89,17 @@ def sortable(key: Any, changed: list[object], classes: set[type]) -> Any:
         classes.add(cls)
 
     if isinstance(key, tuple):
-        changed += [key] if cls is not tuple and (is_named(key) or keeps_class(cls)) else []
+        if cls is not tuple and (is_named(key) or keeps_class(cls)):
+            changed.append(key)
         return tuple(sortable(item, changed, classes) for item in key)
 
     if isinstance(key, (str, bytes, int, float)):
-        changed += [key] if keeps_class(cls) else []
-        if isinstance(key, (str, int)):
-            return str.__str__(key) if isinstance(key, str) else int.__index__(key)
+        if keeps_class(cls):
+            changed.append(key)
+        if isinstance(key, str):
+            return str.__str__(key)
+        if isinstance(key, int):
+            return int.__index__(key)
         return bytes(key) if isinstance(key, bytes) else float(key)
 
     if is_missing(key):
@@ -94,7 +110,9 @@ def sortable(key: Any, changed: list[object], classes: set[type]) -> Any:
         return key.__index__()
 
     changed.append(key)
-    return of_decimal(key) if isinstance(key, Decimal) else (..., *typed(key, changed, classes))
+    if isinstance(key, Decimal):
+        return of_decimal(key)
+    return (..., *typed(key, changed, classes))
 
 
 @functools.lru_cache(maxsize=1024)
@@ -113,25 +131,24 @@ def has_own(cls: Any, method: str) -> bool:
     fields.
     """
     function = getattr(cls, method)
-    if not isinstance(function, types.FunctionType) or function.__module__ in (
-        "uuid",
-        "datetime",
-        "decimal",
-    ):
+    if not isinstance(function, types.FunctionType):
+        return False
+    if function.__module__ in ("uuid", "datetime", "decimal"):
         return False
 
     # Ignore methods that `dataclasses` generated.
-    return not (
-        function.__code__.co_filename == "<string>"
-        and {"__class__", "NotImplemented"} <= set(function.__code__.co_names)
-    )
+    code = function.__code__
+    if code.co_filename != "<string>":
+        return True
+    return not {"__class__", "NotImplemented"} <= set(code.co_names)
 
 
 def refuse_own_equality(cls: type) -> None:
     if has_own(cls, "__eq__"):
         raise Wrong(
-            f"the class {cls.__qualname__} has its own __eq__, but keys are compared by their fields; use what that method "
-            "compares as the key, as in distinct(key=lambda name: name.lower())"
+            f"the class {cls.__qualname__} has its own __eq__, but keys are compared by their "
+            "fields; use what that method compares as the key, as in distinct(key=lambda name: "
+            "name.lower())"
         )
 
 
@@ -141,13 +158,13 @@ def with_own_order(key: Any) -> type | None:
     if has_own(cls, "__lt__"):
         return cls
 
-    parts = (
-        key
-        if isinstance(key, tuple)
-        else compared_fields(key)
-        if dataclasses.is_dataclass(key)
-        else ()
-    )
+    parts: Iterable[Any]
+    if isinstance(key, tuple):
+        parts = key
+    elif dataclasses.is_dataclass(key):
+        parts = compared_fields(key)
+    else:
+        return None
     return next(filter(None, map(with_own_order, parts)), None)
 
 
@@ -157,30 +174,35 @@ def check_order(last: Any, key: Any, descends: bool | list[bool]) -> None:
     `descends` may give a direction for each item.
     """
     if isinstance(descends, list):
-        differing = (
-            items
-            for items in zip(last, key, descends)
-            if fields_of(items[0]) != fields_of(items[1])
-        )
-        return check_order(*next(differing, (0, 0, False)))
+        for last_item, item, item_descends in zip(last, key, descends):
+            if fields_of(last_item) != fields_of(item):
+                return check_order(last_item, item, item_descends)
+        return
 
     cls = with_own_order(key)
-    if cls and not (key < last if descends else last < key) and fields_of(last) != fields_of(key):
+    if not cls:
+        return
+
+    is_in_order = key < last if descends else last < key
+    if not is_in_order and fields_of(last) != fields_of(key):
         raise Wrong(
-            f"the class {cls.__qualname__} has its own __lt__, which orders {shown(last)} and {shown(key)} in "
-            "another way than their fields do; give sort_by a function that returns what that method compares"
+            f"the class {cls.__qualname__} has its own __lt__, which orders {shown(last)} and "
+            f"{shown(key)} in another way than their fields do; give sort_by a function that "
+            "returns what that method compares"
         )
 
 
 def fields_of(key: Any) -> Any:
     """The values that a key is sorted by, stripped of their classes' custom comparisons."""
-    if isinstance(key, tuple) or dataclasses.is_dataclass(key):
-        return [
-            fields_of(part) for part in (key if isinstance(key, tuple) else compared_fields(key))
-        ]
-    return next(
-        (base.__repr__(key) for base in (str, bytes, int, float) if isinstance(key, base)), key
-    )
+    if isinstance(key, tuple):
+        return [fields_of(part) for part in key]
+    if dataclasses.is_dataclass(key):
+        return [fields_of(part) for part in compared_fields(key)]
+
+    for base in (str, bytes, int, float):
+        if isinstance(key, base):
+            return base.__repr__(key)
+    return key
 
 
 def compared_fields(record: Any) -> list[Any]:
@@ -191,40 +213,33 @@ def typed(key: Any, changed: list[object], classes: set[type]) -> tuple[Any, ...
     """The name of a key's type, and the value that orders keys of that type."""
     if isinstance(key, enum.Enum):
         members = list(type(key))
-        return type(key).__qualname__, members.index(key) if key in members else (
-            sortable(key.value, changed, classes),
-        )
+        if key in members:
+            return type(key).__qualname__, members.index(key)
+        return type(key).__qualname__, (sortable(key.value, changed, classes),)
 
     if isinstance(key, frozenset):
-        return "frozenset", tuple(
-            sorted((sortable(item, changed, classes) for item in key), key=rank)
-        )
+        items = (sortable(item, changed, classes) for item in key)
+        return "frozenset", tuple(sorted(items, key=rank))
 
     if hasattr(type(key), "__dataclass_fields__"):
-        return type(key).__qualname__, tuple(
-            sortable(value, changed, classes) for value in compared_fields(key)
-        )
+        fields = (sortable(value, changed, classes) for value in compared_fields(key))
+        return type(key).__qualname__, tuple(fields)
 
     if isinstance(key, date) and not isinstance(key, datetime):
         return "date", key.isoformat()
 
-    try:
-        found = (
-            tagged(key) if isinstance(key, (datetime, time, timedelta)) or is_uuid(key) else None
-        )
-    except Unknown:
-        found = None
+    tag_and_content = None
+    if isinstance(key, (datetime, time, timedelta)) or is_uuid(key):
+        try:
+            tag_and_content = tagged(key)
+        except Unknown:
+            pass
 
-    if not found:
+    if not tag_and_content:
         raise Wrong(f"keys must be {TYPES}, not {type(key).__name__}: {shown(key)}")
 
-    return {
-        b"l": "datetime",
-        b"z": "datetime with a zone",
-        b"t": "time",
-        b"p": "timedelta",
-        b"u": "UUID",
-    }[found[0]], found[1]
+    tag, content = tag_and_content
+    return TYPE_NAMES[tag], content
 
 
 def rank(plain: Any) -> tuple[Any, ...]:
@@ -233,14 +248,11 @@ def rank(plain: Any) -> tuple[Any, ...]:
         return 4, [rank(item) for item in plain]
     if isinstance(plain, (int, float)):
         return (1, plain) if plain == plain else (1.5,)
-
-    return (
-        (2, plain)
-        if isinstance(plain, bytes)
-        else (3, plain)
-        if isinstance(plain, str)
-        else (0, repr(plain))
-    )
+    if isinstance(plain, bytes):
+        return 2, plain
+    if isinstance(plain, str):
+        return 3, plain
+    return 0, repr(plain)
 
 
 def of_decimal(key: Decimal) -> Any:
@@ -255,7 +267,8 @@ def of_decimal(key: Decimal) -> Any:
     places = -int(key.as_tuple().exponent)
     if max(places, key.adjusted()) > MAX_DIGITS:
         raise Wrong(
-            f"a Decimal in a key may have {MAX_DIGITS} digits on each side of its point, unlike {shown(key)}"
+            f"a Decimal in a key may have {MAX_DIGITS} digits on each side of its point, unlike "
+            f"{shown(key)}"
         )
 
     numerator, denominator = key.as_integer_ratio()
@@ -272,14 +285,17 @@ def of_decimal(key: Decimal) -> Any:
             return below
         if Decimal.from_float(below) > key:
             below = next_below(below)
-    return StopIteration, below, str(rest * 10**places // denominator).zfill(places).rstrip("0")
+
+    digits = str(rest * 10**places // denominator).zfill(places)
+    return StopIteration, below, digits.rstrip("0")
 
 
 def next_below(x: float) -> float:
     if x == 0:
         return -5e-324
     (bits,) = struct.unpack("<q", struct.pack("<d", x))
-    return float(struct.unpack("<d", struct.pack("<q", bits - 1 if x > 0 else bits + 1))[0])
+    bits += -1 if x > 0 else 1
+    return float(struct.unpack("<d", struct.pack("<q", bits))[0])
 
 
 def frozen(record: Any) -> Any:
@@ -289,9 +305,8 @@ def frozen(record: Any) -> Any:
     if type(record) in PLAIN:
         return record
 
-    is_taken_apart = isinstance(record, (dict, list, tuple, set)) or hasattr(
-        type(record), "__dataclass_fields__"
-    )
+    is_collection = isinstance(record, (dict, list, tuple, set))
+    is_taken_apart = is_collection or hasattr(type(record), "__dataclass_fields__")
     if is_taken_apart and type(record).__module__ not in ("builtins", "collections"):
         refuse_own_equality(type(record))
     if isinstance(record, dict):
@@ -302,17 +317,14 @@ def frozen(record: Any) -> Any:
         return (b"\0list", items) if isinstance(record, list) else items
 
     if hasattr(type(record), "__dataclass_fields__"):
-        return b"\0" + type(record).__qualname__.encode(), tuple(
-            map(frozen, compared_fields(record))
-        )
+        name = b"\0" + type(record).__qualname__.encode()
+        return name, tuple(map(frozen, compared_fields(record)))
 
-    return (
-        frozenset(record)
-        if isinstance(record, set)
-        else bytes(record)
-        if isinstance(record, bytearray)
-        else record
-    )
+    if isinstance(record, set):
+        return frozenset(record)
+    if isinstance(record, bytearray):
+        return bytes(record)
+    return record
 
 
 def is_hashable(value: Any) -> bool:

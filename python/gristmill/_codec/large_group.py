@@ -25,8 +25,8 @@ MAX_FILE = min(
 # A join side above this many bytes stays a `LargeGroup`. A smaller one becomes a list.
 LARGE = 1 << 20
 LOST = (
-    "a function has changed a value of a group above 4 MiB after its loop had moved on, and the next loop over the group does not see "
-    "that; begin with values = list(values)"
+    "a function has changed a value of a group above 4 MiB after its loop had moved on, and the "
+    "next loop over the group does not see that; begin with values = list(values)"
 )
 
 
@@ -39,9 +39,9 @@ def pickle_of(values: list[Any]) -> bytes | None:
 
 def are_immutable(values: list[Any]) -> bool:
     kinds = set(map(type, values))
-    return IMMUTABLE.issuperset(
-        map(type, chain.from_iterable(values)) if kinds == {tuple} else kinds
-    )
+    if kinds == {tuple}:
+        return IMMUTABLE.issuperset(map(type, chain.from_iterable(values)))
+    return IMMUTABLE.issuperset(kinds)
 
 
 class LargeGroup(Sequence[Any]):
@@ -91,11 +91,11 @@ class LargeGroup(Sequence[Any]):
             self.room = MAX_FILE
 
         file = self.files[-1]
-        left = memoryview(frame)
+        unwritten = memoryview(frame)
         place = (file, file.tell(), len(frame))
-        self.room = self.room - len(frame)
-        while left:
-            left = left[file.write(left) :]
+        self.room -= len(frame)
+        while unwritten:
+            unwritten = unwritten[file.write(unwritten) :]
         return place
 
     def keep_changes(self) -> None:
@@ -126,22 +126,25 @@ class LargeGroup(Sequence[Any]):
         """The values of frame n."""
         if self.last != n:
             self.keep_changes()
-            if n in self.samples and hash(pickle_of(self.samples[n][0])) != self.samples[n][1]:
-                warn(LOST)
+            if n in self.samples:
+                sample, sample_hash = self.samples[n]
+                if hash(pickle_of(sample)) != sample_hash:
+                    warn(LOST)
 
-            file, at, length = self.frames[n]
+            file, offset, length = self.frames[n]
             frame = b""
             while len(frame) < length:
-                more = os.pread(file.fileno(), length - len(frame), at + len(frame))
-                if not more:
+                chunk = os.pread(file.fileno(), length - len(frame), offset + len(frame))
+                if not chunk:
                     raise Wrong("the stored values of a large group were cut short")
-                frame += more
+                frame += chunk
 
             self.last = None
             self.values = []
             self.hash = None
             self.values = list(unpacked(tags.loads(frame)))
-            self.last, self.counts[n] = n, len(self.values)
+            self.last = n
+            self.counts[n] = len(self.values)
             LargeGroup.read += 1
         return self.values
 
@@ -163,23 +166,27 @@ class LargeGroup(Sequence[Any]):
         if self.whole is not None:
             return self.whole[index]
         if isinstance(index, slice):
-            return [self[at] for at in range(*index.indices(len(self)))]
+            return [self[position] for position in range(*index.indices(len(self)))]
 
-        at = operator.index(index)
-        at += len(self) if at < 0 else 0
-        for n, count in enumerate(self.counts) if at >= 0 else ():
-            count = len(self.load(n)) if count is None else count
-            if at < count:
-                return self.watched(n)[at]
-            at -= count
+        position = operator.index(index)
+        if position < 0:
+            position += len(self)
+        if position < 0:
+            raise IndexError("list index out of range")
+
+        for n, count in enumerate(self.counts):
+            if count is None:
+                count = len(self.load(n))
+            if position < count:
+                return self.watched(n)[position]
+            position -= count
         raise IndexError("list index out of range")
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return list, (
-            [value for n in range(len(self.frames)) for value in self.load(n)]
-            if self.whole is None
-            else self.whole,
-        )
+        if self.whole is not None:
+            return list, (self.whole,)
+        values = [value for n in range(len(self.frames)) for value in self.load(n)]
+        return list, (values,)
 
     def __radd__(self, other: Any) -> Any:
         return other + list(self)

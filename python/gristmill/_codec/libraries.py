@@ -51,53 +51,46 @@ def batches_of(
     if hasattr(cls, "iloc"):
         table = of_frame(table, keeps_rows, like)
     elif hasattr(cls, "to_dicts") and not hasattr(cls, "fetchall"):
-        table = (
-            None
-            if "Object" in str(table.dtypes) or "128" in str(table.dtypes)
-            else table.to_arrow()
-        )
+        dtypes = str(table.dtypes)
+        if "Object" in dtypes or "128" in dtypes:
+            return None
+        table = table.to_arrow()
     elif not isinstance(table, (pyarrow.RecordBatch, pyarrow.Table, pyarrow.RecordBatchReader)):
-        table = (
-            pyarrow.RecordBatchReader.from_stream(table)
-            if hasattr(cls, "__arrow_c_stream__")
-            else None
-        )
+        if not hasattr(cls, "__arrow_c_stream__"):
+            return None
+        table = pyarrow.RecordBatchReader.from_stream(table)
 
-    if (
-        table is None
-        or not distinct_names(table.schema.names)
-        or not all_types(table.schema, is_storable)
-    ):
+    if table is None or not distinct_names(table.schema.names):
         return None
-
+    if not all_types(table.schema, is_storable):
+        return None
     if is_foreign and keeps_rows and not all_types(table.schema, is_alike):
         return None
 
-    own = (
-        [table]
-        if isinstance(table, pyarrow.RecordBatch)
-        else table.to_batches()
-        if isinstance(table, pyarrow.Table)
-        else table
-    )
-    batches = with_first(filter(len, own), table.schema)
-    batches = map(with_short_strings, batches) if is_foreign else batches
-    return (
-        map(functools.partial(with_fields_of, like), batches)
-        if is_foreign and like is not None
-        else batches
-    )
+    if isinstance(table, pyarrow.RecordBatch):
+        source = [table]
+    elif isinstance(table, pyarrow.Table):
+        source = table.to_batches()
+    else:
+        source = table
+
+    batches = with_first(filter(len, source), table.schema)
+    if is_foreign:
+        batches = map(with_short_strings, batches)
+        if like is not None:
+            batches = map(functools.partial(with_fields_of, like), batches)
+    return batches
 
 
 @functools.lru_cache(maxsize=4096)
-def is_alike(of: pa.DataType) -> bool:
+def is_alike(type_: pa.DataType) -> bool:
     """Whether all libraries convert a type to the same Python values.
 
     DuckDB, for example, exports large integers as Decimals, and returns maps as dictionaries.
     """
-    return is_simple(of) and not any(
-        name_of(one) in ("map", "fixed_size_list") or str(one).endswith("(38, 0)")
-        for one in types_in(of)
+    return is_simple(type_) and not any(
+        name_of(part) in ("map", "fixed_size_list") or str(part).endswith("(38, 0)")
+        for part in types_in(type_)
     )
 
 
@@ -112,7 +105,7 @@ def with_short_strings(batch: pa.RecordBatch) -> pa.RecordBatch:
     """
     import pyarrow
 
-    is_long = [of == pyarrow.large_string() for of in batch.schema.types]
+    is_long = [type_ == pyarrow.large_string() for type_ in batch.schema.types]
     if not any(is_long) or batch.get_total_buffer_size() >= 1 << 31:
         return batch
 
@@ -120,12 +113,9 @@ def with_short_strings(batch: pa.RecordBatch) -> pa.RecordBatch:
         array.cast(pyarrow.string()) if long else array
         for array, long in zip(batch.columns, is_long)
     ]
-    return pyarrow.RecordBatch.from_arrays(
-        arrays,
-        schema=pyarrow.schema(
-            (f.with_type(a.type) for f, a in zip(batch.schema, arrays)), batch.schema.metadata
-        ),
-    )
+    fields = [field.with_type(array.type) for field, array in zip(batch.schema, arrays)]
+    schema = pyarrow.schema(fields, batch.schema.metadata)
+    return pyarrow.RecordBatch.from_arrays(arrays, schema=schema)
 
 
 def of_frame(frame: pd.DataFrame, keeps_rows: bool, like: pa.Schema | None) -> pa.Table | None:
@@ -135,36 +125,39 @@ def of_frame(frame: pd.DataFrame, keeps_rows: bool, like: pa.Schema | None) -> p
     """
     import pyarrow
 
-    columns = {
-        name: of_series(series, keeps_rows, type_in(like, name)) if type(name) is str else None
-        for name, series in frame.items()
-    }
-    return None if any(column is None for column in columns.values()) else pyarrow.table(columns)
+    columns = {}
+    for name, series in frame.items():
+        if type(name) is str:
+            columns[name] = of_series(series, keeps_rows, type_in(like, name))
+        else:
+            columns[name] = None
+
+    if any(column is None for column in columns.values()):
+        return None
+    return pyarrow.table(columns)
 
 
 def of_series(series: pd.Series, keeps_rows: bool, like: pa.DataType | None) -> pa.Array | None:
     import pyarrow
 
     kind = getattr(series.dtype, "kind", "O")
-    if (
-        (keeps_rows and kind in "Mm")
-        or hasattr(series.dtype, "freq")
-        or hasattr(series.dtype, "subtype")
-    ):
+    if keeps_rows and kind in "Mm":
+        return None
+    if hasattr(series.dtype, "freq") or hasattr(series.dtype, "subtype"):
         return None
 
     kinds = set(map(type, series.dropna())) if series.dtype == object else set()
-    if like is not None and not (
-        kinds <= {str, bytes, bool}
-        or (keeps_rows and any(hasattr(one, "__array__") for one in kinds))
-    ):
-        if (column := exactly(series.where(series.notna(), None).tolist(), like)) is not None:
-            return column
+    if like is not None and not kinds <= {str, bytes, bool}:
+        keeps_arrays = keeps_rows and any(hasattr(cls, "__array__") for cls in kinds)
+        if not keeps_arrays:
+            column = exactly(series.where(series.notna(), None).tolist(), like)
+            if column is not None:
+                return column
 
-    are_lists = not keeps_rows and {one.__name__ for one in kinds} <= {"list", "ndarray"}
-    if len(kinds) > 1 or not (
-        kinds <= {str, bytes, bool, date} or are_lists or (kinds == {Decimal} and not keeps_rows)
-    ):
+    are_lists = not keeps_rows and {cls.__name__ for cls in kinds} <= {"list", "ndarray"}
+    are_decimals = not keeps_rows and kinds == {Decimal}
+    is_supported = kinds <= {str, bytes, bool, date} or are_lists or are_decimals
+    if len(kinds) > 1 or not is_supported:
         return None
 
     try:
@@ -173,65 +166,65 @@ def of_series(series: pd.Series, keeps_rows: bool, like: pa.DataType | None) -> 
         return None
 
     names = set(map(name_of, types_in(column.type)))
-    if (
-        kinds
-        and are_lists
-        and not names <= {"list", "null", "bool", "int", "uint", "float", "double", "string"}
-    ):
+    is_plain = names <= {"list", "null", "bool", "int", "uint", "float", "double", "string"}
+    if kinds and are_lists and not is_plain:
         return None
 
     # Use 32-bit indices. Batches may have different categories, and the index type must fit all
     # categories of the output file.
-    return (
-        column.cast(
-            pyarrow.dictionary(pyarrow.int32(), column.type.value_type, column.type.ordered)
-        )
-        if hasattr(series, "cat")
-        else column
-    )
+    if hasattr(series, "cat"):
+        wide = pyarrow.dictionary(pyarrow.int32(), column.type.value_type, column.type.ordered)
+        return column.cast(wide)
+    return column
 
 
 def type_in(schema: pa.Schema | None, name: str) -> pa.DataType | None:
-    return (
-        None
-        if schema is None or (at := schema.get_field_index(name)) < 0
-        else schema.field(at).type
-    )
+    if schema is None:
+        return None
+    index = schema.get_field_index(name)
+    return None if index < 0 else schema.field(index).type
 
 
-def exactly(values: list[Any], of: pa.DataType) -> pa.Array | None:
-    """Builds an array of type `of`. Returns None if that would change any of the values."""
+def exactly(values: list[Any], type_: pa.DataType) -> pa.Array | None:
+    """Builds an array of type `type_`. Returns None if that would change any of the values."""
     import pyarrow
 
     try:
         values = [value.tolist() if is_array(value) else value for value in values]
-        array = array_of(values, of)
+        array = array_of(values, type_)
         return array if are_same(as_list(array), values) else None
     except (pyarrow.ArrowException, TypeError, ValueError, OverflowError):
         return None
 
 
-def layout_of(of: pa.DataType) -> object:
+def layout_of(type_: pa.DataType) -> object:
     """Normalises a type for comparison, ignoring what libraries change: item names, unneeded
     widths, and time units.
     """
-    name = name_of(of)
+    name = name_of(type_)
     if name == "struct":
-        return [(field.name, layout_of(field.type)) for field in of]
+        return [(field.name, layout_of(field.type)) for field in type_]
     if name == "map":
-        return False, None, [("key", layout_of(of.key_type)), ("value", layout_of(of.item_type))]
-    if name == "time" or str(of).startswith("decimal256"):
-        return name if name == "time" else f"decimal128(38, {of.scale})"
+        return (
+            False,
+            None,
+            [("key", layout_of(type_.key_type)), ("value", layout_of(type_.item_type))],
+        )
+    if name == "time":
+        return name
+    if str(type_).startswith("decimal256"):
+        return f"decimal128(38, {type_.scale})"
     if "list" in name or name == "dictionary":
-        return name == "dictionary", getattr(of, "list_size", None), layout_of(of.value_type)
+        return name == "dictionary", getattr(type_, "list_size", None), layout_of(type_.value_type)
 
-    return next(
-        (plain for plain in ("string", "binary") if plain in name), str(of).replace("[s", "[ms")
-    )
+    for plain in ("string", "binary"):
+        if plain in name:
+            return plain
+    return str(type_).replace("[s", "[ms")
 
 
-def is_ordered(of: pa.DataType) -> bool:
-    return bool(getattr(of, "ordered", False))
+def is_ordered(type_: pa.DataType) -> bool:
+    return bool(getattr(type_, "ordered", False))
 
 
 def with_fields_of(like: pa.Schema, batch: pa.RecordBatch) -> pa.RecordBatch:
@@ -241,43 +234,34 @@ def with_fields_of(like: pa.Schema, batch: pa.RecordBatch) -> pa.RecordBatch:
     import pyarrow
 
     def restored(field: pa.Field, array: pa.Array) -> tuple[pa.Field, pa.Array]:
-        of = type_in(like, field.name)
-        # A categorical column of pandas without any category comes back as a dictionary of nulls.
-        is_null = (
-            name_of(field.type.value_type if name_of(field.type) == "dictionary" else field.type)
-            == "null"
-        )
-        if of is None or not (
-            is_null
-            or of == field.type
-            or layout_of(getattr(of, "storage_type", of)) == layout_of(field.type)
-        ):
+        type_ = type_in(like, field.name)
+        if type_ is None:
             return field, array
 
-        if is_ordered(of) != is_ordered(field.type) and not is_null:
-            return field, array
+        # A categorical column of pandas without any category comes back as a dictionary of nulls.
+        value_type = field.type.value_type if name_of(field.type) == "dictionary" else field.type
+        is_null = name_of(value_type) == "null"
+        if not is_null:
+            storage_type = getattr(type_, "storage_type", type_)
+            is_same = type_ == field.type or layout_of(storage_type) == layout_of(field.type)
+            if not is_same or is_ordered(type_) != is_ordered(field.type):
+                return field, array
 
         try:
             # pyarrow cannot cast a list to a map.
-            by_values = is_null or (of != field.type and "map" in map(name_of, types_in(of)))
-            array = (
-                array_of(as_list(array), of)
-                if by_values
-                else array
-                if of == field.type
-                else array.cast(of)
-            )
+            if is_null or (type_ != field.type and "map" in map(name_of, types_in(type_))):
+                array = array_of(as_list(array), type_)
+            elif type_ != field.type:
+                array = array.cast(type_)
         except (pyarrow.ArrowException, TypeError, ValueError):
             return field, array
 
-        return like.field(field.name).with_nullable(
-            like.field(field.name).nullable or array.null_count > 0
-        ), array
+        original = like.field(field.name)
+        return original.with_nullable(original.nullable or array.null_count > 0), array
 
     fields, arrays = zip(*map(restored, batch.schema, batch.columns))
-    return pyarrow.RecordBatch.from_arrays(
-        list(arrays), schema=pyarrow.schema(fields, like.metadata)
-    )
+    schema = pyarrow.schema(fields, like.metadata)
+    return pyarrow.RecordBatch.from_arrays(list(arrays), schema=schema)
 
 
 def of_arrays(columns: Mapping[str, Any], like: pa.RecordBatch | None) -> pa.RecordBatch:
@@ -287,10 +271,9 @@ def of_arrays(columns: Mapping[str, Any], like: pa.RecordBatch | None) -> pa.Rec
     """
     import pyarrow
 
-    given = {} if like is None else dict(zip(like.schema.names, like.columns))
-    batch = pyarrow.RecordBatch.from_pydict(
-        {name: of_array(name, column, given.get(name)) for name, column in columns.items()}
-    )
+    originals = {} if like is None else dict(zip(like.schema.names, like.columns))
+    arrays = {name: of_array(name, column, originals.get(name)) for name, column in columns.items()}
+    batch = pyarrow.RecordBatch.from_pydict(arrays)
     return batch if like is None else with_fields_of(like.schema, batch)
 
 
@@ -305,7 +288,8 @@ def of_array(name: str, values: Any, like: pa.Array | None = None) -> pa.Array:
         column = of_series(values, False, None)
         values = values.tolist() if column is None else column
 
-    values = values.to_arrow() if hasattr(values, "to_arrow") else values
+    if hasattr(values, "to_arrow"):
+        values = values.to_arrow()
     if isinstance(values, (pyarrow.Array, pyarrow.ChunkedArray)):
         column = values if isinstance(values, pyarrow.Array) else values.combine_chunks()
         return with_short_strings(pyarrow.RecordBatch.from_arrays([column], [name])).column(0)
@@ -313,37 +297,39 @@ def of_array(name: str, values: Any, like: pa.Array | None = None) -> pa.Array:
     if like is not None and name_of(like.type) == "dictionary":
         return in_dictionary(of_array(name, values, like.dictionary_decode()), like)
 
-    values = as_array(values) if is_array(values) else values
+    if is_array(values):
+        values = as_array(values)
     if not hasattr(values, "flat") or (values.dtype == object and values.ndim == 1):
         return of_objects(name, list(values), like)
 
     if values.ndim > 1:
-        items = (
-            like.flatten() if like is not None and name_of(like.type) == "fixed_size_list" else None
-        )
-        return pyarrow.FixedSizeListArray.from_arrays(
-            of_array(name, values.reshape(-1, *values.shape[2:]), items), values.shape[1]
-        )
+        like_items = None
+        if like is not None and name_of(like.type) == "fixed_size_list":
+            like_items = like.flatten()
+        items = of_array(name, values.reshape(-1, *values.shape[2:]), like_items)
+        return pyarrow.FixedSizeListArray.from_arrays(items, values.shape[1])
     return pyarrow.array(values) if like is None else of_numbers(values, like)
 
 
 def of_objects(name: str, values: list[Any], like: pa.Array | None) -> pa.Array:
-    if (
-        like is not None
-        and has_nanoseconds(like.type)
-        and (column := exactly(values, like.type)) is not None
-    ):
-        return column
+    if like is not None and has_nanoseconds(like.type):
+        column = exactly(values, like.type)
+        if column is not None:
+            return column
 
     try:
         column = arrow_column(name, values)
     except (TypeError, ValueError):
-        if like is None or (column := exactly(values, like.type)) is None:
+        if like is None:
+            raise
+        column = exactly(values, like.type)
+        if column is None:
             raise
 
     if like is None or layout_of(column.type) == layout_of(like.type):
         return column
-    return column if (exact := exactly(values, like.type)) is None else exact
+    exact = exactly(values, like.type)
+    return column if exact is None else exact
 
 
 def of_numbers(array: np.ndarray, like: pa.Array) -> pa.Array:
@@ -354,19 +340,18 @@ def of_numbers(array: np.ndarray, like: pa.Array) -> pa.Array:
     import numpy
     import pyarrow
 
-    given = like.to_numpy(zero_copy_only=False) if array.dtype.kind in "fM" else None
-    if given is None or given.dtype != array.dtype:
+    original = like.to_numpy(zero_copy_only=False) if array.dtype.kind in "fM" else None
+    if original is None or original.dtype != array.dtype:
         return pyarrow.array(array)
-    if given.tobytes() == array.tobytes():
+    if original.tobytes() == array.tobytes():
         return like
 
     if array.dtype.kind == "M":
-        return (
-            pyarrow.array(array).cast(like.type)
-            if getattr(like.type, "tz", None)
-            else pyarrow.array(array)
-        )
-    return pyarrow.array(array, from_pandas=0 < like.null_count == int(numpy.isnan(given).sum()))
+        column = pyarrow.array(array)
+        return column.cast(like.type) if getattr(like.type, "tz", None) else column
+
+    nan_is_null = 0 < like.null_count == int(numpy.isnan(original).sum())
+    return pyarrow.array(array, from_pandas=nan_is_null)
 
 
 def in_dictionary(column: pa.Array, like: pa.Array) -> pa.Array:
@@ -408,11 +393,10 @@ def as_arrays(batch: pa.RecordBatch) -> dict[str, np.ndarray]:
         if name == "dictionary":
             return array(column.dictionary_decode())
 
-        is_changed = (
-            any(map(is_changed_by_numpy, parts_of(column)))
-            if column.type.num_fields
-            else name in ("int", "uint") and column.null_count
-        )
+        if column.type.num_fields:
+            is_changed = any(map(is_changed_by_numpy, parts_of(column)))
+        else:
+            is_changed = name in ("int", "uint") and column.null_count > 0
         if is_changed or has_nanoseconds(column.type):
             objects = numpy.empty(len(column), object)
             for n, value in enumerate(as_list(column)):
@@ -426,22 +410,20 @@ def as_arrays(batch: pa.RecordBatch) -> dict[str, np.ndarray]:
 def parts_of(column: pa.Array) -> list[pa.Array]:
     """The arrays of a nested column's fields or items."""
     name = name_of(column.type)
-    return (
-        [column.keys, column.items]
-        if name == "map"
-        else list(column.flatten())
-        if name == "struct"
-        else [column.flatten()]
-    )
+    if name == "map":
+        return [column.keys, column.items]
+    if name == "struct":
+        return list(column.flatten())
+    return [column.flatten()]
 
 
 def is_changed_by_numpy(part: pa.Array) -> bool:
     if part.type.num_fields:
         return any(map(is_changed_by_numpy, parts_of(part)))
     name = name_of(part.type)
-    return name in ("timestamp", "duration", "string_view", "binary_view", "fixed_size_binary") or (
-        part.null_count > 0 and name in ("int", "uint", "float", "double", "halffloat")
-    )
+    if name in ("timestamp", "duration", "string_view", "binary_view", "fixed_size_binary"):
+        return True
+    return part.null_count > 0 and name in ("int", "uint", "float", "double", "halffloat")
 
 
 def as_pandas(table: pa.Table | pa.RecordBatch) -> pd.DataFrame:
@@ -457,15 +439,13 @@ def as_pandas(table: pa.Table | pa.RecordBatch) -> pd.DataFrame:
         if column.type.num_fields or name == "extension" or has_nanoseconds(column.type):
             return pandas.Series(as_list(column), dtype=object)
         if name in ("int", "uint") and column.null_count:
-            dtype = pandas.api.types.pandas_dtype(
-                str(column.type).replace("u", "U").replace("i", "I")
-            )
+            nullable_name = str(column.type).replace("u", "U").replace("i", "I")
+            dtype = pandas.api.types.pandas_dtype(nullable_name)
             return column.to_pandas(types_mapper=lambda _: dtype)
         return column.to_pandas()
 
-    return pandas.DataFrame(
-        dict(zip(distinct_names(table.schema.names), map(series, table.columns)))
-    )
+    names = distinct_names(table.schema.names)
+    return pandas.DataFrame(dict(zip(names, map(series, table.columns))))
 
 
 def as_polars(batch: pa.RecordBatch) -> pl.DataFrame:
@@ -477,23 +457,22 @@ def as_polars(batch: pa.RecordBatch) -> pl.DataFrame:
     import pyarrow
 
     if "decimal256" in str(batch.schema.types):
-        named = zip(batch.schema.names, batch.columns)
-        columns = [
-            with_short_decimals(name, one) if "decimal256" in str(one.type) else one
-            for name, one in named
-        ]
+        columns = []
+        for name, array in zip(batch.schema.names, batch.columns):
+            if "decimal256" in str(array.type):
+                array = with_short_decimals(name, array)
+            columns.append(array)
         batch = pyarrow.RecordBatch.from_arrays(columns, batch.schema.names)
 
     frame = polars.from_arrow(batch)
     ordered = {
-        name: one
-        for name, one in zip(batch.schema.names, batch.columns)
-        if is_ordered(one.type) and frame[name].dtype == polars.Categorical
+        name: column
+        for name, column in zip(batch.schema.names, batch.columns)
+        if is_ordered(column.type) and frame[name].dtype == polars.Categorical
     }
-    enums = [
-        frame[name]
-        .cast(polars.String)
-        .cast(polars.Enum(one.dictionary.drop_null().unique().to_pylist()))
-        for name, one in ordered.items()
-    ]
+    enums = []
+    for name, column in ordered.items():
+        strings = frame[name].cast(polars.String)
+        categories = column.dictionary.drop_null().unique().to_pylist()
+        enums.append(strings.cast(polars.Enum(categories)))
     return frame.with_columns(enums) if enums else frame

@@ -25,33 +25,39 @@ class Time(time):
 
 def time_of(nanoseconds: int) -> time:
     seconds, fraction = divmod(nanoseconds, 10**9)
-    own = (Time if fraction % 1000 else time)(
-        seconds // 3600, seconds // 60 % 60, seconds % 60, fraction // 1000
-    )
-    if isinstance(own, Time):
-        own.nanosecond = fraction % 1000
-    return own
+    microsecond, nanosecond = divmod(fraction, 1000)
+    fields = (seconds // 3600, seconds // 60 % 60, seconds % 60, microsecond)
+    if not nanosecond:
+        return time(*fields)
+
+    precise = Time(*fields)
+    precise.nanosecond = nanosecond
+    return precise
 
 
-def with_leaves(of: pa.DataType, leaf: Callable[[pa.DataType], pa.DataType]) -> pa.DataType:
-    """Applies `leaf` to each type within `of` that is not a list, struct or map."""
+def with_leaves(type_: pa.DataType, leaf: Callable[[pa.DataType], pa.DataType]) -> pa.DataType:
+    """Applies `leaf` to each type within `type_` that is not a list, struct or map."""
     import pyarrow
 
-    def own(field: pa.Field) -> pa.Field:
+    def converted(field: pa.Field) -> pa.Field:
         return field.with_type(with_leaves(field.type, leaf))
 
-    name = name_of(of)
+    name = name_of(type_)
     if name == "struct":
-        return pyarrow.struct(list(map(own, of)))
+        return pyarrow.struct(list(map(converted, type_)))
     if name == "map":
-        return pyarrow.map_(own(of.key_field), own(of.item_field), of.keys_sorted)
+        return pyarrow.map_(
+            converted(type_.key_field), converted(type_.item_field), type_.keys_sorted
+        )
     if name in ("list", "fixed_size_list"):
-        return pyarrow.list_(own(of.value_field), getattr(of, "list_size", -1))
-    return pyarrow.large_list(own(of.value_field)) if name == "large_list" else leaf(of)
+        return pyarrow.list_(converted(type_.value_field), getattr(type_, "list_size", -1))
+    if name == "large_list":
+        return pyarrow.large_list(converted(type_.value_field))
+    return leaf(type_)
 
 
-def has_nanoseconds(of: pa.DataType) -> bool:
-    return "time64[ns]" in str(of) and name_of(of) not in ("dictionary", "extension")
+def has_nanoseconds(type_: pa.DataType) -> bool:
+    return "time64[ns]" in str(type_) and name_of(type_) not in ("dictionary", "extension")
 
 
 def as_list(column: pa.Array | pa.ChunkedArray) -> list[Any]:
@@ -60,33 +66,37 @@ def as_list(column: pa.Array | pa.ChunkedArray) -> list[Any]:
 
     if not has_nanoseconds(column.type):
         return list(column.to_pylist())
-    column = column.combine_chunks() if isinstance(column, pyarrow.ChunkedArray) else column
-    integers = column.view(
-        with_leaves(column.type, lambda of: pyarrow.int64() if str(of) == "time64[ns]" else of)
-    )
+    if isinstance(column, pyarrow.ChunkedArray):
+        column = column.combine_chunks()
+
+    def as_integer(type_: pa.DataType) -> pa.DataType:
+        return pyarrow.int64() if str(type_) == "time64[ns]" else type_
+
+    integers = column.view(with_leaves(column.type, as_integer))
     return list(map(functools.partial(with_times, column.type), integers.to_pylist()))
 
 
-def array_of(values: list[Any], of: pa.DataType) -> pa.Array:
+def array_of(values: list[Any], type_: pa.DataType) -> pa.Array:
     """The reverse of `as_list`."""
     import pyarrow
 
-    return pyarrow.array(with_integers(values) if has_nanoseconds(of) else values, of)
+    return pyarrow.array(with_integers(values) if has_nanoseconds(type_) else values, type_)
 
 
-def with_times(of: pa.DataType, value: Any) -> Any:
-    if value is None or not has_nanoseconds(of):
+def with_times(type_: pa.DataType, value: Any) -> Any:
+    if value is None or not has_nanoseconds(type_):
         return value
     if isinstance(value, int):
         return time_of(value)
     if isinstance(value, dict):
-        return {field.name: with_times(field.type, value[field.name]) for field in of}
+        return {field.name: with_times(field.type, value[field.name]) for field in type_}
 
-    if name_of(of) == "map":
+    if name_of(type_) == "map":
         return [
-            (with_times(of.key_type, key), with_times(of.item_type, item)) for key, item in value
+            (with_times(type_.key_type, key), with_times(type_.item_type, item))
+            for key, item in value
         ]
-    return [with_times(of.value_type, item) for item in value]
+    return [with_times(type_.value_type, item) for item in value]
 
 
 def with_integers(value: Any) -> Any:
@@ -94,28 +104,26 @@ def with_integers(value: Any) -> Any:
     `time64[ns]` column.
     """
     if isinstance(value, Time):
-        return (
-            ((value.hour * 60 + value.minute) * 60 + value.second) * 10**6 + value.microsecond
-        ) * 1000 + value.nanosecond
+        seconds = (value.hour * 60 + value.minute) * 60 + value.second
+        return seconds * 10**9 + value.microsecond * 1000 + value.nanosecond
     if type(value) is dict:
         return {key: with_integers(item) for key, item in value.items()}
-    return type(value)(map(with_integers, value)) if type(value) in (list, tuple) else value
+    if type(value) in (list, tuple):
+        return type(value)(map(with_integers, value))
+    return value
 
 
 def with_short_decimals(name: str, column: pa.Array) -> pa.Array:
     """Casts 256-bit decimals to 128 bits, because Polars panics on them."""
     import pyarrow
 
+    def shortened(type_: pa.DataType) -> pa.DataType:
+        return pyarrow.decimal128(38, type_.scale) if pyarrow.types.is_decimal256(type_) else type_
+
     try:
-        return column.cast(
-            with_leaves(
-                column.type,
-                lambda of: (
-                    pyarrow.decimal128(38, of.scale) if pyarrow.types.is_decimal256(of) else of
-                ),
-            )
-        )
+        return column.cast(with_leaves(column.type, shortened))
     except (pyarrow.ArrowException, ValueError):
         raise TypeError(
-            f"Polars cannot hold the decimals of the column {name!r}; drop it, or use another format"
+            f"Polars cannot hold the decimals of the column {name!r}; drop it, or use another "
+            "format"
         ) from None

@@ -22,65 +22,75 @@ if TYPE_CHECKING:
 RECORDS = IMMUTABLE | {dict, list, tuple}
 
 
-def of_group(format_: str, given: Any, made: Any) -> Iterable[Any]:
-    """Like `of_batch`, but a Series with named cells is one row, as in `groupby.apply` of pandas."""
-    if series.has_named_cells(made):
-        made = [series.as_row(made)]
+def of_group(format_: str, batch: Any, result: Any) -> Iterable[Any]:
+    """Like `of_batch`, but a Series with named cells is one row, as in `groupby.apply` of
+    pandas.
+    """
+    if series.has_named_cells(result):
+        result = [series.as_row(result)]
     elif (
-        type(made) is tuple
+        type(result) is tuple
         and format_ != "list"
-        and not all(isinstance(item, (dict, tuple)) for item in made)
+        and not all(isinstance(item, (dict, tuple)) for item in result)
     ):
         warn(
-            "each item of a tuple that map_groups returns is a record; for one record, return [record]"
+            "each item of a tuple that map_groups returns is a record; for one record, return "
+            "[record]"
         )
-    return of_batch(format_, None, given, made)
+    return of_batch(format_, None, batch, result)
 
 
-def of_batch(format_: str, column: str | None, given: Any, made: Any) -> Iterable[Any]:
-    """Converts `made`, the function's return value, to records.
+def of_batch(format_: str, column: str | None, batch: Any, result: Any) -> Iterable[Any]:
+    """Converts `result`, the function's return value, to records.
 
-    `given` is the list or Arrow batch that the function received in `format_`. If `column` is set,
-    `made` holds only that column.
+    `batch` is the list or Arrow batch that the function received in `format_`. If `column` is set,
+    `result` holds only that column.
     """
-    like = None if type(given) is list or format_ in ("list", "pyarrow") else given
+    like = None if type(batch) is list or format_ in ("list", "pyarrow") else batch
     if column is not None:
-        return (Whole(with_column(given, column, made)),)
-    if isinstance(made, Mapping) and made:
-        return (Whole(of_columns(made, like if format_ == "numpy" else None)),)
+        return (Whole(with_column(batch, column, result)),)
+    if isinstance(result, Mapping) and result:
+        return (Whole(of_columns(result, like if format_ == "numpy" else None)),)
 
-    if made is None or isinstance(made, (Mapping, str, bytes, int, float)) or is_record(made):
+    if result is None or isinstance(result, (Mapping, str, bytes, int, float)) or is_record(result):
         raise TypeError(
-            f"a function over batches must return a list of records or a table, not {shown(made)}; for one record, return [record]"
+            "a function over batches must return a list of records or a table, not "
+            f"{shown(result)}; for one record, return [record]"
         )
 
-    if series.has_named_cells(made):
+    if series.has_named_cells(result):
         raise TypeError(
             "the function has returned a Series with text labels, which would be lost; "
             "return [series.to_dict()] for one row, or series.tolist() for a record of each value"
         )
 
     schema = None if like is None else like.schema
-    if type(made) is list or is_table(made):
-        return (Whole(made) if type(made) is list else Whole(settled(made), schema),)
-    return yielded(made, format_, schema) if hasattr(made, "__next__") else iter(records_of(made))
+    if type(result) is list:
+        return (Whole(result),)
+    if is_table(result):
+        return (Whole(settled(result), schema),)
+    if hasattr(result, "__next__"):
+        return yielded(result, format_, schema)
+    records: Iterator[Any] = iter(records_of(result))
+    return records
 
 
 def yielded(results: Iterator[Any], format_: str, schema: pa.Schema | None) -> Iterator[Any]:
     """Converts the items of a generator, which may be records or tables."""
-    for one in results:
-        if type(one) not in RECORDS and is_table(one):
-            one = Whole(settled(one), schema)
+    for item in results:
+        if type(item) not in RECORDS and is_table(item):
+            item = Whole(settled(item), schema)
         elif (
             format_ == "numpy"
-            and type(one) is dict
-            and one
-            and all(getattr(value, "ndim", 0) for value in one.values())
+            and type(item) is dict
+            and item
+            and all(getattr(value, "ndim", 0) for value in item.values())
         ):
             warn(
-                "a dictionary of arrays that map_batches yields is one record; for a batch, return it, or yield pyarrow.table(...)"
+                "a dictionary of arrays that map_batches yields is one record; for a batch, "
+                "return it, or yield pyarrow.table(...)"
             )
-        yield one
+        yield item
 
 
 def unwrapped(name: object, column: Any) -> Any:
@@ -109,8 +119,8 @@ def unwrapped(name: object, column: Any) -> Any:
 def check_one_column(name: object, columns: list[Any]) -> None:
     if len(columns) != 1:
         raise TypeError(
-            f"the function has returned a table with the columns {shown(columns)} for the one column {name!r}; "
-            "select one of them, or return the whole table from map_batches"
+            f"the function has returned a table with the columns {shown(columns)} for the one "
+            f"column {name!r}; select one of them, or return the whole table from map_batches"
         )
 
 
@@ -121,8 +131,9 @@ def length_of(name: object, column: Any) -> int:
         or getattr(column, "ndim", 1) == 0
     ):
         raise TypeError(
-            f"the function must return a list of records or a table, but its column {name!r} is {shown(column)}; "
-            "a column is a list, an array or a Series with a value for each row. For one row, return [row]"
+            f"the function must return a list of records or a table, but its column {name!r} is "
+            f"{shown(column)}; a column is a list, an array or a Series with a value for each row. "
+            "For one row, return [row]"
         )
     return len(column)
 
@@ -151,29 +162,33 @@ def values_of(column: Any) -> list[Any]:
     if series.is_series(column):
         return series.cells_of(column)
     if is_array(column):
-        return list(array) if (array := as_array(column)).ndim > 1 else list(array.tolist())
-    method = next(
-        (name for name in ("to_pylist", "to_list", "tolist") if hasattr(column, name)), None
-    )
-    return list(getattr(column, method)() if method else column)
+        array = as_array(column)
+        return list(array) if array.ndim > 1 else list(array.tolist())
+
+    for method in ("to_pylist", "to_list", "tolist"):
+        if hasattr(column, method):
+            return list(getattr(column, method)())
+    return list(column)
 
 
-def with_column(given: Any, name: str, made: Any) -> Any:
-    made = unwrapped(name, made)
-    if length_of(name, made) != len(given):
+def with_column(batch: Any, name: str, result: Any) -> Any:
+    result = unwrapped(name, result)
+    if length_of(name, result) != len(batch):
         raise ValueError(
-            f"the function has returned {len(made)} values for the column {name!r} of {len(given)} rows"
+            f"the function has returned {len(result)} values for the column {name!r} of "
+            f"{len(batch)} rows"
         )
 
-    if series.is_series(made):
-        made = series.aligned_with_batch(name, made, given)
+    if series.is_series(result):
+        result = series.aligned_with_batch(name, result, batch)
 
-    if type(given) is not list:
+    if type(batch) is not list:
         try:
-            column, at = libraries.of_array(name, made), given.schema.get_field_index(name)
-            return (
-                given.append_column(name, column) if at < 0 else given.set_column(at, name, column)
-            )
+            column = libraries.of_array(name, result)
+            index = batch.schema.get_field_index(name)
+            if index < 0:
+                return batch.append_column(name, column)
+            return batch.set_column(index, name, column)
         except (TypeError, ValueError):
-            given = given.to_pylist()
-    return [{**fields_of(row), name: value} for row, value in zip(given, values_of(made))]
+            batch = batch.to_pylist()
+    return [{**fields_of(row), name: value} for row, value in zip(batch, values_of(result))]

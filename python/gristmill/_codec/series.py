@@ -64,8 +64,9 @@ def aligned_with_batch(name: str, series: pd.Series, batch: Any) -> pd.Series:
         return series.sort_index()
 
     raise ValueError(
-        f"the index of the Series for the column {name!r} does not match the rows of the batch: {shown(index[:3].tolist())}; "
-        "keep the batch's index, or return series.to_numpy() if the values are in the order of the rows"
+        f"the index of the Series for the column {name!r} does not match the rows of the batch: "
+        f"{shown(index[:3].tolist())}; keep the batch's index, or return series.to_numpy() if the "
+        "values are in the order of the rows"
     )
 
 

@@ -42,9 +42,9 @@ class Whole(NamedTuple):
 Whole.__module__ = "gristmill._worker.classes"
 
 
-def is_table(made: object) -> bool:
+def is_table(value: object) -> bool:
     # Inspect the class, because an instance may have an attribute for each of its columns.
-    cls = type(made)
+    cls = type(value)
     if hasattr(cls, "columns"):
         return any(hasattr(cls, name) for name in METHODS)
     # A single column, such as a Series, also exports to Arrow, but is not a table.
@@ -57,7 +57,8 @@ def distinct_names(names: Iterable[Any]) -> list[Any]:
     for name, count in counts.items():
         if count > 1:
             raise ValueError(
-                f"the column {name!r} is repeated, but a row can have each name only once; rename one of them"
+                f"the column {name!r} is repeated, but a row can have each name only once; rename "
+                "one of them"
             )
     return list(counts)
 
@@ -66,11 +67,9 @@ def settled(table: Any) -> Any:
     """Evaluates a lazy table, or removes the index of a data frame. The rows stay the same."""
     if hasattr(type(table), "iloc"):
         return without_index(table)
-    return (
-        table.collect()
-        if hasattr(type(table), "sink_parquet") and not hasattr(type(table), "to_dicts")
-        else table
-    )
+    if hasattr(type(table), "sink_parquet") and not hasattr(type(table), "to_dicts"):
+        return table.collect()
+    return table
 
 
 def rows_of(table: Any) -> list[dict[Any, Any]]:
@@ -108,14 +107,19 @@ def without_index(frame: pd.DataFrame) -> pd.DataFrame:
     }
     levels = [name for name in index.names if name is not None and not is_copy.get(name)]
     distinct_names([*levels, *names])
-    if any(
+
+    has_unnamed_labels = any(
         name is None and index.get_level_values(n).dtype.kind not in "iu"
         for n, name in enumerate(index.names)
-    ) and len(frame):
+    )
+    if has_unnamed_labels and len(frame):
         warn(
-            "the index of a data frame has no name, so it was left out; to keep it, write frame.rename_axis('name')"
+            "the index of a data frame has no name, so it was left out; to keep it, write "
+            "frame.rename_axis('name')"
         )
-    return (frame.reset_index(levels) if levels else frame).reset_index(drop=True)
+    if levels:
+        frame = frame.reset_index(levels)
+    return frame.reset_index(drop=True)
 
 
 def rows_of_frame(frame: pd.DataFrame) -> list[dict[Any, Any]]:
@@ -126,13 +130,13 @@ def rows_of_frame(frame: pd.DataFrame) -> list[dict[Any, Any]]:
     return rows
 
 
-def records_of(given: Any) -> Any:
+def records_of(value: Any) -> Any:
     """The rows of a table. Any other value is returned unchanged."""
-    if is_table(given):
-        return rows_of(given)
-    if hasattr(type(given), "iloc") and has_labels(given.index):
+    if is_table(value):
+        return rows_of(value)
+    if hasattr(type(value), "iloc") and has_labels(value.index):
         warn("the index of a Series was left out; to get rows with it, write series.reset_index()")
-    return given
+    return value
 
 
 def has_labels(index: pd.Index) -> bool:
@@ -142,12 +146,12 @@ def has_labels(index: pd.Index) -> bool:
     return len(index) > 0 and index.dtype.kind not in "iu"
 
 
-def items_of(made: Any) -> Any:
+def items_of(result: Any) -> Any:
     """The items that `flat_map` emits for a return value.
 
     A table yields its rows; iterating it would yield columns or their names.
     """
-    return made if type(made) in ITERABLES or not is_table(made) else rows_of(made)
+    return result if type(result) in ITERABLES or not is_table(result) else rows_of(result)
 
 
 def fields_of(record: Any) -> Any:
@@ -164,10 +168,8 @@ def missing_column(name: object, names: Iterable[object], advice: str = "") -> K
 def columns_of(
     rows: Sequence[dict[Any, Any]], names: Sequence[Any] | None = None
 ) -> dict[Any, list[Any]]:
-    return {
-        name: [row.get(name) for row in rows]
-        for name in names or dict.fromkeys(chain.from_iterable(rows))
-    }
+    column_names = names or dict.fromkeys(chain.from_iterable(rows))
+    return {name: [row.get(name) for row in rows] for name in column_names}
 
 
 def as_dicts(records: list[Any]) -> list[dict[Any, Any]]:
@@ -197,24 +199,19 @@ def arrow_column(name: str, values: list[Any], stacks: bool = False) -> pa.Array
 
     is_plain = kinds <= {str} or kinds <= {float, bool}
     present = [] if is_plain else [value for value in values if value is not None]
-    if (
-        present
-        and is_array(present[0])
-        and (numbers := as_numbers(values, stacks))
-        and numbers.levels
-    ):
-        return numbers.to_arrow()
+    if present and is_array(present[0]):
+        numbers = as_numbers(values, stacks)
+        if numbers and numbers.levels:
+            return numbers.to_arrow()
 
     if kinds == {int} and not (min(present) in INT64 and max(present) in INT64):
         return pyarrow.array(values, pyarrow.decimal128(38))
 
-    if (
-        any(issubclass(kind, (date, bytes)) for kind in kinds)
-        and len(found := set(map(kind_of, present))) > 1
-    ):
-        raise TypeError(
-            f"the column {name!r} mixes {' and '.join(sorted(found))}; convert its values to one type"
-        )
+    if any(issubclass(kind, (date, bytes)) for kind in kinds):
+        kind_names = set(map(kind_of, present))
+        if len(kind_names) > 1:
+            mixed = " and ".join(sorted(kind_names))
+            raise TypeError(f"the column {name!r} mixes {mixed}; convert its values to one type")
 
     try:
         column = pyarrow.array(values)
@@ -226,15 +223,13 @@ def arrow_column(name: str, values: list[Any], stacks: bool = False) -> pa.Array
             f"the column {name!r} has values that no one type of Arrow holds: {error}"
         ) from None
 
-    if pyarrow.types.is_timestamp(column.type) and any(
-        getattr(value, "nanosecond", 0) for value in present
-    ):
-        return pyarrow.array(values, pyarrow.timestamp("ns", column.type.tz))
+    if pyarrow.types.is_timestamp(column.type):
+        if any(getattr(value, "nanosecond", 0) for value in present):
+            return pyarrow.array(values, pyarrow.timestamp("ns", column.type.tz))
 
-    if pyarrow.types.is_duration(column.type) and any(
-        getattr(value, "nanoseconds", 0) for value in present
-    ):
-        return pyarrow.array(values, pyarrow.duration("ns"))
+    if pyarrow.types.is_duration(column.type):
+        if any(getattr(value, "nanoseconds", 0) for value in present):
+            return pyarrow.array(values, pyarrow.duration("ns"))
     return column
 
 
@@ -244,33 +239,34 @@ def struct_of_tuples(name: str, values: list[Any]) -> pa.Array:
     """
     import pyarrow
 
-    names = [f"_{n + 1}" for n in range(max(len(value or ()) for value in values))]
-    fields = [
-        arrow_column(f"{name}.{field}", [value and value[n] for value in values])
-        for n, field in enumerate(names)
-    ]
-    return pyarrow.StructArray.from_arrays(
-        fields, names, mask=pyarrow.array([value is None for value in values])
-    )
+    width = max(len(value or ()) for value in values)
+    names = [f"_{n + 1}" for n in range(width)]
+    fields = []
+    for n, field in enumerate(names):
+        items = [value[n] if value else value for value in values]
+        fields.append(arrow_column(f"{name}.{field}", items))
+
+    is_null = pyarrow.array([value is None for value in values])
+    return pyarrow.StructArray.from_arrays(fields, names, mask=is_null)
 
 
 def kind_of(value: Any) -> str:
     if isinstance(value, datetime):
         return "times without a zone" if value.utcoffset() is None else "times with a zone"
-    return (
-        "dates"
-        if isinstance(value, date)
-        else "bytes"
-        if isinstance(value, (bytes, bytearray))
-        else type(value).__name__
-    )
+    if isinstance(value, date):
+        return "dates"
+    if isinstance(value, (bytes, bytearray)):
+        return "bytes"
+    return type(value).__name__
 
 
 def as_frame(rows: list[dict[Any, Any]], names: Sequence[str] | None) -> pd.DataFrame:
     import pandas
 
     columns = {name: pandas_column(values) for name, values in columns_of(rows, names).items()}
-    return pandas.DataFrame(columns) if rows and columns else pandas.DataFrame(rows, columns=names)
+    if rows and columns:
+        return pandas.DataFrame(columns)
+    return pandas.DataFrame(rows, columns=names)
 
 
 def pandas_column(values: list[Any]) -> Any:
@@ -283,21 +279,15 @@ def pandas_column(values: list[Any]) -> Any:
     integers = [value for value in values if type(value) is int]
     ends = (min(integers), max(integers)) if integers else ()
     if kinds == {int, type(None)}:
-        fitting = [
-            dtype
-            for dtype, range_ in (("Int64", INT64), ("UInt64", UINT64))
-            if all(end in range_ for end in ends)
-        ]
-        if fitting:
-            # Go through an object Series: given a plain list, older versions of pandas convert to
-            # floats first.
-            return pandas.array(pandas.Series(values, dtype=object), dtype=fitting[0])
+        for dtype, range_ in (("Int64", INT64), ("UInt64", UINT64)):
+            if all(end in range_ for end in ends):
+                # Go through an object Series: given a plain list, older versions of pandas convert
+                # to floats first.
+                return pandas.array(pandas.Series(values, dtype=object), dtype=dtype)
 
-    return (
-        values
-        if len(kinds) == 1 or all(end in EXACT_FLOATS for end in ends)
-        else pandas.Series(values, dtype=object)
-    )
+    if len(kinds) == 1 or all(end in EXACT_FLOATS for end in ends):
+        return values
+    return pandas.Series(values, dtype=object)
 
 
 def as_row(columns: Sequence[str] | None, record: Any) -> Any:
@@ -305,14 +295,12 @@ def as_row(columns: Sequence[str] | None, record: Any) -> Any:
         fields = record if type(record) is dict else simpler(record)
         return {name: fields[name] for name in columns} if columns else fields
 
-    cells = (
-        record
-        if isinstance(record, tuple) or (isinstance(record, list) and len(columns or ()) > 1)
-        else (record,)
-    )
+    has_cells = isinstance(record, tuple) or (isinstance(record, list) and len(columns or ()) > 1)
+    cells = record if has_cells else (record,)
     names = columns or (("key", "value") if len(cells) == 2 else ("value",))
     if len(cells) != len(names):
         raise ValueError(
-            f"a record has {len(cells)} fields for the columns {list(names)}; name each of them in columns=[...]"
+            f"a record has {len(cells)} fields for the columns {list(names)}; name each of them in "
+            "columns=[...]"
         )
     return dict(zip(names, cells))

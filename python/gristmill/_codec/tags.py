@@ -49,30 +49,33 @@ def with_tags(
     types. `room` limits the items on each level, by default to `MAX_ITEMS` per value.
     """
 
+    max_items = room or MAX_ITEMS * len(values)
+    text_length = 0
+
     def of_type(values: Values, depth: int) -> Values:
+        nonlocal text_length
         kinds = set(map(type, values))
         if kinds <= PLAIN:
-            text[0] += sum(map(length_hint, values)) if str in kinds or bytes in kinds else 0
-            if text[0] > MAX_TEXT:
+            if str in kinds or bytes in kinds:
+                text_length += sum(map(length_hint, values))
+            if text_length > MAX_TEXT:
                 raise Untaggable
             return values
 
         if len(kinds) > 1:
-            return by_label(values, list(map(type, values)), lambda own: of_type(own, depth))
+            return by_label(values, list(map(type, values)), lambda group: of_type(group, depth))
 
         kind = kinds.pop()
         if kind not in containers:
             tag, contents = contents_of(kind, values)
             return list(zip(repeat(...), repeat(tag), contents))
 
-        if depth == MAX_DEPTH or sum(map(len, values)) > most:
+        if depth == MAX_DEPTH or sum(map(len, values)) > max_items:
             raise Untaggable
         if kind is dict and not PLAIN.issuperset(map(type, chain.from_iterable(values))):
             raise Untaggable
-        return by_column(values, lambda own: of_type(own, depth + 1))
+        return by_column(values, lambda group: of_type(group, depth + 1))
 
-    most = room or MAX_ITEMS * len(values)
-    text = [0]
     try:
         return of_type(values, 0)  # type: ignore[no-any-return]
     except Untaggable:
@@ -141,7 +144,7 @@ def without_tags(values: Values, depth: int = 0) -> Values:
     if kinds.isdisjoint(CONTAINERS) or depth > MAX_DEPTH + 4:
         return values
     if len(kinds) > 1:
-        return by_label(values, list(map(type, values)), lambda own: without_tags(own, depth))
+        return by_label(values, list(map(type, values)), lambda group: without_tags(group, depth))
 
     if tuple in kinds and 3 in map(len, values):
         tags = [
@@ -149,10 +152,10 @@ def without_tags(values: Values, depth: int = 0) -> Values:
             for value in values
         ]
         if len(set(tags)) > 1:
-            return by_label(values, tags, lambda own: without_tags(own, depth))
+            return by_label(values, tags, lambda group: without_tags(group, depth))
         if tags[0]:
             return list(values_of(tags[0], map(itemgetter(2), values)))
-    return by_column(values, lambda own: without_tags(own, depth + 1))
+    return by_column(values, lambda group: without_tags(group, depth + 1))
 
 
 def loads(payload: bytes, width: int = 1) -> list[Any]:
@@ -161,8 +164,9 @@ def loads(payload: bytes, width: int = 1) -> list[Any]:
     With `width`, the list is flattened records of that many items.
     """
     items: list[Any] = marshal.loads(payload)
-    for n in range(width) if TAGGED in payload else ():
-        items[n::width] = without_tags(items[n::width])
+    if TAGGED in payload:
+        for n in range(width):
+            items[n::width] = without_tags(items[n::width])
     return items
 
 
@@ -173,12 +177,13 @@ def by_label(values: Values, labels: list[Any], convert: Callable[[Values], Valu
     groups: dict[Any, list[Any]] = defaultdict(list)
     for label, value in zip(labels, values):
         groups[label].append(value)
-    made = {label: convert(own) for label, own in groups.items()}
-    if all(made[label] is own for label, own in groups.items()):
+
+    converted = {label: convert(group) for label, group in groups.items()}
+    if all(converted[label] is group for label, group in groups.items()):
         return values
-    return list(
-        map(next, map({label: iter(own) for label, own in made.items()}.__getitem__, labels))
-    )
+
+    iterators = {label: iter(group) for label, group in converted.items()}
+    return list(map(next, map(iterators.__getitem__, labels)))
 
 
 def by_column(containers: Values, convert: Callable[[Values], Values]) -> Values:
@@ -189,14 +194,16 @@ def by_column(containers: Values, convert: Callable[[Values], Values]) -> Values
     kind = type(containers[0])
     lengths = set(map(len, containers))
     items = list(chain.from_iterable(map(dict.values, containers) if kind is dict else containers))
-    width = (
-        len(containers[0]) if len(lengths) == 1 and kind is not list and len(containers) > 2 else 1
-    )
+    are_records = len(lengths) == 1 and kind is not list and len(containers) > 2
+    width = len(containers[0]) if are_records else 1
+
     has_changed = False
     for n in range(width):
         column = items[n::width] if width > 1 else items
-        if (made := convert(column)) is not column:
-            items[n::width], has_changed = made, True
+        converted = convert(column)
+        if converted is not column:
+            items[n::width] = converted
+            has_changed = True
 
     if not has_changed:
         return containers
@@ -204,9 +211,6 @@ def by_column(containers: Values, convert: Callable[[Values], Values]) -> Values
     rest = iter(items)
     if kind is dict:
         return list(map(dict, map(zip, containers, repeat(rest))))
-
-    return list(
-        zip(*[rest] * width)
-        if width > 1
-        else map(kind, map(islice, repeat(rest), map(len, containers)))
-    )
+    if width > 1:
+        return list(zip(*[rest] * width))
+    return list(map(kind, map(islice, repeat(rest), map(len, containers))))

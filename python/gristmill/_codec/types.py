@@ -66,18 +66,22 @@ def simpler(value: Any) -> Any:
 
     for method in ("to_pylist", "as_py", "tolist"):
         if hasattr(value, method) and not isinstance(value, memoryview):
-            made = getattr(value, method)()
+            converted = getattr(value, method)()
             # For a NumPy long double, `tolist` returns the value unchanged, so convert it to a
             # float.
-            return float(made) if type(made) is type(value) and hasattr(made, "__float__") else made
+            if type(converted) is type(value) and hasattr(converted, "__float__"):
+                return float(converted)
+            return converted
     return built_in(value)
 
 
 def built_in(value: Any) -> Any:
     if isinstance(value, str):
         return str.__str__(value)
-    if isinstance(value, (int, float)):
-        return int(value) if isinstance(value, int) else float(value)
+    if isinstance(value, int):
+        return int(value)
+    if isinstance(value, float):
+        return float(value)
     if isinstance(value, (bytes, bytearray, memoryview)):
         return bytes(value)
     if isinstance(value, os.PathLike):
@@ -109,8 +113,9 @@ def numpy_times(value: Any) -> Any:
 
 def nanos(span: timedelta, value: object) -> int:
     """A span in nanoseconds, including the extra nanoseconds of `value` if it is a pandas type."""
-    whole = (span.days * 86400 + span.seconds) * 1_000_000 + span.microseconds
-    return whole * 1000 + int(getattr(value, "nanosecond", 0) or getattr(value, "nanoseconds", 0))
+    microseconds = (span.days * 86400 + span.seconds) * 1_000_000 + span.microseconds
+    extra = getattr(value, "nanosecond", 0) or getattr(value, "nanoseconds", 0)
+    return microseconds * 1000 + int(extra)
 
 
 def tagged(value: Any) -> tuple[bytes, Any] | None:
@@ -123,8 +128,9 @@ def tagged(value: Any) -> tuple[bytes, Any] | None:
     if isinstance(value, datetime):
         if is_missing(value):
             return None
-        tag, epoch = (b"l", EPOCH) if value.utcoffset() is None else (b"z", UTC_EPOCH)
-        return tag, nanos(datetime.__sub__(value, epoch), value)
+        if value.utcoffset() is None:
+            return b"l", nanos(datetime.__sub__(value, EPOCH), value)
+        return b"z", nanos(datetime.__sub__(value, UTC_EPOCH), value)
 
     if isinstance(value, date):
         return b"d", value.toordinal() - EPOCH.toordinal()

@@ -1,4 +1,6 @@
-"""Packs values for frames: in marshal's format where that preserves them, and otherwise as pickles."""
+"""Packs values for frames: in marshal's format where that preserves them, and otherwise as
+pickles.
+"""
 
 from __future__ import annotations
 
