@@ -32,15 +32,17 @@ from gristmill._program.modules import is_installed, is_own
 # Modules that add no dependencies. Their functions depend only on their arguments, on `settings`,
 # and on the clock and files, which checkpoints never track.
 TRANSPARENT = set(
-    """abc array base64 binascii bisect builtins bz2 calendar cmath codecs collections contextlib copy copyreg csv dataclasses
-    datetime decimal difflib enum fractions functools future__ gristmill gzip hashlib heapq hmac html io ipaddress itertools json
-    lzma math numbers operator random re reprlib statistics string struct textwrap thread time types typing
-    unicodedata urllib.parse uuid warnings zlib""".split()
+    """abc array base64 binascii bisect builtins bz2 calendar cmath codecs collections contextlib
+    copy copyreg csv dataclasses datetime decimal difflib enum fractions functools future__
+    gristmill gzip hashlib heapq hmac html io ipaddress itertools json lzma math numbers operator
+    random re reprlib statistics string struct textwrap thread time types typing unicodedata
+    urllib.parse uuid warnings zlib""".split()
 )
 # Names that let code access globals or modules dynamically, which a walk cannot follow.
 REFLECTION = set(
-    """__builtins__ __dict__ __doc__ __globals__ __import__ __main__ __subclasses__ _getframe currentframe eval exec f_globals
-    get_type_hints getmembers globals import_module modules vars""".split()
+    """__builtins__ __dict__ __doc__ __globals__ __import__ __main__ __subclasses__ _getframe
+    currentframe eval exec f_globals get_type_hints getmembers globals import_module modules
+    vars""".split()
 )
 # Class attributes that do not affect behaviour.
 IGNORED = {"__dict__", "__doc__", "__firstlineno__", "__weakref__", "__slotnames__", "_abc_impl"}
@@ -101,8 +103,9 @@ class Walk:
         self.modules: set[str] = set()
 
         # The subset of `modules` that the user wrote.
-        self.own: set[str] = set()
-        self.is_opaque = self.reflects = False
+        self.user_modules: set[str] = set()
+        self.is_opaque = False
+        self.reflects = False
 
         # Whether the walk found functions or classes that a later step may call: a record can hold
         # a function, or be an instance of a class.
@@ -141,22 +144,21 @@ class Walk:
         """Adds the variables of the user's modules that the code may read."""
         reads_any = self.reflects or not self.names.isdisjoint(("getattr", "attrgetter"))
         for name, module in list(sys.modules.items()):
-            if name.partition(".")[0] in self.own and module is not None:
-                for attribute in [one for one in vars(module) if one in self.names or reads_any]:
+            if module is None or name.partition(".")[0] not in self.user_modules:
+                continue
+            for attribute in list(vars(module)):
+                if reads_any or attribute in self.names:
                     self.add_global(vars(module), attribute)
 
     def add_global(self, namespace: dict[str, Any], name: str) -> None:
         value = namespace[name]
-        if (
-            name.startswith("__")
-            and name.endswith("__")
-            and not isinstance(value, (str, types.FunctionType))
-        ):
+        is_dunder = name.startswith("__") and name.endswith("__")
+        if is_dunder and not isinstance(value, (str, types.FunctionType)):
             return
 
-        self.has_definitions |= callable(value) and not is_installed(
-            getattr(value, "__module__", None)
-        )
+        if callable(value) and not is_installed(getattr(value, "__module__", None)):
+            self.has_definitions = True
+
         if is_imported(namespace):
             name = f"{namespace['__name__']}.{name}"
         else:
@@ -174,49 +176,46 @@ class Walk:
         while (self.is_opaque or self.reflects) and size < len(self.parts):
             size = len(self.parts)
             words = set(source_files.WORD.findall(" ".join(self.strings)))
-            self.reflects |= len(self.strings) >= MAX_STRINGS
+            if len(self.strings) >= MAX_STRINGS:
+                self.reflects = True
+
             for name, value in namespace.items():
-                if not name.startswith("__") and (
-                    self.reflects or name in words or not (is_function(value) or name == "steps")
-                ):
+                if name.startswith("__"):
+                    continue
+                if self.reflects or name in words or not (is_function(value) or name == "steps"):
                     self.add_global({name: value}, name)
 
             if self.reflects and self.main.path:
-                self.depend(
-                    f"the file {os.path.basename(self.main.path)}",
-                    source_files.source_of(self.main.path).digest,
-                )
+                digest = source_files.source_of(self.main.path).digest
+                self.depend(f"the file {os.path.basename(self.main.path)}", digest)
 
             for name, value in source_files.variables(words).items():
                 self.depend(f"the variable {name}", value)
 
             self.depend("the parameters", dict(params))
             self.depend("the installed packages", installed())
-            files = list(islice(source_files.importable(words), source_files.MAX_FILES + 1))
-            if len(files) > source_files.MAX_FILES:
-                self.depend(
-                    f"more than {source_files.MAX_FILES} source files, which are not examined",
-                    os.urandom(16),
-                )
-                files = []
-
-            for name, path in files:
-                if not (
-                    self.main.path and os.path.realpath(path) == os.path.realpath(self.main.path)
-                ):
-                    self.depend(f"the file {name}", source_files.source_of(path).digest)
-                    # A module that is named in a string may be imported dynamically, and may read
-                    # data files on import.
-                    if (
-                        self.reflects
-                        and (
-                            top := name.partition(os.sep)[0].rpartition(".py")[0]
-                            or name.partition(os.sep)[0]
-                        )
-                        in words
-                    ):
-                        self.add_module(top)
+            self.add_importable_files(words)
             self.run()
+
+    def add_importable_files(self, words: set[str]) -> None:
+        """Adds the user's files that a dynamic import could load."""
+        files = list(islice(source_files.importable(words), source_files.MAX_FILES + 1))
+        if len(files) > source_files.MAX_FILES:
+            name = f"more than {source_files.MAX_FILES} source files, which are not examined"
+            self.depend(name, os.urandom(16))
+            return
+
+        for name, path in files:
+            if self.main.path and os.path.realpath(path) == os.path.realpath(self.main.path):
+                continue
+            self.depend(f"the file {name}", source_files.source_of(path).digest)
+
+            # A module that is named in a string may be imported dynamically, and may read data
+            # files on import.
+            entry = name.partition(os.sep)[0]
+            top = entry.rpartition(".py")[0] or entry
+            if self.reflects and top in words:
+                self.add_module(top)
 
     def text(self, kind: str, data: bytes = b"") -> None:
         self.hash.update(f"{kind} {len(data)} ".encode())
@@ -239,23 +238,23 @@ class Walk:
                 self.text(f"tuple {len(value)}")
                 self.add(*value)
             elif kind is set or kind is frozenset:
-                self.text(kind.__name__, b"".join(sorted(map(self.apart, value))))
+                self.text(kind.__name__, b"".join(sorted(map(self.digest_of_item, value))))
             elif id(value) in self.seen:
                 self.text(f"object {self.seen[id(value)]}")
             else:
                 self.seen[id(value)] = len(self.seen)
                 if self.order is not None:
-                    self.order.append(
-                        self.objects.setdefault(id(value), (len(self.objects), value))[0]
-                    )
+                    number, _ = self.objects.setdefault(id(value), (len(self.objects), value))
+                    self.order.append(number)
                 self.add_object(value)
 
-    def apart(self, item: Any) -> bytes:
+    def digest_of_item(self, item: Any) -> bytes:
         """Hashes a set item separately, so that its digest does not depend on iteration order."""
         before = self.hash, self.seen, self.order
         self.hash = hashlib.blake2b(digest_size=16)
         self.order = None
-        self.seen = self.seen if type(item) in (str, bytes, int) else dict(self.seen)
+        if type(item) not in (str, bytes, int):
+            self.seen = dict(self.seen)
         try:
             self.add(item)
             return self.hash.digest()
@@ -298,29 +297,20 @@ class Walk:
 
     def add_code(self, code: types.CodeType) -> None:
         names = code.co_names, code.co_varnames, code.co_freevars, code.co_cellvars
-        self.text(
-            repr(
-                (
-                    names,
-                    code.co_argcount,
-                    code.co_posonlyargcount,
-                    code.co_kwonlyargcount,
-                    code.co_flags,
-                )
-            )
-        )
+        counts = code.co_argcount, code.co_posonlyargcount, code.co_kwonlyargcount
+        self.text(repr((names, *counts, code.co_flags)))
         if "__firstlineno__" not in code.co_names:
             return self.add(code.co_code, code.co_consts, getattr(code, "co_exceptiontable", b""))
 
         # Since Python 3.13, a class body stores its line number. Leave it out of the hash.
         ops = [op for op in dis.get_instructions(code) if op.opname != "EXTENDED_ARG"]
-        self.add(
-            *(
-                (op.opname, op.argval)
-                for op, next_ in zip(ops, ops[1:] + ops[-1:])
-                if next_.argval != "__firstlineno__"
-            )
-        )
+        following = ops[1:] + ops[-1:]
+        hashed = [
+            (op.opname, op.argval)
+            for op, next_op in zip(ops, following)
+            if next_op.argval != "__firstlineno__"
+        ]
+        self.add(*hashed)
 
     def add_class(self, cls: type) -> None:
         self.add(cls.__qualname__, str(cls.__module__))
@@ -355,7 +345,8 @@ class Walk:
         if isinstance(parts, str):
             # `__reduce__` returned the name of a module global, such as a cached function.
             self.add(parts, type(value), getattr(value, "__wrapped__", None))
-            if is_installed(module := getattr(value, "__module__", None)):
+            module = getattr(value, "__module__", None)
+            if is_installed(module):
                 self.add_module(module or "builtins")
         else:
             self.add(*parts[:3], *(tuple(items or ()) for items in parts[3:5]))
@@ -370,11 +361,11 @@ class Walk:
 
         # Since Python 3.14, annotations are evaluated lazily and may raise, so hash the function
         # that computes them.
-        annotations = (
-            getattr(function, "__annotate__", None)
-            if sys.version_info >= (3, 14)
-            else function.__annotations__
-        )
+        if sys.version_info >= (3, 14):
+            annotations = getattr(function, "__annotate__", None)
+        else:
+            annotations = function.__annotations__
+
         cells = tuple(
             cell.cell_contents for name, cell in cells_of(function) if name != "__classdict__"
         )
@@ -395,7 +386,8 @@ class Walk:
 
         names = {name for inner in all_code(code) for name in inner.co_names}
         self.add_names(names)
-        self.reflects |= not REFLECTION.isdisjoint(names)
+        if not REFLECTION.isdisjoint(names):
+            self.reflects = True
         for name in sorted(names.intersection(namespace)):
             self.add_global(namespace, name)
 
@@ -415,10 +407,11 @@ class Walk:
         For a user module, this adds all files of its package, and everything that they import.
         """
         top = name.partition(".")[0]
-        if top in self.modules or (
-            (name in TRANSPARENT or top.lstrip("_") in TRANSPARENT)
-            and (top not in sys.modules or is_installed(top))
-        ):
+        if top in self.modules:
+            return
+
+        is_transparent = name in TRANSPARENT or top.lstrip("_") in TRANSPARENT
+        if is_transparent and (top not in sys.modules or is_installed(top)):
             return
 
         self.modules.add(top)
@@ -427,40 +420,50 @@ class Walk:
         except (ImportError, ValueError):
             spec = None
 
-        paths = (
-            list(spec.submodule_search_locations or [spec.origin or "built-in"])
-            if spec
-            else ["missing"]
-        )
+        if spec:
+            paths = list(spec.submodule_search_locations or [spec.origin or "built-in"])
+        else:
+            paths = ["missing"]
 
         # The walk becomes opaque for a library, a module in an archive, or a missing module, which
         # might be installed later.
-        self.is_opaque |= not all(is_own(path + os.sep) and os.path.exists(path) for path in paths)
-        self.reflects |= not spec and top in sys.modules
-        for path in [path for path in paths if is_own(path + os.sep)]:
-            self.own.add(top)
-            files = source_files.files_below(path, source_files.is_generated)
-            for file in [file for file in files if file.endswith((".py", ".pyc", ".so"))]:
-                self.add_source(
-                    os.path.relpath(file, os.path.dirname(path)), file, is_loaded=top in sys.modules
-                )
+        if not all(is_own(path + os.sep) and os.path.exists(path) for path in paths):
+            self.is_opaque = True
+        if not spec and top in sys.modules:
+            self.reflects = True
+
+        for path in paths:
+            if not is_own(path + os.sep):
+                continue
+
+            self.user_modules.add(top)
+            for file in source_files.files_below(path, source_files.is_generated):
+                if file.endswith((".py", ".pyc", ".so")):
+                    relative = os.path.relpath(file, os.path.dirname(path))
+                    self.add_source(relative, file, is_loaded=top in sys.modules)
 
     def add_source(self, name: str, path: str, is_loaded: bool) -> None:
         source = source_files.source_of(path)
         self.depend(f"the file {name}", source.digest)
-        self.is_opaque |= not path.endswith(".py") or not REFLECTION.isdisjoint(source.names)
+        has_reflection = not REFLECTION.isdisjoint(source.names)
+        if has_reflection or not path.endswith(".py"):
+            self.is_opaque = True
         self.strings |= source.words
-        self.add_names(source.names & {"argv", "params"} if is_loaded else source.names)
-        if not is_loaded:
+
+        if is_loaded:
+            self.add_names(source.names & {"argv", "params"})
+        else:
+            self.add_names(source.names)
             self.has_definitions = True
-            self.reflects |= not REFLECTION.isdisjoint(source.names)
+            if has_reflection:
+                self.reflects = True
+
             # The module is not loaded, so its variables cannot be inspected. Instead, depend on any
             # files that it may read on import.
             for text in sorted(source.paths):
-                for file in filter(
-                    os.path.isfile, (text, os.path.join(os.path.dirname(path), text))
-                ):
-                    self.depend(f"the file {text}", source_files.source_of(file).digest)
+                for file in (text, os.path.join(os.path.dirname(path), text)):
+                    if os.path.isfile(file):
+                        self.depend(f"the file {text}", source_files.source_of(file).digest)
 
         for imported in sorted(source.imports):
             self.add_module(imported)
@@ -505,29 +508,36 @@ def of_functions(
     }
     walks = {key: Walk(main) for key in (*functions, "")}
     for key, walk in walks.items():
-        walk.is_opaque = bool(key) and functions[key].is_opaque
-        for name, value in ({functions[key].name: functions[key].code} if key else common).items():
-            walk.depend(name, value)
+        if key:
+            walk.is_opaque = functions[key].is_opaque
+            walk.depend(functions[key].name, functions[key].code)
+        else:
+            for name, value in common.items():
+                walk.depend(name, value)
         walk.run()
 
-    named = {name: value for walk in walks.values() for name, value in walk.globals.items()}
+    reached_globals = {
+        name: value for walk in walks.values() for name, value in walk.globals.items()
+    }
     installed = functools.lru_cache(maxsize=1)(lambda: source_files.installed(main.shipped))
     digests: dict[str, str] = {}
 
     # For each function, digests of the code that its output records may carry to later functions,
     # such as the methods of their classes.
-    brought: dict[str, set[str]] = {}
+    carried: dict[str, set[str]] = {}
     for key, walk in walks.items():
-        walk.widen(named if main.namespace is None else main.namespace, installed)
-        earlier = (
-            set().union(*(brought[source] for source in functions[key].sources)) if key else set()
-        )
-        digests[key] = source_files.digest(
-            ascii((sorted(walk.parts.items()), walk.order, sorted(earlier))).encode()
-        )
-        brought[key] = (
-            {digests[key]} if walk.has_definitions or walk.is_opaque or walk.reflects else earlier
-        )
+        walk.widen(reached_globals if main.namespace is None else main.namespace, installed)
+        earlier: set[str] = set()
+        if key:
+            for source in functions[key].sources:
+                earlier |= carried[source]
+
+        content = sorted(walk.parts.items()), walk.order, sorted(earlier)
+        digests[key] = source_files.digest(ascii(content).encode())
+        if walk.has_definitions or walk.is_opaque or walk.reflects:
+            carried[key] = {digests[key]}
+        else:
+            carried[key] = earlier
 
     # These digests are stored on disk and may be hashes of secrets. Truncate them, so that they
     # reveal little about a secret.

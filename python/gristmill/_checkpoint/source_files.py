@@ -21,10 +21,14 @@ MAX_FILES = 10_000
 # they are dependencies only if the code mentions them. Variables that assign a job its share of the
 # work, such as SLURM_ARRAY_TASK_ID, do not match, and so are always dependencies.
 SESSION = re.compile(
-    r"_|(OLD)?PWD|SHLVL|COLUMNS|LINES|DISPLAY|STY|WINDOW(ID)?|INVOCATION_ID|JOURNAL_STREAM|GPG_TTY|SYSTEMD_EXEC_PID"
+    r"_|(OLD)?PWD|SHLVL|COLUMNS|LINES|DISPLAY|STY|WINDOW(ID)?"
+    r"|INVOCATION_ID|JOURNAL_STREAM|GPG_TTY|SYSTEMD_EXEC_PID"
     r"|(SSH|TMUX|TERM_SESSION|XDG_SESSION|DBUS|VSCODE|JPY|ITERM|KITTY|GNOME_TERMINAL|WT)(_.*)?"
-    r"|HOSTNAME|HOST|(SLURMD?|SRUN|SBATCH|PBS|LSB|SGE)_(?!ARRAY_TASK_ID|ARRAY_?I|JOBINDEX|TASK_ID|PROCID|NTASKS).*"
-    r"|(KUBERNETES|POD|GITHUB|RUNNER|CI)_(?!NODE_).*|.*_SERVICE_(HOST|PORT.*)|.*_PORT_\d+_(TCP|UDP).*|GRISTMILL_PROGRAM"
+    r"|HOSTNAME|HOST"
+    r"|(SLURMD?|SRUN|SBATCH|PBS|LSB|SGE)_(?!ARRAY_TASK_ID|ARRAY_?I|JOBINDEX|TASK_ID|PROCID|NTASKS)"
+    r".*"
+    r"|(KUBERNETES|POD|GITHUB|RUNNER|CI)_(?!NODE_).*"
+    r"|.*_SERVICE_(HOST|PORT.*)|.*_PORT_\d+_(TCP|UDP).*|GRISTMILL_PROGRAM"
 )
 # Matches this package's own folders among the installed packages.
 OURS = re.compile(r"gristmill(-[^-]*\.dist-info)?")
@@ -72,26 +76,37 @@ def parsed(text: bytes) -> Source:
         return Source(digest(text), frozenset({"exec"}))
 
     nodes = list(ast.walk(tree))
-    imports = {alias.name for node in nodes if isinstance(node, ast.Import) for alias in node.names}
-    imports.update(
-        node.module
-        for node in nodes
-        if isinstance(node, ast.ImportFrom) and node.module and not node.level
-    )
-    top = [
-        node
-        for statement in tree.body
-        if not isinstance(statement, ast.FunctionDef)
-        for node in ast.walk(statement)
-    ]
-    paths = frozenset(strings_in(top) if any(isinstance(node, ast.Call) for node in top) else ())
-    names = frozenset(
-        filter(None, (getattr(node, "id", None) or getattr(node, "attr", None) for node in nodes))
-    )
-    words = frozenset(WORD.findall(" ".join(strings_in(nodes))))
+    names = set()
+    imports: set[str] = set()
+    for node in nodes:
+        name = getattr(node, "id", None) or getattr(node, "attr", None)
+        if name:
+            names.add(name)
+
+        if isinstance(node, ast.Import):
+            imports.update(alias.name for alias in node.names)
+        elif isinstance(node, ast.ImportFrom) and node.module and not node.level:
+            imports.add(node.module)
+
     return Source(
-        digest(dumped.encode("utf-8", "backslashreplace")), names, words, frozenset(imports), paths
+        digest=digest(dumped.encode("utf-8", "backslashreplace")),
+        names=frozenset(names),
+        words=frozenset(WORD.findall(" ".join(strings_in(nodes)))),
+        imports=frozenset(imports),
+        paths=paths_in(tree),
     )
+
+
+def paths_in(tree: ast.Module) -> frozenset[str]:
+    """The strings outside of a module's functions, if that code makes any call."""
+    nodes: list[ast.AST] = []
+    for statement in tree.body:
+        if not isinstance(statement, ast.FunctionDef):
+            nodes += ast.walk(statement)
+
+    if any(isinstance(node, ast.Call) for node in nodes):
+        return frozenset(strings_in(nodes))
+    return frozenset()
 
 
 def strings_in(nodes: Iterable[ast.AST]) -> Iterator[str]:
@@ -106,19 +121,20 @@ def is_generated(folder: str) -> bool:
     """Whether a folder is generated, such as a virtual environment or a build cache, and so holds
     no user sources.
     """
-    return folder.endswith("__pycache__") or any(
-        os.path.exists(os.path.join(folder, mark)) for mark in ("pyvenv.cfg", "CACHEDIR.TAG")
-    )
+    if folder.endswith("__pycache__"):
+        return True
+    marks = ("pyvenv.cfg", "CACHEDIR.TAG")
+    return any(os.path.exists(os.path.join(folder, mark)) for mark in marks)
 
 
 def files_below(
     path: str, is_left_out: Callable[[str], bool] = lambda folder: folder.endswith("__pycache__")
 ) -> list[str]:
-    found = [] if os.path.isdir(path) else [path]
-    for folder, inner, names in os.walk(path, followlinks=True):
-        inner[:] = [name for name in inner if not is_left_out(os.path.join(folder, name))]
-        found += [os.path.join(folder, name) for name in names]
-    return sorted(found)
+    files = [] if os.path.isdir(path) else [path]
+    for folder, subfolders, names in os.walk(path, followlinks=True):
+        subfolders[:] = [name for name in subfolders if not is_left_out(os.path.join(folder, name))]
+        files += [os.path.join(folder, name) for name in names]
+    return sorted(files)
 
 
 def entries_of(folder: str) -> list[os.DirEntry[str]]:
@@ -136,15 +152,12 @@ def importable(words: Container[str]) -> Iterator[tuple[str, str]]:
     """
     # Packages installed with `pip install -e` are found by import hooks, and may not be on
     # `sys.path`. Get their folders from the hooks.
-    editable = [
-        getattr(module, "MAPPING", {})
-        for name, module in list(sys.modules.items())
-        if name.startswith("__editable__")
-    ]
-    for root in [
-        *map(os.path.abspath, sys.path),
-        *(path for paths in editable for path in paths.values()),
-    ]:
+    roots = [os.path.abspath(path) for path in sys.path]
+    for name, module in list(sys.modules.items()):
+        if name.startswith("__editable__"):
+            roots += getattr(module, "MAPPING", {}).values()
+
+    for root in roots:
         if os.path.isfile(root) and is_own(root):
             yield os.path.basename(root), root
 
@@ -160,41 +173,34 @@ def importable(words: Container[str]) -> Iterator[tuple[str, str]]:
                     and is_own(entry.path + os.sep)
                 ):
                     is_named = folder != root or entry.name in words or entry.name in sys.modules
-                    folders += (
-                        [entry.path]
-                        if is_named or os.path.exists(os.path.join(entry.path, "__init__.py"))
-                        else []
-                    )
+                    if is_named or os.path.exists(os.path.join(entry.path, "__init__.py")):
+                        folders.append(entry.path)
 
 
 def installed(shipped: str | None) -> str:
     """Hashes the sizes and modification times of all installed modules, except ours and those below
     the `shipped` folder.
     """
-    roots = [
-        root
-        for root in map(os.path.abspath, sys.path)
-        if not is_own(root + os.sep) and "/.harness" not in root
-    ]
-    roots = [
-        root
-        for root in roots
-        if root.endswith("-packages") or not (root + os.sep).startswith(STANDARD)
-    ]
-    found = []
-    folders = [root for root in dict.fromkeys(roots) if not (shipped and root.startswith(shipped))]
+    folders = []
+    for root in dict.fromkeys(map(os.path.abspath, sys.path)):
+        if is_own(root + os.sep) or "/.harness" in root:
+            continue
+        if (root + os.sep).startswith(STANDARD) and not root.endswith("-packages"):
+            continue
+        if shipped and root.startswith(shipped):
+            continue
+        folders.append(root)
+
+    files = []
     while folders:
         for entry in entries_of(folders.pop()):
             if entry.is_dir(follow_symlinks=False):
-                folders += (
-                    []
-                    if entry.name in ("__pycache__", "tests") or OURS.fullmatch(entry.name)
-                    else [entry.path]
-                )
+                if entry.name not in ("__pycache__", "tests") and not OURS.fullmatch(entry.name):
+                    folders.append(entry.path)
             elif entry.name.endswith((".py", ".so", ".pth", ".egg", "RECORD")):
                 status = entry.stat(follow_symlinks=False)
-                found.append((entry.path, status.st_size, status.st_mtime_ns))
-    return digest(ascii(found).encode())
+                files.append((entry.path, status.st_size, status.st_mtime_ns))
+    return digest(ascii(files).encode())
 
 
 def variables(words: Container[str]) -> dict[str, str]:

@@ -98,9 +98,9 @@ class Identities:
 
         # Identify an instance of a user class by its attributes, unless a library base class may
         # hold other state.
-        if not hasattr(value, "__dict__") or any(
-            is_installed(base.__module__) for base in type(value).__mro__[:-1]
-        ):
+        if not hasattr(value, "__dict__"):
+            return value
+        if any(is_installed(base.__module__) for base in type(value).__mro__[:-1]):
             return value
 
         return (
@@ -121,7 +121,9 @@ class Identities:
                 self.globals.add(name)
 
         identities = [self.of(value, name) for name, value in sorted(values.items())]
-        return code if is_lambda else name_of(function), identities
+        if is_lambda:
+            return code, identities
+        return name_of(function), identities
 
     def of_class(self, cls: type) -> object:
         """A class that its module defines once is identified by its name.
@@ -162,16 +164,13 @@ def values_in(cls: type) -> Iterator[tuple[str, Any]]:
         elif isinstance(attribute, functools.cached_property):
             attribute = attribute.func
 
-        is_special = name in fingerprints.IGNORED or (
-            name.startswith("__") and not callable(attribute)
-        )
-        if is_special or name.startswith("__annotate"):
+        if name in fingerprints.IGNORED or name.startswith("__annotate"):
+            continue
+        if name.startswith("__") and not callable(attribute):
             continue
 
-        if not (
-            isinstance(attribute, types.FunctionType)
-            and attribute.__qualname__.startswith(f"{cls.__qualname__}.")
-        ):
+        is_function = isinstance(attribute, types.FunctionType)
+        if not (is_function and attribute.__qualname__.startswith(f"{cls.__qualname__}.")):
             yield name, attribute
             continue
 
