@@ -77,22 +77,23 @@ class Lines(Output):
         self.lines: list[str] = []
         self.bytes = 0
         # Counts of lines with only a value, and of lines with both key and value.
-        self.keyless = self.whole = 0
+        self.keyless = 0
+        self.keyed = 0
 
     def write(self, pairs: Iterable[Any]) -> None:
         for pair in pairs:
             key, value = pair if type(pair) is tuple else checked(pair)
             if type(key) in SHOWN and type(value) in SHOWN:
                 line = f"{key}\t{value}\n"
-                self.whole = self.whole + 1
+                self.keyed += 1
             elif value is None:
                 line = ("" if key is None else key_field(key)) + "\n"
             elif key is None:
                 line = field(value) + "\n"
-                self.keyless = self.keyless + 1
+                self.keyless += 1
             else:
                 line = f"{key_field(key)}\t{field(value)}\n"
-                self.whole = self.whole + 1
+                self.keyed += 1
 
             self.lines.append(line)
             self.bytes += len(line)
@@ -108,9 +109,10 @@ class Lines(Output):
         if text.count("\n") > len(self.lines):
             note(f"writes text with line feeds, so that one pair takes several lines; {AS_TABLE}")
 
-        if self.keyless and self.whole:
+        if self.keyless and self.keyed:
             note(
-                f"has the key None beside others, and its lines have only a value; give it a name, or {AS_TABLE}"
+                "has the key None beside others, and its lines have only a value; give it a name, "
+                f"or {AS_TABLE}"
             )
 
         self.streams.write(Up.LINES, text.encode("utf-8", "gristmill"))
@@ -122,11 +124,9 @@ def key_field(key: Any) -> str:
     """Formats a key. A numeric enum is written as its number, because the enum and the number are
     the same key.
     """
-    return field(
-        simpler(key)
-        if isinstance(key, (int, float)) and type(key) not in PLAIN and not hasattr(key, "dtype")
-        else key
-    )
+    if isinstance(key, (int, float)) and type(key) not in PLAIN and not hasattr(key, "dtype"):
+        key = simpler(key)
+    return field(key)
 
 
 def field(value: Any) -> str:
@@ -141,24 +141,29 @@ def field(value: Any) -> str:
         text = str(value)
         if text.startswith("<") and " at 0x" in text:
             note(
-                f"writes a {type(value).__name__}, which has no text of its own; convert it, as in list(value)"
+                f"writes a {type(value).__name__}, which has no text of its own; convert it, as in "
+                "list(value)"
             )
 
         # The `str` of an array or data frame is abbreviated and wrapped, so those are written as
         # JSON.
-        if not getattr(value, "shape", None) and not (
-            is_record(value) and ("..." in text or "\n" in text)
-        ):
-            return text
+        if not getattr(value, "shape", None):
+            is_abbreviated = is_record(value) and ("..." in text or "\n" in text)
+            if not is_abbreviated:
+                return text
 
     try:
         text = dumped(value)
     except (TypeError, ValueError) as error:
         note(
-            f"writes the text of Python in place of JSON, which cannot hold a value ({error}); convert that value"
+            f"writes the text of Python in place of JSON, which cannot hold a value ({error}); "
+            "convert that value"
         )
         return repr(value)
-    return text if text.isascii() else HALF.sub(lambda half: f"\\u{ord(half[0]):04x}", text)
+
+    if text.isascii():
+        return text
+    return HALF.sub(lambda half: f"\\u{ord(half[0]):04x}", text)
 
 
 def dumped(value: Any) -> str:
@@ -176,7 +181,9 @@ def with_names(value: Any) -> Any:
         return {name_of(key): with_names(item) for key, item in value.items()}
     if isinstance(value, (list, tuple)):
         return [with_names(item) for item in value]
-    return value if isinstance(value, (str, int, float, type(None))) else with_names(as_json(value))
+    if isinstance(value, (str, int, float, type(None))):
+        return value
+    return with_names(as_json(value))
 
 
 class Rows(Output):
@@ -201,7 +208,7 @@ class Rows(Output):
         # packing.
         self.names: tuple[str, ...] | None = None
         self.cells: list[Any] = []
-        self.most = 0
+        self.max_cells = 0
 
     def write(self, pairs: Iterable[Any]) -> None:
         cells = self.cells
@@ -218,7 +225,7 @@ class Rows(Output):
             else:
                 self.add(key, row)
 
-            if len(cells) >= self.most:
+            if len(cells) >= self.max_cells:
                 self.pack()
 
     def add(self, key: Any, value: Any) -> None:
@@ -226,23 +233,17 @@ class Rows(Output):
             return self.add_table(value.table)
 
         try:
-            if (
-                self.has_types
-                and key is None
-                and type(value) is dict
-                and self.belongs_to_columns(value)
-            ):
+            is_row = key is None and type(value) is dict
+            if self.has_types and is_row and self.belongs_to_columns(value):
                 return self.add_to_columns(value)
             row = row_of(key, value)
         except (Unknown, RecursionError) as error:
-            what = (
-                error
-                if isinstance(error, Unknown)
-                else "a value that contains itself, or that has hundreds of levels"
-            )
-            raise Wrong(
-                f"--output-format cannot write {what}, in {shown(value if key is None else (key, value))}"
-            ) from None
+            if isinstance(error, Unknown):
+                problem = str(error)
+            else:
+                problem = "a value that contains itself, or that has hundreds of levels"
+            culprit = value if key is None else (key, value)
+            raise Wrong(f"--output-format cannot write {problem}, in {shown(culprit)}") from None
 
         if self.columns:
             self.flush()
@@ -254,18 +255,19 @@ class Rows(Output):
         self.cells += row.values()
         if not row:
             self.append((), 1)
-        elif not IMMUTABLE.issuperset(
-            map(type, (key, *(value.values() if type(value) is dict else [value])))
-        ):
+            return
+
+        originals = value.values() if type(value) is dict else [value]
+        if not IMMUTABLE.issuperset(map(type, (key, *originals))):
             self.pack()
 
     def belongs_to_columns(self, row: dict[Any, Any]) -> bool:
         if self.columns and list(row) == list(self.columns):
             return True
 
-        if NO_ARRAYS.issuperset(map(type, row.values())) or not (
-            any(map(has_numbers, row.values())) and set(map(type, row)) == {str}
-        ):
+        if NO_ARRAYS.issuperset(map(type, row.values())):
+            return False
+        if not any(map(has_numbers, row.values())) or set(map(type, row)) != {str}:
             return False
 
         self.flush()
@@ -274,19 +276,19 @@ class Rows(Output):
         return True
 
     def add_to_columns(self, row: dict[str, Any]) -> None:
-        cells = [
-            as_array(cell).copy()
-            if has_numbers(cell)
-            else cell
-            if type(cell) in PLAIN
-            else copied(cell)
-            for cell in row.values()
-        ]
+        cells = []
+        for cell in row.values():
+            if has_numbers(cell):
+                cell = as_array(cell).copy()
+            elif type(cell) not in PLAIN:
+                cell = copied(cell)
+            cells.append(cell)
+
         for column, cell in zip(self.columns.values(), cells):
             column.append(cell)
 
-        self.bytes = self.bytes + weight(row)
-        self.n = self.n + 1
+        self.bytes += weight(row)
+        self.n += 1
         if self.bytes > 8 * BYTES:
             self.flush()
 
@@ -294,7 +296,9 @@ class Rows(Output):
         batches = libraries.batches_of(table, True)
         if batches is None:
             self.write((None, row) for row in rows_of(table))
-        for batch in batches or ():
+            return
+
+        for batch in batches:
             self.write_table(batch)
 
     def pack(self) -> None:
@@ -304,8 +308,8 @@ class Rows(Output):
     def append(self, names: tuple[str, ...], rows: int) -> None:
         run = marshal.dumps((names, rows, self.cells), 2)
         self.packed += run
-        self.most = min(RUN, rows * BYTES // len(run)) * len(names)
-        self.n = self.n + 1
+        self.max_cells = min(RUN, rows * BYTES // len(run)) * len(names)
+        self.n += 1
         self.cells.clear()
         if len(self.packed) > BYTES:
             self.flush()
@@ -321,9 +325,8 @@ class Rows(Output):
             self.columns = {}
             self.bytes = 0
             length = len(next(iter(columns.values())))
-            self.streams.write(
-                Up.VIEW, encoded(length, {name: typed(cells) for name, cells in columns.items()})
-            )
+            typed_columns = {name: typed(cells) for name, cells in columns.items()}
+            self.streams.write(Up.VIEW, encoded(length, typed_columns))
 
 
 def has_numbers(cell: Any) -> bool:
@@ -340,11 +343,9 @@ def typed(cells: list[Any]) -> object:
     Each cell is an array, or has already gone through `packable`.
     """
     numbers = as_numbers(cells, False)
-    return (
-        tuple(numbers)
-        if numbers
-        else [packable(cell) if has_numbers(cell) else cell for cell in cells]
-    )
+    if numbers:
+        return tuple(numbers)
+    return [packable(cell) if has_numbers(cell) else cell for cell in cells]
 
 
 def row_of(key: Any, value: Any) -> Any:
@@ -404,16 +405,17 @@ class Pairs(Output):
             return
 
         kinds = set(map(type, items))
-        payload = marshal.dumps(items, 2) if kinds <= UNCHANGED or has_got_tags(items) else None
-        if (
-            not payload
-            and bytes not in kinds
-            and (self.are_hashed or is_hashable(tuple(items[::2])))
-        ):
+        payload = None
+        if kinds <= UNCHANGED or has_got_tags(items):
+            payload = marshal.dumps(items, 2)
+        elif bytes not in kinds and (self.are_hashed or is_hashable(tuple(items[::2]))):
             payload = marshalled(items)
 
-        payload = payload or marshal.dumps(converted(items, self.sorts), 2)
-        self.most, self.n = min(ITEMS, len(items) * BYTES // len(payload)), self.n + len(items)
+        if not payload:
+            payload = marshal.dumps(converted(items, self.sorts), 2)
+
+        self.most = min(ITEMS, len(items) * BYTES // len(payload))
+        self.n += len(items)
         items.clear()
         self.emit(payload)
 
@@ -451,11 +453,20 @@ def has_got_tags(items: list[Any]) -> bool:
     Returns False if any needs to be pickled.
     """
     keys = with_tags(items[::2], {tuple})
+    if keys is None:
+        return False
+
     values = items[1::2]
-    tagged_values = None if keys is None or bytes in map(type, values) else with_tags(values)
-    if keys is not None and tagged_values is not None:
-        items[::2], items[1::2] = keys, tagged_values
-    return tagged_values is not None
+    if bytes in map(type, values):
+        return False
+
+    tagged_values = with_tags(values)
+    if tagged_values is None:
+        return False
+
+    items[::2] = keys
+    items[1::2] = tagged_values
+    return True
 
 
 def converted(items: list[Any], sorts: bool = False) -> list[Any]:
@@ -464,9 +475,9 @@ def converted(items: list[Any], sorts: bool = False) -> list[Any]:
     """
 
     def is_plain(value: Any) -> bool:
-        return type(value) in UNCHANGED or (
-            type(value) in (tuple, list, dict) and bool(marshalled(value))
-        )
+        if type(value) in UNCHANGED:
+            return True
+        return type(value) in (tuple, list, dict) and bool(marshalled(value))
 
     try:
         items[::2] = (sent(key, sorts) for key in items[::2])

@@ -18,34 +18,36 @@ SCALARS = PLAIN - {type(None)}
 COLLECTIONS = (list, set, frozenset)
 
 
-def pairs_of(made: Any, what: str) -> Any:
+def pairs_of(result: Any, function_name: str) -> Any:
     """Converts a function's return value to an iterable of pairs."""
-    if isinstance(made, dict):
-        return made.items()
+    if isinstance(result, dict):
+        return result.items()
 
-    if is_pair(made):
-        if not all(isinstance(one, (tuple, list)) and len(one) == 2 for one in made):
-            return (made,)
+    if is_pair(result):
+        if not all(isinstance(item, (tuple, list)) and len(item) == 2 for item in result):
+            return (result,)
         note(
-            f"returns a tuple of two pairs from {what}, which is ambiguous and was taken for two pairs; for one pair "
-            "write `yield key, value`, and for two return a list"
+            f"returns a tuple of two pairs from {function_name}, which is ambiguous and was taken "
+            "for two pairs; for one pair write `yield key, value`, and for two return a list"
         )
 
-    if (
-        isinstance(made, (str, bytes))
-        or isinstance(made, (list, tuple))
-        and made
-        and isinstance(made[0], (str, bytes))
-    ):
+    starts_with_text = (
+        isinstance(result, (list, tuple)) and result and isinstance(result[0], (str, bytes))
+    )
+    if starts_with_text or isinstance(result, (str, bytes)):
         # Reject strings: a two-letter string would silently unpack as a pair.
-        raise Wrong(f"{what} must return or yield pairs of a key and a value, not {shown(made)}")
+        raise not_pairs(result, function_name)
 
     try:
-        return iter(made)
+        return iter(result)
     except TypeError:
-        raise Wrong(
-            f"{what} must return or yield pairs of a key and a value, not {shown(made)}"
-        ) from None
+        raise not_pairs(result, function_name) from None
+
+
+def not_pairs(result: Any, function_name: str) -> Wrong:
+    return Wrong(
+        f"{function_name} must return or yield pairs of a key and a value, not {shown(result)}"
+    )
 
 
 def checked(pair: Any) -> Any:
@@ -59,41 +61,43 @@ def checked(pair: Any) -> Any:
     return pair
 
 
-def records_or_pairs(made: Any, what: str, keeps_tables: bool) -> Iterator[Any]:
+def records_or_pairs(result: Any, function_name: str, keeps_tables: bool) -> Iterator[Any]:
     """Like pairs_of, for the last function of a job with --output-format.
 
     A record gets the key None.
     """
-    if is_table(made) or (is_record(made) and not isinstance(made, Counter)):
-        made = [made]
+    if is_table(result) or (is_record(result) and not isinstance(result, Counter)):
+        result = [result]
 
-    for one in pairs_of(made, what):
-        if type(one) is dict:
+    for item in pairs_of(result, function_name):
+        if type(item) is dict:
             # Copy the row, because the function may mutate it before it is sent.
-            yield None, one.copy()
-        elif type(one) is not tuple and is_record(one):
-            yield None, one
-        elif type(one) is not tuple and is_table(one):
-            yield from (
-                [(None, Whole(settled(one)))] if keeps_tables else zip(repeat(None), rows_of(one))
-            )
+            yield None, item.copy()
+        elif type(item) is not tuple and is_record(item):
+            yield None, item
+        elif type(item) is not tuple and is_table(item):
+            if keeps_tables:
+                yield None, Whole(settled(item))
+            else:
+                yield from zip(repeat(None), rows_of(item))
         else:
-            yield one
+            yield item
 
 
-def is_pair(made: object) -> bool:
-    return isinstance(made, tuple) and len(made) == 2
+def is_pair(result: object) -> bool:
+    return isinstance(result, tuple) and len(result) == 2
 
 
-def with_key(key: Any, one: Any) -> Any:
-    if not is_pair(one):
-        return key, one
-    if is_named(one) and not is_same(one[0], key):
+def with_key(key: Any, item: Any) -> Any:
+    if not is_pair(item):
+        return key, item
+    if is_named(item) and not is_same(item[0], key):
         note(
-            f"gives a named tuple of two fields, {type(one).__name__}, which was taken for a pair, so that its "
-            "first field replaces the key; write `yield key, value` to keep the key, or give a plain tuple"
+            f"gives a named tuple of two fields, {type(item).__name__}, which was taken for a "
+            "pair, so that its first field replaces the key; write `yield key, value` to keep the "
+            "key, or give a plain tuple"
         )
-    return one
+    return item
 
 
 def is_same(value: Any, key: Any) -> bool:
@@ -107,28 +111,29 @@ def is_same(value: Any, key: Any) -> bool:
         return False
 
 
-def combined_values(key: Any, values: list[Any], made: Any) -> Iterator[Any]:
+def combined_values(key: Any, values: list[Any], result: Any) -> Iterator[Any]:
     """Converts the result of `combine` to values of the key.
 
     The result may contain bare values, or (key, value) pairs. If the values are themselves pairs,
     an item is treated as (key, value) only if it consists of the key and another pair.
     """
-    if made is None:
+    if result is None:
         return
 
-    pairs_in = is_pair(values[0])
-    if isinstance(made, COLLECTIONS) and not isinstance(values[0], COLLECTIONS):
+    values_are_pairs = is_pair(values[0])
+    if isinstance(result, COLLECTIONS) and not isinstance(values[0], COLLECTIONS):
         note(
-            f"returns a {type(made).__name__} from combine, which was taken for one value, although map gives none; for "
-            "several values write `yield from`"
+            f"returns a {type(result).__name__} from combine, which was taken for one value, "
+            "although map gives none; for several values write `yield from`"
         )
 
-    for one in made if hasattr(made, "__next__") else (made,):
-        if not is_pair(one):
-            yield one
-        elif (is_pair(one[1]) or not pairs_in) and is_same(one[0], key):
-            yield one[1]
-        elif pairs_in:
-            yield one
+    items = result if hasattr(result, "__next__") else (result,)
+    for item in items:
+        if not is_pair(item):
+            yield item
+        elif (is_pair(item[1]) or not values_are_pairs) and is_same(item[0], key):
+            yield item[1]
+        elif values_are_pairs:
+            yield item
         else:
-            raise Wrong(f"combine must keep the key, but returned {shown(one)}")
+            raise Wrong(f"combine must keep the key, but returned {shown(item)}")

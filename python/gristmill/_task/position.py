@@ -84,7 +84,8 @@ class Position:
         self.originals: Callable[[], Sequence[Record]] | None = None
 
         # The total records and bytes of all earlier frames.
-        self.records_before = self.bytes_before = 0
+        self.records_before = 0
+        self.bytes_before = 0
         # The first operator that makes batches, and the number of records in its finished batches.
         self.batcher: object = None
         self.batched = 0
@@ -101,15 +102,21 @@ class Position:
 
     def through(self, records: Sequence[Record]) -> Iterator[Record]:
         """Returns an iterator over the frame's next records. Advancing it advances the position."""
-        self.records, self.left, self.count = records, iter(records), self.count + len(records)
+        self.records = records
+        self.left = iter(records)
+        self.count += len(records)
         return self.left
 
     def end_frame(self) -> None:
-        self.records_before = self.records_before + self.count
-        self.bytes_before = self.bytes_before + self.length
-        self.left = self.at = self.originals = None
+        self.records_before += self.count
+        self.bytes_before += self.length
+
+        self.left = None
+        self.at = None
+        self.originals = None
         self.records = ()
-        self.count = self.length = 0
+        self.count = 0
+        self.length = 0
 
     def index(self) -> int:
         """The number of the current record in its frame."""
@@ -120,10 +127,9 @@ class Position:
         """Whether `record` is the frame's current record, so that `original` can decode a fresh
         copy of it.
         """
-        return (
-            bool(self.originals and self.left and self.records)
-            and self.records[self.index() - self.count] is record
-        )
+        if not (self.originals and self.left and self.records):
+            return False
+        return self.records[self.index() - self.count] is record
 
     def original(self) -> Record:
         assert self.originals, "`can_restore` has said so"
@@ -133,22 +139,24 @@ class Position:
         """The offset of one of the frame's records in the input."""
         if self.offsets is None:
             self.offsets = [0, *(end.end() for end in LINE_END.finditer(self.lines))]
-        return self.bytes_before + (self.offsets[index] if index < len(self.offsets) else 0)
+        if index < len(self.offsets):
+            return self.bytes_before + self.offsets[index]
+        return self.bytes_before
 
     def offset(self) -> int:
         """The offset of the current record in the input."""
-        return (
-            self.of_piece[0]
-            if self.of_piece
-            else self.offset_of(self.index())
-            if self.left
-            else self.bytes_before
-        )
+        if self.of_piece:
+            return self.of_piece[0]
+        if self.left:
+            return self.offset_of(self.index())
+        return self.bytes_before
 
     def progress(self) -> Progress:
         """The records and bytes before the current record."""
-        if of_piece := self.of_piece:
+        of_piece = self.of_piece
+        if of_piece:
             return of_piece[1]
+
         index = self.index()
         records = self.batched if self.batcher else self.records_before + index
         return records, self.bytes_before + self.length * index / max(self.count, 1)

@@ -66,9 +66,9 @@ def add(function: str, line: str, seconds: float) -> None:
         times[function, line] = times.get((function, line), 0.0) + seconds
 
 
-def merge(more: Iterable[tuple[str, str, float]]) -> None:
-    for one in more:
-        add(*one)
+def merge(timings: Iterable[tuple[str, str, float]]) -> None:
+    for function, line, seconds in timings:
+        add(function, line, seconds)
 
 
 def take() -> list[tuple[str, str, float]]:
@@ -80,17 +80,16 @@ def take() -> list[tuple[str, str, float]]:
 
 def report(task: str) -> None:
     """Queues a task's timings, to be sent to the program that started the job."""
-    if taken := sorted(take(), key=lambda one: -one[2]):
-        merge(
-            (function, line if n < MAX_LINES else "", seconds)
-            for n, (function, line, seconds) in enumerate(taken)
-        )
-        text = f"{task} spent most of its time in {taken[0][0]}"
-        user_warnings.unsent.append(
-            f"{text}\n{json.dumps({'task': task, 'times': take()})}".encode(
-                "utf-8", "backslashreplace"
-            )
-        )
+    timings = sorted(take(), key=lambda timing: -timing[2])
+    if not timings:
+        return
+
+    for n, (name, line, seconds) in enumerate(timings):
+        add(name, line if n < MAX_LINES else "", seconds)
+
+    text = f"{task} spent most of its time in {timings[0][0]}"
+    data = json.dumps({"task": task, "times": take()})
+    user_warnings.unsent.append(f"{text}\n{data}".encode("utf-8", "backslashreplace"))
 
 
 @functools.lru_cache(maxsize=None)
@@ -100,12 +99,11 @@ def is_users(file: str) -> bool:
 
 def place_of(stack: Sequence[tuple[FrameType, int]]) -> str:
     """The innermost line of user code in a stack, which is ordered outermost first."""
-    own = [
-        (frame.f_code.co_filename, line)
-        for frame, line in stack
-        if is_users(frame.f_code.co_filename)
-    ]
-    return f"{os.path.basename(own[-1][0])}, line {own[-1][1]}" if own else ""
+    for frame, line in reversed(stack):
+        file = frame.f_code.co_filename
+        if is_users(file):
+            return f"{os.path.basename(file)}, line {line}"
+    return ""
 
 
 def name_of(function: Any) -> str:
@@ -151,22 +149,29 @@ def found_in(frame: FrameType | None) -> tuple[str, str] | None:
 
     work = WORK.get(frame.f_code.co_name) or WORK.get(module, OTHER)
     if inner and work != STARTING and not module_of(inner[0][0]):
-        if is_users(inner[0][0].f_code.co_filename) or "function" in frame.f_code.co_varnames:
-            return name_of_code(inner[0][0].f_code), place_of(inner)
+        code = inner[0][0].f_code
+        if is_users(code.co_filename) or "function" in frame.f_code.co_varnames:
+            return name_of_code(code), place_of(inner)
 
     if shuffling is None and work == READING:
         return None
-    return SHUFFLE if work == shuffling else work, ""
+    if work == shuffling:
+        return SHUFFLE, ""
+    return work, ""
 
 
 def begin() -> None:
     main = threading.get_ident()
 
-    def look() -> None:
+    def sample() -> None:
         while RUNS.wait():
             before = time.perf_counter()
             time.sleep(PERIOD)
-            if RUNS.is_set() and (found := found_in(sys._current_frames().get(main))):
-                add(*found, time.perf_counter() - before)
+            if not RUNS.is_set():
+                continue
 
-    threading.Thread(target=look, daemon=True).start()
+            place = found_in(sys._current_frames().get(main))
+            if place:
+                add(*place, time.perf_counter() - before)
+
+    threading.Thread(target=sample, daemon=True).start()

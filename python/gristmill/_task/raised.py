@@ -74,8 +74,10 @@ def packed(value: object) -> str | None:
 
 
 def unpacked(data: str | None) -> Any:
+    if not data:
+        return data
     try:
-        return data and pickle.loads(zlib.decompress(base64.b64decode(data)))
+        return pickle.loads(zlib.decompress(base64.b64decode(data)))
     except Exception:
         return None
 
@@ -118,11 +120,13 @@ def forms(error: BaseException) -> Iterator[str | None]:
         text = None if copy is None else message_of(copy)
         return text is not None and text.encode(errors="replace") == expected
 
-    if has_message(data := packed(error)):
+    data = packed(error)
+    if has_message(data):
         yield data
 
     attributes = {name: picklable(value) for name, value in vars(error).items()}
-    if has_message(data := packed(Rebuilt(type(error), picklable(error.args), attributes))):
+    data = packed(Rebuilt(type(error), picklable(error.args), attributes))
+    if has_message(data):
         yield data
 
     blank = {name: None for name in attributes if not name.startswith("__")}

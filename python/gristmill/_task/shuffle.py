@@ -81,7 +81,9 @@ class Shuffle(Output):
         while not self.ungrouped:
             # End the batch after an exact number of pairs, regardless of how the pairs are split
             # across calls of `write`.
-            groups, room = self.groups, repeat(None, wanted := self.most - self.n + 1)
+            groups = self.groups
+            wanted = self.most - self.n + 1
+            room = repeat(None, wanted)
             for pair, _ in zip(islice(pairs, wanted), room):
                 key, value = pair if type(pair) is tuple else checked(pair)
                 groups[key].append(value)
@@ -119,8 +121,12 @@ class Shuffle(Output):
         place = (position.left, position.at)
         position.left = None
         position.at = None
-        self.part(self.combined(self.combine, groups) if self.combine else groups)
+        if self.combine:
+            self.part(self.combined(self.combine, groups))
+        else:
+            self.part(groups)
         position.left, position.at = place
+
         if not self.needs_groups and n < REPEATS * len(groups):
             self.ungrouped = Pairs(self.streams, is_shuffled=True)
 
@@ -130,8 +136,11 @@ class Shuffle(Output):
         combined = {}
         for key, values in groups.items():
             self.position.at = key
-            made = combine(key, values)
-            values = [made] if type(made) in SCALARS else list(combined_values(key, values, made))
+            result = combine(key, values)
+            if type(result) in SCALARS:
+                values = [result]
+            else:
+                values = list(combined_values(key, values, result))
             if values:
                 combined[key] = values
         return combined
@@ -173,15 +182,16 @@ class Shuffle(Output):
 
         # Keep grouping if values need pickling. Without groups, each value would be pickled
         # separately.
-        self.needs_groups = (
-            self.needs_groups
-            or kind is Up.PICKLED_GROUPS
-            or type(next(iter(groups.values()), [0])[0]) is bytes
-        )
-        payload = payload or marshal.dumps(dict(groups), 2)
-        self.most = max(1, min(PAIRS, n * WANTED // len(payload))) * (
-            FOR_COMBINE if self.combine else 1
-        )
+        first_group = next(iter(groups.values()), [0])
+        if kind is Up.PICKLED_GROUPS or type(first_group[0]) is bytes:
+            self.needs_groups = True
+
+        if not payload:
+            payload = marshal.dumps(dict(groups), 2)
+
+        self.most = max(1, min(PAIRS, n * WANTED // len(payload)))
+        if self.combine:
+            self.most *= FOR_COMBINE
         self.streams.write(kind, part, payload)
 
 
@@ -191,5 +201,10 @@ def with_all_tags(groups: dict[Any, Any], n: int) -> bytes | None:
     None if they contain other unsupported types.
     """
     keys = with_tags(list(groups), {tuple})
-    values = keys and with_tags(list(groups.values()), room=MAX_ITEMS * n)
-    return marshal.dumps(dict(zip(keys, values)), 2) if keys and values else None
+    if not keys:
+        return None
+
+    values = with_tags(list(groups.values()), room=MAX_ITEMS * n)
+    if not values:
+        return None
+    return marshal.dumps(dict(zip(keys, values)), 2)

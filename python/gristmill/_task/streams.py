@@ -30,11 +30,13 @@ def as_bytes(error: UnicodeError) -> tuple[bytes, int]:
     """
     if not isinstance(error, UnicodeEncodeError):
         raise error
-    text = error.object[error.start : error.end]
-    parts = (
-        bytes([ord(c) & 0xFF]) if 0xDC80 <= ord(c) <= 0xDCFF else c.encode("utf-8", "surrogatepass")
-        for c in text
-    )
+
+    parts = []
+    for character in error.object[error.start : error.end]:
+        if 0xDC80 <= ord(character) <= 0xDCFF:
+            parts.append(bytes([ord(character) & 0xFF]))
+        else:
+            parts.append(character.encode("utf-8", "surrogatepass"))
     return b"".join(parts), error.end
 
 
@@ -59,14 +61,14 @@ def standard_streams() -> tuple[int, int]:
 
     Descriptors 0 and 1 are redirected, so that the job's code cannot corrupt the frames.
     """
-    taken = os.dup(0), os.dup(1)
-    nothing = os.open(os.devnull, os.O_RDONLY)
-    os.dup2(nothing, 0)
-    os.close(nothing)
+    descriptors = os.dup(0), os.dup(1)
+    null = os.open(os.devnull, os.O_RDONLY)
+    os.dup2(null, 0)
+    os.close(null)
     # Output that the code prints goes to the log.
     os.dup2(2, 1)
     sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
-    return taken
+    return descriptors
 
 
 class Closed(BaseException):
@@ -110,10 +112,13 @@ class Streams:
         with self.reading:
             self.is_held = True
             self.write(kind, *question)
-            while (frame := self.receive())[0] is not Down.ANSWER:
-                self.early.append(frame)
+            while True:
+                frame_kind, payload = self.receive()
+                if frame_kind is Down.ANSWER:
+                    break
+                self.early.append((frame_kind, payload))
             self.exchanged += 1
-        return frame[1]
+        return payload
 
     def receive(self) -> tuple[Down, bytes]:
         head = self.input.read(HEAD.size)
@@ -123,7 +128,8 @@ class Streams:
         length, kind = HEAD.unpack(head)
         if kind >= len(DOWN):
             raise ValueError(
-                f"the program has sent a frame of the unknown kind {kind}; it must be of this package's release"
+                f"the program has sent a frame of the unknown kind {kind}; it must be of this "
+                "package's release"
             )
 
         payload = self.input.read(length)
@@ -138,14 +144,17 @@ class Streams:
                     self.send(part)
                 else:
                     self.unsent += part
-            self.exchanged += kind in PAIRS
+
+            if kind in PAIRS:
+                self.exchanged += 1
             if kind not in PAIRS or len(self.unsent) > BUFFERED:
                 self.send(b"")
 
     def send(self, large: Bytes) -> None:
         """Sends the buffer, and then `large` without copying it."""
         while self.unsent:
-            del self.unsent[: os.write(self.output, self.unsent)]
+            written = os.write(self.output, self.unsent)
+            del self.unsent[:written]
         sent = 0
         while sent < len(large):
             sent += os.write(self.output, memoryview(large)[sent:])
@@ -157,7 +166,8 @@ class Streams:
 
     def write_notes(self, job: str) -> None:
         self.write_warnings()
-        for text in [text for text, is_sent in user_warnings.notes.items() if not is_sent]:
+        unsent = [text for text, is_sent in user_warnings.notes.items() if not is_sent]
+        for text in unsent:
             self.write(Up.NOTE, f"{job} {text}".encode("utf-8", "replace"))
             user_warnings.notes[text] = True
 
@@ -173,13 +183,18 @@ class Streams:
         made progress.
         """
 
-        def tell() -> None:
+        def send_heartbeats() -> None:
             before = None
             while True:
                 time.sleep(ALIVE)
-                if (progress := self.progress) and (now := progress())[0] != before:
-                    before = now[0]
-                    self.write(Up.HEARTBEAT, now[1])
+                progress = self.progress
+                if not progress:
+                    continue
+
+                now, payload = progress()
+                if now != before:
+                    before = now
+                    self.write(Up.HEARTBEAT, payload)
                     self.write_warnings()
 
-        threading.Thread(target=tell, daemon=True).start()
+        threading.Thread(target=send_heartbeats, daemon=True).start()

@@ -25,7 +25,9 @@ class Pass(TypedDict):
 
 
 class Description(NamedTuple):
-    """The payload of a `TASK` frame, which `Feeder::new` in code/src/python/input/feeder.rs writes."""
+    """The payload of a `TASK` frame, which `Feeder::new` in code/src/python/input/feeder.rs
+    writes.
+    """
 
     stage: str
     number: int
@@ -110,7 +112,8 @@ class Task:
         self.describe = describe
         self.position = Position(told.parsed)
         self.scope = Scope(file)
-        self.scope.show, self.scope.report = streams.write_status, self.skip
+        self.scope.show = streams.write_status
+        self.scope.report = self.skip
 
         # The committed counters, and the number of committed skipped records.
         self.counts: dict[str, int] = {}
@@ -132,26 +135,26 @@ class Task:
 
         With a limit, it is committed only when the task writes a later record.
         """
-        skip = skip[0], skip[1], self.position.offset() if skip[2] is None else skip[2]
-        self.scope.skips.append(skip)
+        reason, text, offset = skip
+        if offset is None:
+            offset = self.position.offset()
+        self.scope.skips.append((reason, text, offset))
+
         if not self.limit:
             self.commit(self.scope.take())
         if self.skipped + len(self.scope.skips) > self.told.skip:
             raise TooManySkipped
 
     def commit(self, tally: Tally) -> None:
-        for name, amount in tally[0].items():
+        counts, skips = tally
+        for name, amount in counts.items():
             context.add(self.counts, name, amount)
 
-        for reason, record, offset in tally[1]:
+        for reason, record, offset in skips:
             cause = reason.encode("utf-8", "replace")
-            self.streams.write(
-                Up.BAD,
-                struct.pack("<QI", offset, len(cause)),
-                cause,
-                record.encode("utf-8", "gristmill"),
-            )
-        self.skipped += len(tally[1])
+            head = struct.pack("<QI", offset, len(cause))
+            self.streams.write(Up.BAD, head, cause, record.encode("utf-8", "gristmill"))
+        self.skipped += len(skips)
 
     def write_room(self, left: int) -> None:
         """Tells the program how many records are still needed. At 0 it stops reading."""

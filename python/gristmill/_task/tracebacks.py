@@ -22,48 +22,41 @@ def is_ours(path: str) -> bool:
 
 def denied_folders(error: BaseException) -> list[str]:
     """Lines for the error message that name the folders of `sys.path` which the sandbox hides."""
-    return (
-        list(importlib.import_module("gristmill_site").denied_folders(error))
-        if process.is_supervised
-        else []
-    )
+    if not process.is_supervised:
+        return []
+    return list(importlib.import_module("gristmill_site").denied_folders(error))
 
 
 def unwrapped(error: BaseException) -> BaseException:
     """Returns the original StopIteration if Python has wrapped it in a RuntimeError, as it does
     when one leaves a generator or coroutine.
     """
-    is_raised_by_us = all(
-        is_ours(frame.filename) for frame in traceback.extract_tb(error.__traceback__)[-1:]
-    )
-    return (
-        error.__cause__
-        if isinstance(error, RuntimeError)
-        and isinstance(error.__cause__, StopIteration)
-        and is_raised_by_us
-        else error
-    )
+    if not isinstance(error, RuntimeError) or not isinstance(error.__cause__, StopIteration):
+        return error
+
+    frames = traceback.extract_tb(error.__traceback__)
+    if frames and not is_ours(frames[-1].filename):
+        return error
+    return error.__cause__
 
 
 def reason_of(error: BaseException) -> str:
     """Describes an exception in one line, with its location in the user's code."""
     error = unwrapped(error)
-    what = (
-        masked(traceback.format_exception_only(type(error), error)[0]).strip().splitlines()[0][:500]
-    )
+    text = masked(traceback.format_exception_only(type(error), error)[0])
+    first_line = text.strip().splitlines()[0][:500]
     place = place_of(list(traceback.walk_tb(error.__traceback__)))
-    return f"{what} ({place})" if place else what
+    return f"{first_line} ({place})" if place else first_line
 
 
-def without_ours(told: traceback.TracebackException | None) -> None:
+def without_ours(summary: traceback.TracebackException | None) -> None:
     """Removes the frames of our files from a traceback and from those of its causes."""
     seen: set[int] = set()
-    while told is not None and id(told) not in seen:
-        seen.add(id(told))
-        told.stack = traceback.StackSummary.from_list(
-            [frame for frame in told.stack if not is_ours(frame.filename)]
-        )
-        told = told.__cause__ or told.__context__
+    while summary is not None and id(summary) not in seen:
+        seen.add(id(summary))
+        frames = [frame for frame in summary.stack if not is_ours(frame.filename)]
+        summary.stack = traceback.StackSummary.from_list(frames)
+        summary = summary.__cause__ or summary.__context__
 
 
 def advice(error: BaseException) -> str:
@@ -72,11 +65,9 @@ def advice(error: BaseException) -> str:
     """
     if isinstance(error, ModuleNotFoundError) and not denied_folders(error):
         return "; ship a module of your own with --file, and packages with --requirements"
-    return (
-        "; a job has only the files that you ship with --file"
-        if isinstance(error, FileNotFoundError)
-        else ""
-    )
+    if isinstance(error, FileNotFoundError):
+        return "; a job has only the files that you ship with --file"
+    return ""
 
 
 def described(
@@ -96,36 +87,35 @@ def described(
         return Failure(what=str(error), words=[], done=0, precaution=error.precaution)
 
     error = unwrapped(error)
-    whole = traceback.TracebackException.from_exception(error)
-    without_ours(whole)
-    frames = whole.stack
-    words = []
-    what = raised.message_of(error) or ""
+    summary = traceback.TracebackException.from_exception(error)
+    without_ours(summary)
+    frames = summary.stack
+    details = []
+    message = raised.message_of(error) or ""
     if not isinstance(error, Wrong):
-        last = list(whole.format_exception_only())
-        lines = (last[-1] if isinstance(error, SyntaxError) else last[0]).strip().splitlines()
-        what = lines[0] if lines else type(error).__name__
-        if (
-            not frames
-            and isinstance(error, (TypeError, ValueError))
-            and ("unpack" in what or "unhashable" in what)
-        ):
+        formatted = list(summary.format_exception_only())
+        text = formatted[-1] if isinstance(error, SyntaxError) else formatted[0]
+        lines = text.strip().splitlines()
+        message = lines[0] if lines else type(error).__name__
+        is_about_pair = "unpack" in message or "unhashable" in message
+        if not frames and isinstance(error, (TypeError, ValueError)) and is_about_pair:
             # The job's code returned an invalid value, which then failed inside this package.
-            what = f"expected a pair of a hashable key and a value: {error}"
+            message = f"expected a pair of a hashable key and a value: {error}"
         else:
-            words = denied_folders(error) + "".join(whole.format()).splitlines()[-40:]
+            details = denied_folders(error) + "".join(summary.format()).splitlines()[-40:]
 
-    ours = [frame for frame in frames if frame.filename == name]
-    if ours:
-        what += f" ({name}, line {ours[-1].lineno}, in {ours[-1].name})"
+    job_frames = [frame for frame in frames if frame.filename == name]
+    if job_frames:
+        message += f" ({name}, line {job_frames[-1].lineno}, in {job_frames[-1].name})"
 
-    words += [f"in {input_}"] if input_ else []
+    if input_:
+        details.append(f"in {input_}")
     if at is not None and getattr(error, "has_record", True):
-        what += f", at {shown(at)}"
+        message += f", at {shown(at)}"
 
     return Failure(
-        what=what + advice(error),
-        words=words,
+        what=message + advice(error),
+        words=details,
         done=0,
-        exception=raised.described(error, words, at) if raises else None,
+        exception=raised.described(error, details, at) if raises else None,
     )

@@ -69,13 +69,15 @@ class Source:
         """Decodes the content into new rows. They have at least the columns in `reads`."""
         if not self.is_arrow:
             return pickled_lists(self.content) if self.is_json else lists_of_rows(self.content)
+
         batch = arrow.parsed(self.content)
-        batch = (
-            batch
-            if reads is None
-            else batch.select([n for n, name in enumerate(batch.schema.names) if name in reads])
-        )
-        return [batch.to_pylist() if batch.num_columns else [{} for _ in range(self.length)]]
+        if reads is not None:
+            indexes = [n for n, name in enumerate(batch.schema.names) if name in reads]
+            batch = batch.select(indexes)
+
+        if not batch.num_columns:
+            return [[{} for _ in range(self.length)]]
+        return [batch.to_pylist()]
 
     def whole_rows(self, streams: Streams) -> list[Row]:
         """Asks the program for this block's JSON rows, with all their fields."""
@@ -98,11 +100,11 @@ def encoded(
     numbers: object = None,
     keys: object = None,
 ) -> bytes:
-    parts: list[Any] = [
-        (length, len(columns), source, numbers),
-        *chain.from_iterable(columns.items()),
-        *([] if keys is None else [keys]),
-    ]
+    parts: list[Any] = [(length, len(columns), source, numbers)]
+    for name, column in columns.items():
+        parts += [name, column]
+    if keys is not None:
+        parts.append(keys)
     return b"".join(marshal.dumps(part, 2) for part in parts)
 
 
@@ -132,8 +134,8 @@ class View:
 
     def only(self, positions: Sequence[int]) -> View:
         columns: Columns = {
-            name: one if isinstance(one, int) else [one[n] for n in positions]
-            for name, one in self.columns.items()
+            name: column if isinstance(column, int) else [column[n] for n in positions]
+            for name, column in self.columns.items()
         }
         return View(self.source, [self.numbers[n] for n in positions], columns)
 
@@ -149,14 +151,16 @@ class View:
 
     def fetched(self, streams: Streams, as_arrow: bool) -> Source:
         """Asks the program for the columns that come from the source."""
-        kept = {name: column for name, column in self.columns.items() if isinstance(column, int)}
-        return Source.of_frame(
-            0, memoryview(streams.ask(Up.FETCH, bytes([as_arrow]), self.encoded(kept)))
-        )
+        source_columns = {
+            name: column for name, column in self.columns.items() if isinstance(column, int)
+        }
+        answer = streams.ask(Up.FETCH, bytes([as_arrow]), self.encoded(source_columns))
+        return Source.of_frame(0, memoryview(answer))
 
     def records(self, streams: Streams) -> list[Any]:
         made = self.made()
-        rows = list(chain.from_iterable(self.fetched(streams, False).lists(list(self.columns))))
+        lists = self.fetched(streams, False).lists(list(self.columns))
+        rows = list(chain.from_iterable(lists))
         if made:
             rows = [
                 {name: made[name][n] if name in made else row[name] for name in self.columns}
@@ -166,10 +170,7 @@ class View:
 
     def to_arrow(self, streams: Streams, stacks: bool) -> pa.RecordBatch:
         batch = arrow.parsed(self.fetched(streams, True).content)
-        for at, (name, column) in enumerate(self.columns.items()):
-            batch = (
-                batch
-                if isinstance(column, int)
-                else batch.add_column(at, name, arrow_column(name, column, stacks))
-            )
+        for index, (name, column) in enumerate(self.columns.items()):
+            if not isinstance(column, int):
+                batch = batch.add_column(index, name, arrow_column(name, column, stacks))
         return batch

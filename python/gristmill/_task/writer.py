@@ -20,7 +20,8 @@ UserFunction = Callable[..., Any]
 class Writer:
     # `takes_tables`: whether it accepts an Arrow batch instead of rows. `keeps_rows`: whether the
     # batch may later be read back as rows, so that its values must survive the round trip.
-    takes_tables = keeps_rows = False
+    takes_tables = False
+    keeps_rows = False
     # Whether tables reach the output as tables. If so, even an empty table gives the output its
     # columns.
     keeps_tables = False
