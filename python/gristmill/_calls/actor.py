@@ -1,4 +1,6 @@
-"""An actor builds one function, calls it on pieces (runs of records) from all tasks, and closes it."""
+"""An actor builds one function, calls it on pieces (runs of records) from all tasks, and closes
+it.
+"""
 
 from __future__ import annotations
 
@@ -91,17 +93,15 @@ class Actor:
         """Runs `work`, in the event loop if the function is async: asyncio clients must be created
         and closed in their loop.
         """
-        return (
-            self.concurrent.run(work)
-            if self.concurrent and self.function.is_async
-            else awaited(work())
-        )
+        if self.concurrent and self.function.is_async:
+            return self.concurrent.run(work)
+        return awaited(work())
 
     def build(self) -> Record:
-        arguments = self.function.arguments
-        return (
-            self.function.call(*arguments[0], **arguments[1]) if arguments else self.function.call
-        )
+        if not self.function.arguments:
+            return self.function.call
+        arguments, keywords = self.function.arguments
+        return self.function.call(*arguments, **keywords)
 
     def release(self) -> None:
         """Closes the actor at the end of a job.
@@ -109,17 +109,21 @@ class Actor:
         A kept actor with no calls in flight stays open for the next job.
         """
         concurrent = self.concurrent
-        stays = self.instance and not (concurrent and concurrent.run(lambda: concurrent.pieces))
-        if not (stays and KEPT.setdefault(self.function.call.__qualname__, self) is self):
-            self.close()
+        if self.instance:
+            is_busy = concurrent and concurrent.run(lambda: concurrent.pieces)
+            if not is_busy and KEPT.setdefault(self.function.call.__qualname__, self) is self:
+                return
+        self.close()
 
     def close(self) -> None:
-        names = ("aclose", "close") if self.function.is_async else ("close",)
-        close = (
-            next(filter(None, (getattr(self.call, name, None) for name in names)), None)
-            if self.function.arguments
-            else None
-        )
+        close = None
+        if self.function.arguments:
+            names = ("aclose", "close") if self.function.is_async else ("close",)
+            for name in names:
+                close = getattr(self.call, name, None)
+                if close:
+                    break
+
         try:
             if self.concurrent:
                 self.concurrent.cancel()
@@ -137,29 +141,27 @@ class Actor:
         If the function is not concurrent, the calls are made lazily, as that iterator is consumed.
         """
         if not self.concurrent:
-            return done(
-                self.replies(
-                    len(piece.items),
-                    (outcome for item in piece.items for outcome in self.serially(item, save)),
-                )
-            )
+            outcomes = (outcome for item in piece.items for outcome in self.serially(item, save))
+            return done(self.replies(len(piece.items), outcomes))
 
         def ended(item: Item, call: Ended) -> Iterable[Outcome]:
-            self.ended = self.ended + 1
-            self.has_changed = self.has_changed or call.has_changed
+            self.ended += 1
+            if call.has_changed:
+                self.has_changed = True
+
             if type(call.results) is not list:
                 return self.outcomes(
                     item, call.scope, iter(call.results), lambda data: bytes(data), save
                 )
-            save(item.key, outcome := Outcome(call.results, (call.scope.counts, call.scope.skips)))
+            outcome = Outcome(call.results, (call.scope.counts, call.scope.skips))
+            save(item.key, outcome)
             return (outcome,)
 
-        self.concurrent.begin(
-            self.call,
-            piece,
-            ended,
-            lambda all_: done(self.replies(len(all_), (one for own in all_ for one in own))),
-        )
+        def all_ended(calls: list[Iterable[Outcome]]) -> None:
+            outcomes = (outcome for call in calls for outcome in call)
+            done(self.replies(len(calls), outcomes))
+
+        self.concurrent.begin(self.call, piece, ended, all_ended)
 
     def begin_here(self, piece: Piece, save: Save) -> Callable[[bool], Reply | None]:
         """Like `begin`, for a task in this interpreter.
@@ -168,8 +170,19 @@ class Actor:
         """
         found: list[Iterator[tuple[Reply, bool]]] = []
         is_done = threading.Event()
-        self.begin(piece, save, lambda replies: found.append(replies) or is_done.set())  # type: ignore[func-returns-value]
-        return lambda waits: next(found[0])[0] if is_done.wait(None if waits else 0) else None
+
+        def done(replies: Iterator[tuple[Reply, bool]]) -> None:
+            found.append(replies)
+            is_done.set()
+
+        def poll(waits: bool) -> Reply | None:
+            if not is_done.wait(None if waits else 0):
+                return None
+            reply, _ = next(found[0])
+            return reply
+
+        self.begin(piece, save, done)
+        return poll
 
     def serially(self, item: Item, save: Save) -> Iterator[Outcome]:
         scope = Scope(item.file)
@@ -183,10 +196,9 @@ class Actor:
                 outcomes = iter(list(outcomes))
 
         for outcome in outcomes:
-            self.ended, self.has_changed = (
-                self.ended + 1,
-                self.has_changed or (outcome.is_last and bool(changes)),
-            )
+            if not self.has_changed and outcome.is_last and changes:
+                self.has_changed = True
+            self.ended += 1
             yield outcome
 
     def outcomes(
@@ -201,7 +213,7 @@ class Actor:
 
         The journal saves them as a single outcome.
         """
-        whole: list[bytes] = []
+        all_results: list[bytes] = []
         total = Scope(None)
         room = MAX_RESULT_BYTES if item.key else -1
         is_last = False
@@ -216,14 +228,15 @@ class Actor:
                 is_last = True
 
             outcome = Outcome(part, scope.take(), failure, is_last)
-            room = room - sum(map(len, part))
-            whole = whole + part if room >= 0 else []
+            room -= sum(map(len, part))
+            all_results = all_results + part if room >= 0 else []
             total.add(outcome.tally)
             if is_last and room >= 0:
-                save(item.key, Outcome(whole, total.take(), failure))
+                save(item.key, Outcome(all_results, total.take(), failure))
             elif is_last and item.key:
                 note(
-                    f"does not save a call in the checkpoint, because its results exceed {MAX_RESULT_BYTES >> 20} MiB"
+                    "does not save a call in the checkpoint, because its results exceed "
+                    f"{MAX_RESULT_BYTES >> 20} MiB"
                 )
             yield outcome
 
@@ -234,18 +247,15 @@ class Actor:
         started = perf_counter()
         for outcome in outcomes:
             group.append(outcome)
-            calls = 0 if outcome.failure is not None else calls - outcome.is_last
-            size = size + sum(map(len, outcome.results))
+            if outcome.failure is not None:
+                calls = 0
+            elif outcome.is_last:
+                calls -= 1
+
+            size += sum(map(len, outcome.results))
             if not calls or size > REPLY_BYTES:
-                yield (
-                    Reply(
-                        group,
-                        perf_counter() - started,
-                        profile.take(),
-                        SHARED if self.has_changed else None,
-                    ),
-                    not calls,
-                )
+                doubt = SHARED if self.has_changed else None
+                yield Reply(group, perf_counter() - started, profile.take(), doubt), not calls
                 group = []
                 size = 0
                 started = perf_counter()

@@ -64,33 +64,32 @@ class Actors(Window):
         out: Writer,
         function: Function,
         staff: Staff,
-        kept: journal.Journal | None,
+        saved_calls: journal.Journal | None,
         is_fresh: bool,
     ) -> None:
-        super().__init__(
-            task,
-            out,
-            next(n for n, one in enumerate(staff.functions) if one is function),
-            kept,
-            is_fresh,
-        )
+        number = next(n for n, other in enumerate(staff.functions) if other is function)
+        super().__init__(task, out, number, saved_calls, is_fresh)
         self.called = function
         self.staff = staff
-        told = task.told
-        self.label = (
-            f"{told.pass_ and (told.pass_['step'], told.pass_['source'])} {told.number}"
-            if staff.seeds
-            else ""
-        )
+        description = task.told
+        self.label = ""
+        if staff.seeds:
+            pass_ = description.pass_
+            place = (pass_["step"], pass_["source"]) if pass_ else pass_
+            self.label = f"{place} {description.number}"
 
         # Tasks on a cluster cannot coordinate, so each gets a fixed share of the concurrency.
-        own, units = (
-            (told.share or (1, min(max(told.maps, 1), staff.most_tasks)))
-            if function.is_bounded
-            else (1, 0)
-        )
-        self.lane = (told.number, own) if units else ()
-        self.limit = (function.concurrency or 0) * own // (units or 1) * function.is_concurrent
+        held_units = 1
+        units = 0
+        if function.is_bounded and description.share:
+            held_units, units = description.share
+        elif function.is_bounded:
+            units = min(max(description.maps, 1), staff.most_tasks)
+
+        self.lane = (description.number, held_units) if units else ()
+        self.limit = 0
+        if function.is_concurrent:
+            self.limit = (function.concurrency or 0) * held_units // (units or 1)
 
         # Counts of records added so far, records in the window, and actors.
         self.added = 0
@@ -113,39 +112,44 @@ class Actors(Window):
             if type(record) is Empty:
                 continue
 
-            self.begun = self.begun if self.current.items else perf_counter()
-            self.add(
-                record,
-                packed(record, self.called.is_batched),
-                self.label and f"{self.label} {self.added}",
-            )
-            self.added = self.added + 1
-            self.records = self.records + 1
-            if saved := self.current.saved.get(len(self.current.items) - 1):
+            if not self.current.items:
+                self.begun = perf_counter()
+
+            position = f"{self.label} {self.added}" if self.label else ""
+            self.add(record, packed(record, self.called.is_batched), position)
+            self.added += 1
+            self.records += 1
+
+            saved = self.current.saved.get(len(self.current.items) - 1)
+            if saved:
                 self.measure([saved])
 
             n = len(self.current.items)
-            is_long = (
-                n >= min(self.limit // 8, RECORDS) if self.limit else n * self.seconds >= PIECE
-            )
+            if self.limit:
+                is_long = n >= min(self.limit // 8, RECORDS)
+            else:
+                is_long = n * self.seconds >= PIECE
             is_large = self.current.bytes + n * (self.result_bytes or 0) >= PIECE_BYTES
             if is_long or is_large or self.has_enough() or perf_counter() - self.begun > PIECE:
                 self.end_piece()
-                while self.pending and (self.advance_if_ready(self.is_full()) or self.is_full()):
-                    pass
+                while self.pending:
+                    has_advanced = self.advance_if_ready(waits=self.is_full())
+                    if not has_advanced and not self.is_full():
+                        break
 
     def has_enough(self) -> bool:
         return self.task.limit is not None and self.records >= self.task.limit.left
 
     def is_full(self) -> bool:
-        size = sum(pending.bytes for pending in self.pending) + self.records * (
-            self.result_bytes or 0
-        )
+        size: float = sum(pending.bytes for pending in self.pending)
+        size += self.records * (self.result_bytes or 0)
         if self.has_enough() or (len(self.pending) > 1 and size > MAX_BYTES):
             return True
+
+        has_estimate = self.result_bytes is not None
         if self.limit:
-            return self.records >= self.limit * (PIECES if self.result_bytes is None else RECORDS)
-        return len(self.pending) >= self.actors * (1 if self.result_bytes is None else PIECES)
+            return self.records >= self.limit * (RECORDS if has_estimate else PIECES)
+        return len(self.pending) >= self.actors * (PIECES if has_estimate else 1)
 
     def offer(self, pending: Pending, site: Site = Site.ACTORS) -> None:
         piece = Piece(pending.unsaved(), lane=self.lane, limit=self.limit)
@@ -156,13 +160,11 @@ class Actors(Window):
         if self.function not in here:
             from gristmill._calls.actor import actor_of
 
-            here[self.function] = actor_of(
-                self.called, self.staff.seeds, 0, 1, self.staff.instances.get(self.function)
-            )
+            instance = self.staff.instances.get(self.function)
+            here[self.function] = actor_of(self.called, self.staff.seeds, 0, 1, instance)
 
-        self.begun_here[pending.number] = here[self.function].begin_here(
-            piece, functools.partial(journal.save, self.task.streams, 0)
-        )
+        save = functools.partial(journal.save, self.task.streams, 0)
+        self.begun_here[pending.number] = here[self.function].begin_here(piece, save)
 
     def receive(self, pending: Pending, waits: bool) -> bool:
         """Stores the next reply's outcomes in `pending`. Returns whether a reply arrived."""
@@ -185,7 +187,8 @@ class Actors(Window):
             pending.outcomes = deque(reply.outcomes)
             if reply.doubt:
                 warn(
-                    f"{profile.name_of(self.called.call)} {SHARED}, but gets a copy of each record; let it return a new object instead"
+                    f"{profile.name_of(self.called.call)} {SHARED}, but gets a copy of each "
+                    "record; let it return a new object instead"
                 )
         return bool(reply)
 
@@ -202,17 +205,18 @@ class Actors(Window):
             if pending.outcomes is None and not self.receive(pending, waits):
                 return False
         except Crash as crash:
-            self.after(crash, pending)
+            self.note_crash(crash, pending)
 
         self.records -= len(pending.items)
         self.pass_on()
         self.begun_here.pop(pending.number, None)
         return True
 
-    def after(self, crash: Crash, pending: Pending) -> None:
+    def note_crash(self, crash: Crash, pending: Pending) -> None:
         self.crashed.add(pending.number)
         note(
-            f"repeats calls of {profile.name_of(self.called.call)} one by one, because their interpreter has ended: {crash}"
+            f"repeats calls of {profile.name_of(self.called.call)} one by one, because their "
+            f"interpreter has ended: {crash}"
         )
 
     def computed(self, pending: Pending, item: Item) -> Iterator[Record]:
@@ -220,7 +224,7 @@ class Actors(Window):
             try:
                 outcome = self.next_outcome(pending)
             except Crash as crash:
-                self.after(crash, pending)
+                self.note_crash(crash, pending)
             else:
                 yield from self.streamed(pending, outcome)
                 return
@@ -241,7 +245,8 @@ class Actors(Window):
                 outcome = self.next_outcome(pending)
             except Crash as crash:
                 raise Wrong(
-                    f"the function has crashed its interpreter after its first results were passed on: {crash}"
+                    "the function has crashed its interpreter after its first results were passed "
+                    f"on: {crash}"
                 ) from None
             yield from self.results(outcome)
 
@@ -254,9 +259,11 @@ class Actors(Window):
             try:
                 return self.streamed(pending, self.next_outcome(pending))
             except Crash as crash:
-                reason = f"the function has crashed its interpreter{', or exceeded its time' * bool(self.called.timeout)}: {crash}"
+                or_timeout = ", or exceeded its time" if self.called.timeout else ""
+                reason = f"the function has crashed its interpreter{or_timeout}: {crash}"
 
-        record = self.task.position.at = unpacked(item.data)
+        record = unpacked(item.data)
+        self.task.position.at = record
         if not self.called.skips:
             raise Wrong(reason)
 

@@ -56,9 +56,9 @@ class Expired(BaseException):
 
 def is_of_record(error: BaseException) -> bool:
     """Whether an error fails only the call, so that its record may be tried again or skipped."""
-    return (isinstance(error, Exception) and not isinstance(error, Wrong)) or type(
-        error
-    ).__name__ == "CancelledError"
+    if isinstance(error, Exception) and not isinstance(error, Wrong):
+        return True
+    return type(error).__name__ == "CancelledError"
 
 
 def backoff(retry: int) -> float:
@@ -75,17 +75,20 @@ def skip_of(function: Function, reason: str, file: str | None, record: Record) -
     The entry's content is the record's text, a NUL, and a pickle that `_operators/skipped.py`
     reads.
     """
-    record = formatted(record, "list") if function.is_batched else record
-    record = record[0] if function.is_divisible else record
-    kept = b""
-    with contextlib.suppress(Exception):
-        kept = zlib.compress(masked(dumps((file or None, record))), 1)
+    if function.is_batched:
+        record = formatted(record, "list")
+    if function.is_divisible:
+        record = record[0]
 
-    if not 0 < len(kept) <= MAX_SKIPPED:
-        why = f"exceeds {MAX_SKIPPED >> 10} KiB" if kept else "cannot be pickled"
+    compressed = b""
+    with contextlib.suppress(Exception):
+        compressed = zlib.compress(masked(dumps((file or None, record))), 1)
+
+    if not 0 < len(compressed) <= MAX_SKIPPED:
+        why = f"exceeds {MAX_SKIPPED >> 10} KiB" if compressed else "cannot be pickled"
         reason = f"{reason}; the record is not kept, as it {why}"
-        kept = zlib.compress(dumps((file, None)))
-    return BY_FUNCTION + reason, f"{shown(record)}\0{base64.b64encode(kept).decode()}", None
+        compressed = zlib.compress(dumps((file, None)))
+    return BY_FUNCTION + reason, f"{shown(record)}\0{base64.b64encode(compressed).decode()}", None
 
 
 class Attempts:
@@ -114,10 +117,9 @@ class Attempts:
         """
         records = iter(records)
         for first in records:
-            return self.results(
-                chain((first,), records),
-                position if position and position.can_restore(first) else None,
-            )
+            if position and not position.can_restore(first):
+                position = None
+            return self.results(chain((first,), records), position)
         return iter(())
 
     def results(self, records: Records, position: Position | None) -> Iterator[Record]:
@@ -127,26 +129,31 @@ class Attempts:
         is_simple = self.function.method == "map" and not self.function.timeout
         needs_snapshot = may_fail and not position
         for record in records:
-            original = (
-                snapshot(record) if needs_snapshot and type(record) not in IMMUTABLE else record
-            )
+            original = record
+            if needs_snapshot and type(record) not in IMMUTABLE:
+                original = snapshot(record)
+
             before = counts.copy() if counts else None
             try:
-                made = function(record) if is_simple else self.attempt(record)
-                made = awaited(made) if is_simple and type(made) not in READY else made
+                if is_simple:
+                    returned = function(record)
+                    if type(returned) not in READY:
+                        returned = awaited(returned)
+                else:
+                    returned = self.attempt(record)
             except BaseException as error:
                 if not (may_fail and is_of_record(error)):
                     raise
                 self.scope.reset(before)
-                record = restored(
-                    original := snapshot(position.original()) if position else original
-                )
-                made = self.recovered(error, original)
+                if position:
+                    original = snapshot(position.original())
+                record = restored(original)
+                returned = self.recovered(error, original)
             else:
                 if is_simple:
-                    yield made
+                    yield returned
                     continue
-            yield from made
+            yield from returned
 
     def attempt(self, record: Record) -> Records:
         if not self.function.timeout:
@@ -159,15 +166,16 @@ class Attempts:
 
     def called(self, record: Record) -> Records:
         function = self.call
-        made = function(self.function.argument_of(record))
-        results = self.results_of(
-            record, made if type(made) in READY else awaited(made, self.is_flat)
-        )
-        return (
-            results
-            if type(results) in (list, tuple)
-            else self.held(iter(results), self.may_fail or bool(self.function.timeout))
-        )
+        returned = function(self.function.argument_of(record))
+        if type(returned) not in READY:
+            returned = awaited(returned, self.is_flat)
+
+        results = self.results_of(record, returned)
+        if type(results) in (list, tuple):
+            return results
+
+        must_end = self.may_fail or bool(self.function.timeout)
+        return self.held(iter(results), must_end)
 
     def held(self, results: Iterator[Record], must_end: bool) -> Records:
         """Buffers a generator's results until it ends, so that a live call behaves like one
@@ -237,11 +245,12 @@ def alarm(seconds: float) -> Iterator[None]:
     with contextlib.ExitStack() as stack:
         if threading.current_thread() is threading.main_thread():
             if process.is_supervised:
-                faulthandler.dump_traceback_later(
-                    seconds + GRACE, exit=True, file=stack.enter_context(open(os.devnull, "w"))
-                )
+                null = stack.enter_context(open(os.devnull, "w"))
+                faulthandler.dump_traceback_later(seconds + GRACE, exit=True, file=null)
                 stack.callback(faulthandler.cancel_dump_traceback_later)
-            stack.callback(signal.signal, signal.SIGALRM, signal.signal(signal.SIGALRM, expire))
+
+            previous = signal.signal(signal.SIGALRM, expire)
+            stack.callback(signal.signal, signal.SIGALRM, previous)
             stack.callback(signal.setitimer, signal.ITIMER_REAL, 0)
             signal.setitimer(signal.ITIMER_REAL, seconds)
         yield

@@ -17,22 +17,22 @@ READY: set[type] = {*IMMUTABLE, dict, list, tuple}
 MAX_READY = 1000
 
 
-def is_awaitable(made: object) -> bool:
-    return hasattr(type(made), "__await__")
+def is_awaitable(value: object) -> bool:
+    return hasattr(type(value), "__await__")
 
 
-def awaited(made: Any, is_flat: bool = False) -> Any:
-    """Awaits `made` if necessary.
+def awaited(value: Any, is_flat: bool = False) -> Any:
+    """Awaits `value` if necessary.
 
     An async generator becomes an iterator if `is_flat`, and a list otherwise.
     """
-    while is_awaitable(made):
-        made = result_of(made)
-    if type(made) is AsyncGeneratorType:
-        return items_of(made) if is_flat else list(items_of(made))
+    while is_awaitable(value):
+        value = result_of(value)
+    if type(value) is AsyncGeneratorType:
+        return items_of(value) if is_flat else list(items_of(value))
     if len(READY) < MAX_READY:
-        READY.add(type(made))
-    return made
+        READY.add(type(value))
+    return value
 
 
 def items_of(generator: AsyncIterator[Any]) -> Iterator[Any]:

@@ -80,7 +80,12 @@ class Lane:
         self.advance(1)
         await asyncio.sleep(seconds)
         turn = asyncio.get_running_loop().create_future()
-        self.waiting.appendleft(lambda: turn.done() or turn.set_result(None))  # type: ignore[func-returns-value]
+
+        def wake() -> None:
+            if not turn.done():
+                turn.set_result(None)
+
+        self.waiting.appendleft(wake)
         self.advance()
         await turn
 
@@ -102,17 +107,17 @@ class Deadline:
 
     def expire(self) -> None:
         blocked = self.owner.blocked_by_now()
-        more = min(blocked - self.blocked, self.spare)
+        extension = min(blocked - self.blocked, self.spare)
         self.blocked = blocked
-        self.spare -= more
-        if self.task and more < TICK / 2:
+        self.spare -= extension
+        if self.task and extension < TICK / 2:
             if self.cancels > 1 and process.is_supervised:
                 # The function has ignored two cancellations, so only exiting can stop it.
                 os._exit(1)
             self.task.cancel()
-            self.cancels = self.cancels + 1
-            more = GRACE
-        self.timer = self.owner.loop.call_later(more, self.expire)
+            self.cancels += 1
+            extension = GRACE
+        self.timer = self.owner.loop.call_later(extension, self.expire)
 
 
 class Calls(Generic[T]):
@@ -153,7 +158,10 @@ class Concurrent:
         # Total seconds for which the event loop was blocked, and the time of the last check.
         self.blocked = 0.0
         self.looked = perf_counter()
-        self.is_ticking = self.is_cancelled = self.is_stopped = False
+
+        self.is_ticking = False
+        self.is_cancelled = False
+        self.is_stopped = False
         self.loop = asyncio.new_event_loop()
         self.nowhere = open(os.devnull, "w")
         self.thread = threading.Thread(target=self.serve, daemon=True)
@@ -182,14 +190,17 @@ class Concurrent:
 
         async def caught() -> tuple[Record, BaseException | None]:
             try:
-                return await made if is_awaitable(made := work()) else made, None
+                returned = work()
+                if is_awaitable(returned):
+                    returned = await returned
+                return returned, None
             except BaseException as error:
                 return None, error
 
-        made, error = asyncio.run_coroutine_threadsafe(caught(), self.loop).result()
+        returned, error = asyncio.run_coroutine_threadsafe(caught(), self.loop).result()
         if error:
             raise error
-        return made
+        return returned
 
     def cancel(self) -> None:
         """Cancels any calls that are still in flight. There are some only if the job has failed."""
@@ -213,7 +224,9 @@ class Concurrent:
 
     def blocked_by_now(self) -> float:
         now = perf_counter()
-        self.blocked = self.blocked + (now - self.looked) * (now - self.looked > 1.5 * TICK)
+        elapsed = now - self.looked
+        if elapsed > 1.5 * TICK:
+            self.blocked += elapsed
         self.looked = now
         return self.blocked
 
@@ -226,8 +239,9 @@ class Concurrent:
         if process.is_supervised and self.pieces:
             # Allow more time if several calls are in flight, since they may all block in the same
             # loop iteration.
+            factor = 4 if len(self.tasks) > 1 else 1
             faulthandler.dump_traceback_later(
-                timeout * (1 + 3 * (len(self.tasks) > 1)) + GRACE, exit=True, file=self.nowhere
+                timeout * factor + GRACE, exit=True, file=self.nowhere
             )
         elif process.is_supervised:
             faulthandler.cancel_dump_traceback_later()
@@ -256,14 +270,16 @@ class Concurrent:
         if piece.lane not in self.lanes:
             # A piece has a lane only on a cluster, where the sandbox limits the number of threads.
             threads = self.all_threads if piece.lane and not self.function.is_async else None
-            self.lanes[piece.lane] = Lane(
-                piece.limit // self.count + (self.number < piece.limit % self.count), threads
-            )
+            slots, remainder = divmod(piece.limit, self.count)
+            if self.number < remainder:
+                slots += 1
+            self.lanes[piece.lane] = Lane(slots, threads)
 
         lane = self.lanes[piece.lane]
 
         def start(n: int, item: Item) -> None:
-            self.tasks.add(task := self.loop.create_task(self.attempts(call, lane, item)))
+            task = self.loop.create_task(self.attempts(call, lane, item))
+            self.tasks.add(task)
             task.add_done_callback(functools.partial(finish, n, item))
 
         def finish(n: int, item: Item, task: asyncio.Task[Ended]) -> None:
@@ -274,27 +290,28 @@ class Concurrent:
             lane.advance(1)
             # The task may have been cancelled before it started, because a user function can cancel
             # all asyncio tasks.
-            if calls.add(
-                n,
-                item,
-                Ended(failing(asyncio.CancelledError()), Scope(None))
-                if task.cancelled()
-                else task.result(),
-            ):
+            if task.cancelled():
+                ended = Ended(failing(asyncio.CancelledError()), Scope(None))
+            else:
+                ended = task.result()
+
+            if calls.add(n, item, ended):
                 before = self.since
                 self.since = perf_counter()
-                self.pieces = self.pieces - 1
+                self.pieces -= 1
                 profile.add(profile.name_of(call), "", self.since - before)
                 calls.done([calls.finished[n] for n in range(calls.size)])
 
-        self.since = self.since if self.pieces else perf_counter()
-        self.pieces = self.pieces + 1
+        if not self.pieces:
+            self.since = perf_counter()
+        self.pieces += 1
         lane.waiting.extend(functools.partial(start, n, item) for n, item in enumerate(piece.items))
         lane.advance()
         if self.all_threads.waiting:
             advice = "for more, make the function async, or add interpreters=..."
             note(
-                f"makes only {MAX_THREADS} calls of {profile.name_of(call)} at once in an interpreter of a cluster; {advice}"
+                f"makes only {MAX_THREADS} calls of {profile.name_of(call)} at once in an "
+                f"interpreter of a cluster; {advice}"
             )
 
         if self.function.timeout and not self.is_ticking:
@@ -305,35 +322,36 @@ class Concurrent:
         function = self.function
         try:
             for retry in itertools.count():
-                CALL.set(scope := Scope(item.file))
+                scope = Scope(item.file)
+                CALL.set(scope)
                 record = unpacked(item.data)
                 changes = Changes(record, item.shared) if item.shared else None
                 try:
-                    results = await (
-                        self.in_time(call, record, function.timeout)
-                        if function.timeout
-                        else self.attempt(call, record)
-                    )
+                    if function.timeout:
+                        results = await self.in_time(call, record, function.timeout)
+                    else:
+                        results = await self.attempt(call, record)
                     return Ended(results, scope, bool(changes))
                 except BaseException as error:
-                    if (
-                        self.is_cancelled
-                        or not is_of_record(error)
-                        or (retry == function.retries and not function.skips)
-                    ):
+                    is_last = retry == function.retries
+                    if self.is_cancelled or not is_of_record(error):
                         raise
-                    reason = reason_of(error) if retry == function.retries else ""
+                    if is_last and not function.skips:
+                        raise
+                    reason = reason_of(error) if is_last else ""
 
                 if reason:
                     break
                 await lane.pause(backoff(retry))
 
-            scope, record, parts = Scope(item.file), unpacked(item.data), []
-            for half, _ in halves(record) if function.is_divisible else ():
-                parts.append(
-                    await self.attempts(call, lane, Item(packed(half, True), item.file, b""))
-                )
-                scope.add(parts[-1].scope.take())
+            scope = Scope(item.file)
+            record = unpacked(item.data)
+            parts = []
+            if function.is_divisible:
+                for half, _ in halves(record):
+                    part = await self.attempts(call, lane, Item(packed(half, True), item.file, b""))
+                    parts.append(part)
+                    scope.add(part.scope.take())
 
             if not parts:
                 scope.skip(skip_of(function, reason, item.file, record))
@@ -358,9 +376,9 @@ class Concurrent:
 
     async def attempt(self, function: UserFunction, record: Record) -> Iterable[bytes]:
         if self.function.is_async:
-            made = function(self.function.argument_of(record))
+            returned = function(self.function.argument_of(record))
         else:
-            made, results, error = await self.loop.run_in_executor(
+            returned, results, error = await self.loop.run_in_executor(
                 self.threads, contextvars.copy_context().run, self.in_thread, function, record
             )
             if error is not None:
@@ -368,16 +386,16 @@ class Concurrent:
             if results is not None:
                 return results
 
-        while type(made) not in READY and is_awaitable(made):
-            made = await made
+        while type(returned) not in READY and is_awaitable(returned):
+            returned = await returned
 
-        if type(made) is not AsyncGeneratorType:
-            return held(self.results_of(record, made))
+        if type(returned) is not AsyncGeneratorType:
+            return held(self.results_of(record, returned))
         if not self.is_flat:
-            return held(self.results_of(record, [item async for item in made]))
+            return held(self.results_of(record, [item async for item in returned]))
 
         results = Held()
-        async for item in made:
+        async for item in returned:
             for result in self.results_of(record, iter((item,))):
                 results.add(packed(result))
         return listed(results)
@@ -391,26 +409,27 @@ class Concurrent:
         future cannot hold a StopIteration.
         """
         try:
-            made = function(self.function.argument_of(record))
-            is_ready = not is_awaitable(made) and type(made) is not AsyncGeneratorType
-            return made, held(self.results_of(record, made)) if is_ready else None, None
+            returned = function(self.function.argument_of(record))
+            if is_awaitable(returned) or type(returned) is AsyncGeneratorType:
+                return returned, None, None
+            return returned, held(self.results_of(record, returned)), None
         except BaseException as error:
             return None, None, error
 
 
 def held(results: Records) -> Iterable[bytes]:
-    if (
-        type(results) is tuple
-        and len(results) == 1
-        and len(data := packed(results[0])) < REPLY_BYTES
-    ):
-        return [data]
+    if type(results) is tuple and len(results) == 1:
+        data = packed(results[0])
+        if len(data) < REPLY_BYTES:
+            return [data]
 
-    kept = Held()
+    buffer = Held()
     for result in results:
-        kept.add(packed(result))
-    return listed(kept)
+        buffer.add(packed(result))
+    return listed(buffer)
 
 
-def listed(kept: Held) -> Iterable[bytes]:
-    return kept if kept.file or HELD_BYTES - kept.room > REPLY_BYTES else kept.results
+def listed(buffer: Held) -> Iterable[bytes]:
+    if buffer.file or HELD_BYTES - buffer.room > REPLY_BYTES:
+        return buffer
+    return buffer.results

@@ -15,7 +15,7 @@ import struct
 import sys
 import tempfile
 from itertools import islice
-from typing import IO, Any, Iterator, NamedTuple, Sequence
+from typing import IO, Any, Iterable, Iterator, NamedTuple, Sequence
 
 from gristmill._codec import arrow, classes
 from gristmill._codec.large_group import LargeGroup
@@ -59,10 +59,11 @@ class NamingPickler(Pickler):
     """Pickles `math.nan` and `numpy.nan` by name, because code compares them with `is`."""
 
     def persistent_id(self, value: Any) -> str | None:
-        names = ("math", "numpy") if type(value) is float else ()
-        return next(
-            (name for name in names if value is getattr(sys.modules.get(name), "nan", None)), None
-        )
+        if type(value) is float:
+            for name in ("math", "numpy"):
+                if value is getattr(sys.modules.get(name), "nan", None):
+                    return name
+        return None
 
 
 class NamingUnpickler(pickle.Unpickler):
@@ -71,7 +72,8 @@ class NamingUnpickler(pickle.Unpickler):
 
 
 def pickled(value: object, pickler_class: type[Pickler], is_strict: bool = False) -> bytes:
-    pickler = pickler_class(file := io.BytesIO(), 5)
+    file = io.BytesIO()
+    pickler = pickler_class(file, 5)
     pickler.is_strict = is_strict
     pickler.dump(value)
     return file.getvalue()
@@ -86,14 +88,16 @@ def packed(value: Record, is_batch: bool = False) -> bytes:
         data = classes.dumps(value)
     except Exception as error:
         raise Wrong(
-            f"a record or a result of a function with interpreters of its own cannot be pickled: {error}"
+            "a record or a result of a function with interpreters of its own cannot be pickled: "
+            f"{error}"
         ) from error
     return with_names(value, data)
 
 
 def with_names(value: Record, data: bytes) -> bytes:
-    with contextlib.suppress(ValueError):
-        return WITH_NAMES + pickled(value, NamingPickler) if PICKLED_NAN in data else data
+    if PICKLED_NAN in data:
+        with contextlib.suppress(ValueError):
+            return WITH_NAMES + pickled(value, NamingPickler)
     return data
 
 
@@ -104,7 +108,8 @@ def packed_if_exact(value: Record, is_strict: bool, is_batch: bool = False) -> b
     try:
         if is_batch and type(value) is not list:
             return packed(value, True)
-        pickle.loads(data := pickled(value, Pickler, is_strict))
+        data = pickled(value, Pickler, is_strict)
+        pickle.loads(data)
     except Exception:
         return None
     return with_names(value, data)
@@ -115,11 +120,9 @@ def unpacked(data: bytes) -> Record:
         import pyarrow
 
         return pyarrow.ipc.open_stream(data[1:]).read_next_batch()
-    return (
-        NamingUnpickler(io.BytesIO(data[1:])).load()
-        if data.startswith(WITH_NAMES)
-        else pickle.loads(data)
-    )
+    if data.startswith(WITH_NAMES):
+        return NamingUnpickler(io.BytesIO(data[1:])).load()
+    return pickle.loads(data)
 
 
 class Packed(bytes):
@@ -160,12 +163,14 @@ def snapshot(value: Record, is_strict: bool = False) -> Record:
         return value
 
 
-def restored(kept: Record) -> Record:
-    if type(kept) is Copied:
-        return copy.deepcopy(kept.value)
-    return (
-        unpacked(kept) if type(kept) is Packed else copy.copy(kept) if type(kept) is dict else kept
-    )
+def restored(saved: Record) -> Record:
+    if type(saved) is Copied:
+        return copy.deepcopy(saved.value)
+    if type(saved) is Packed:
+        return unpacked(saved)
+    if type(saved) is dict:
+        return copy.copy(saved)
+    return saved
 
 
 class Held:
@@ -189,12 +194,20 @@ class Held:
             self.room = HELD_BYTES
 
         # Copy the result, because the function may mutate and reuse it.
-        self.results.append(kept := snapshot(result, True))
-        parts = kept.values() if type(kept) is dict else kept if type(kept) is tuple else (kept,)
-        self.room -= SMALL + sum(
-            len(part) if isinstance(part, (str, bytes)) else getattr(part, "nbytes", 0)
-            for part in parts
-        )
+        saved = snapshot(result, True)
+        self.results.append(saved)
+
+        parts: Iterable[Any]
+        if type(saved) is dict:
+            parts = saved.values()
+        elif type(saved) is tuple:
+            parts = saved
+        else:
+            parts = (saved,)
+
+        self.room -= SMALL
+        for part in parts:
+            self.room -= len(part) if isinstance(part, (str, bytes)) else getattr(part, "nbytes", 0)
 
     def __iter__(self) -> Iterator[Record]:
         if self.file:
@@ -207,13 +220,12 @@ class Held:
 
 def parts_of(record: Record) -> list[object]:
     """The record itself and its first items, leaving out immutable values."""
-    items = (
-        record.values()
-        if isinstance(record, dict)
-        else record
-        if isinstance(record, (list, tuple))
-        else ()
-    )
+    items: Iterable[object] = ()
+    if isinstance(record, dict):
+        items = record.values()
+    elif isinstance(record, (list, tuple)):
+        items = record
+
     return [
         part
         for part in (record, *islice(items, MAX_PARTS))
@@ -235,16 +247,17 @@ class Aliases:
     def shared(self, record: Record, size: int) -> list[int]:
         """The positions of the shared objects in `parts_of(record)`."""
         parts = parts_of(record)
-        found = []
+        positions = []
         for n, part in enumerate(parts):
-            found += [n] * (id(part) in self.recent)
+            if id(part) in self.recent:
+                positions.append(n)
             self.recent[id(part)] = part
 
         self.room -= size + SMALL
         if self.room < 0:
             self.recent = {id(part): part for part in parts}
             self.room = HELD_BYTES
-        return found
+        return positions
 
 
 class Changes:
@@ -253,7 +266,7 @@ class Changes:
     def __init__(self, record: Record, positions: Sequence[int]) -> None:
         parts = parts_of(record) if positions else []
         self.parts = [parts[n] for n in positions if n < len(parts)]
-        self.before = self.parts and packed_if_exact(self.parts, False)
+        self.before = packed_if_exact(self.parts, False) if self.parts else None
 
     def __bool__(self) -> bool:
         return bool(self.parts) and packed_if_exact(self.parts, False) != self.before

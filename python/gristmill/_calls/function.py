@@ -73,38 +73,34 @@ class Function(NamedTuple):
             return functools.partial(of_group, self.format)
         if self.is_batched:
             return functools.partial(of_batch, self.format, self.column)
-        return (
-            METHODS[self.method]
-            if self.column is None
-            else lambda record, made: ({**fields_of(record), self.column: made},)
-        )
+        if self.column is None:
+            return METHODS[self.method]
+        return lambda record, value: ({**fields_of(record), self.column: value},)
 
     def argument_of(self, record: Record) -> Any:
         if not self.is_batched:
             return as_pair(record)[1] if self.method == "map_values" else record
 
         # Convert only the columns that the function reads, to save time.
-        reads = (
-            fields_read(self.call) if type(record) is not list and self.format != "list" else None
-        )
-        return formatted(
-            record.select([name for name in record.schema.names if name in reads])
-            if reads
-            else record,
-            self.format,
-        )
+        if type(record) is not list and self.format != "list":
+            reads = fields_read(self.call)
+            if reads:
+                names = [name for name in record.schema.names if name in reads]
+                return formatted(record.select(names), self.format)
+        return formatted(record, self.format)
 
 
 def as_pair(record: Record) -> tuple[Any, Any]:
     if not isinstance(record, (tuple, list)) or len(record) != 2:
         raise TypeError(
-            f"expected a pair of a key and a value, not {shown(record)}; add .map(lambda record: (key, value))"
+            f"expected a pair of a key and a value, not {shown(record)}; add .map(lambda record: "
+            "(key, value))"
         )
     return record[0], record[1]
 
 
-def nothing(_: Record, made: Any) -> Records:
-    if isinstance(made, (GeneratorType, AsyncGeneratorType)):
+def nothing(_: Record, value: Any) -> Records:
+    if isinstance(value, (GeneratorType, AsyncGeneratorType)):
         raise Wrong(
             "the function of foreach is a generator, which would never run; remove its yield"
         )
@@ -112,10 +108,10 @@ def nothing(_: Record, made: Any) -> Records:
 
 
 METHODS: dict[str, ResultsOf] = {
-    "map": lambda _, made: (made,),
-    "filter": lambda record, made: (record,) if made else (),
-    "flat_map": lambda _, made: made if type(made) in (list, tuple) else iter(items_of(made)),
-    "map_values": lambda record, made: ((record[0], made),),
+    "map": lambda _, value: (value,),
+    "filter": lambda record, value: (record,) if value else (),
+    "flat_map": lambda _, value: value if type(value) in (list, tuple) else iter(items_of(value)),
+    "map_values": lambda record, value: ((record[0], value),),
     "foreach": nothing,
 }
 # The methods whose functions may be generators.
@@ -128,4 +124,6 @@ def halves(batch: Record, first: int = 0) -> Iterator[tuple[Record, int]]:
     Repeated halving isolates the records that fail.
     """
     half = len(batch) // 2
-    return iter(((batch[:half], first), (batch[half:], first + half)) if half else ())
+    if not half:
+        return iter(())
+    return iter([(batch[:half], first), (batch[half:], first + half)])

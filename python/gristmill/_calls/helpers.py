@@ -100,12 +100,12 @@ class Helpers(Window):
         out: Writer,
         stage: Stage,
         may_share: bool,
-        kept: journal.Journal | None,
+        saved_calls: journal.Journal | None,
         is_fresh: bool,
     ) -> None:
-        super().__init__(
-            task, out, len(task.windows), kept if may_share or stage.is_paid else None, is_fresh
-        )
+        if not (may_share or stage.is_paid):
+            saved_calls = None
+        super().__init__(task, out, len(task.windows), saved_calls, is_fresh)
         self.stage = stage
         self.may_share = may_share
         self.has_doubted = False
@@ -120,14 +120,17 @@ class Helpers(Window):
         self.slow_trials = 0
 
         # Recent averages per record: seconds of the call, pickled bytes, and seconds of pickling.
-        self.seconds = self.bytes = self.packing = 0.0
+        self.seconds = 0.0
+        self.bytes = 0.0
+        self.packing = 0.0
         # A sample from the last trial: its last record, its last result, and the average number of
         # results per record.
         self.sample: tuple[Record, Record, float] | None = None
 
         # The number of helpers (0 unless the task is sharing), and the number of offered pieces
         # that no helper has taken.
-        self.helpers = self.waiting = 0
+        self.helpers = 0
+        self.waiting = 0
         # Minimum seconds that a call must take to be worth saving, estimated from the size of the
         # last call.
         self.worth = 0.0 if stage.is_paid else KEPT
@@ -152,19 +155,17 @@ class Helpers(Window):
             elif not (self.journal and self.journal.unused and self.replay(self.journal, first)):
                 started = perf_counter()
                 if started < self.next_trial or not self.may_share:
-                    self.out.write(self.here(chain((first,), islice(records, self.stretch - 1))))
+                    stretch = chain((first,), islice(records, self.stretch - 1))
+                    self.out.write(self.here(stretch))
                 else:
-                    self.out.write(
-                        self.trial(
-                            chain((first,), islice(records, min(self.stretch, TRIAL_RECORDS) - 1))
-                        )
-                    )
+                    length = min(self.stretch, TRIAL_RECORDS)
+                    stretch = chain((first,), islice(records, length - 1))
+                    self.out.write(self.trial(stretch))
                     self.begin()
 
-                self.stretch = min(
-                    int(self.stretch * min(4, STRETCH / (perf_counter() - started + 1e-9))) + 1,
-                    MAX_STRETCH,
-                )
+                elapsed = perf_counter() - started
+                growth = min(4, STRETCH / (elapsed + 1e-9))
+                self.stretch = min(int(self.stretch * growth) + 1, MAX_STRETCH)
 
     # Making calls.
 
@@ -180,33 +181,39 @@ class Helpers(Window):
         return chain.from_iterable(map(self.saved, records))
 
     def saved(self, record: Record) -> Records:
-        data = self.journal and packed_if_exact(record, False, self.stage.is_batched)
+        data = packed_if_exact(record, False, self.stage.is_batched) if self.journal else None
         if not data:
             return self.stage.apply((record,))
-        outcome, doubt = self.call(record, Item(data, self.task.scope.file, self.key(data)), {})
+
+        item = Item(data, self.task.scope.file, self.key(data))
+        outcome, doubt = self.call(record, item, {})
         if doubt:
             self.journal = None
             self.may_share = False
         return self.results(outcome)
 
-    def replay(self, own: journal.Journal, record: Record) -> bool:
+    def replay(self, saved_calls: journal.Journal, record: Record) -> bool:
         """Writes a record's results from the journal, and returns whether it found an entry.
 
         Also resets the stretch to one record, so that the next record is looked up in the journal
         too.
         """
-        self.stretch, data = 1, packed_if_exact(record, False, self.stage.is_batched)
-        key = data and self.key(data)
-        if key in own.unused and self.has_called and not self.stage.is_paid:
+        self.stretch = 1
+        data = packed_if_exact(record, False, self.stage.is_batched)
+        key = self.key(data) if data else None
+        if key in saved_calls.unused and self.has_called and not self.stage.is_paid:
             self.has_called = False
             if self.change_since(self.state):
                 self.journal = None
                 self.may_share = False
                 return False
 
-        if outcome := key and own.take(key):
-            self.out.write(self.results(outcome))
-        return bool(outcome)
+        outcome = saved_calls.take(key) if key else None
+        if not outcome:
+            return False
+
+        self.out.write(self.results(outcome))
+        return True
 
     def call(self, record: Record, item: Item, state: Summary) -> tuple[Outcome, str | None]:
         """Makes a call and saves it. Returns the outcome, and part of a warning message if the call
@@ -222,21 +229,27 @@ class Helpers(Window):
         is_checked = bool(item.key) and not self.stage.is_paid
         shared = Changes(record, item.shared)
         any_part = Changes(record, range(MAX_PARTS + 1) if is_checked and self.aliases else ())
-        self.state = self.watch.summary() if self.state is None and is_checked else self.state
+        if is_checked and self.state is None:
+            self.state = self.watch.summary()
+
         started = perf_counter()
         outcome = self.outcome_of(record, item.file)
-        self.worth = self.worth and KEPT + KEPT_PER_BYTE * (
-            len(item.data) + sum(map(len, outcome.results))
-        )
+        if self.worth:
+            size = len(item.data) + sum(map(len, outcome.results))
+            self.worth = KEPT + KEPT_PER_BYTE * size
+
         doubt = SHARED if shared else None
         is_saved = bool(item.key) and not outcome.rest and perf_counter() - started > self.worth
         if is_saved and is_checked:
             before = self.state or {}
             self.state = self.watch.learn(before, record)
-            doubt = doubt or remembers(changed(before, self.state) or changed(state, self.state))
-            is_saved = not (doubt or any_part) and all(
-                before.get(path, text) == text for path, text in self.state.items()
-            )
+            if not doubt:
+                doubt = remembers(changed(before, self.state) or changed(state, self.state))
+
+            if doubt or any_part:
+                is_saved = False
+            else:
+                is_saved = all(before.get(path, text) == text for path, text in self.state.items())
 
         if is_saved:
             journal.save(self.task.streams, 0, item.key, outcome)
@@ -255,22 +268,25 @@ class Helpers(Window):
 
         # Each mutable result and its index in `results`, keyed by `id`.
         seen: dict[int, tuple[Record, int]] = {}
-        kept: list[Record] = []
+        taken_back: list[Record] = []
 
         def pack(result: Record) -> bytes | None:
             data = packed_if_exact(result, is_strict)
-            (_, first) = seen.get(id(result), (None, None))
+            _, first = seen.get(id(result), (None, None))
             if first is not None and results[first] == data:
                 # The function yielded the same object twice. Separate pickles would turn it into
                 # two objects.
-                kept[:], results[first:] = [result, *map(unpacked, results[first + 1 :])], []
+                taken_back[:] = [result, *map(unpacked, results[first + 1 :])]
+                del results[first:]
                 return None
 
             if is_strict and type(result) not in IMMUTABLE and type(result) is not tuple:
                 seen[id(result)] = result, len(results)
             return data
 
-        before = scope.take(), scope.report, scope.file
+        tally_before = scope.take()
+        report_before = scope.report
+        file_before = scope.file
         scope.report = None
         scope.file = file
         try:
@@ -281,9 +297,13 @@ class Helpers(Window):
             failure = self.task.describe(error) if process.is_supervised else error
         finally:
             tally = scope.take()
-            scope.add(before[0])
-            scope.report, scope.file = before[1:]
-        return Outcome(results, tally, failure, rest=rest and chain(kept, rest))
+            scope.add(tally_before)
+            scope.report = report_before
+            scope.file = file_before
+
+        if rest:
+            rest = chain(taken_back, rest)
+        return Outcome(results, tally, failure, rest=rest)
 
     def compute(self, piece: Piece, places: Mapping[int, Place]) -> Reply:
         """Makes the calls of a piece, until one fails or the reply is full."""
@@ -296,18 +316,15 @@ class Helpers(Window):
         started = perf_counter()
         for item in piece.items:
             place = self.move_cursor(places.get(id(item)))
-            outcome, doubt = self.call(record := unpacked(item.data), item, piece.state)
+            record = unpacked(item.data)
+            outcome, doubt = self.call(record, item, piece.state)
             self.move_cursor(place)
-            if before is not None and not outcomes:
-                doubt = doubt or remembers(changed(piece.state, self.watch.learn(before, record)))
+            if before is not None and not outcomes and not doubt:
+                doubt = remembers(changed(piece.state, self.watch.learn(before, record)))
 
             outcomes.append(outcome)
-            if (
-                doubt
-                or outcome.failure is not None
-                or outcome.rest
-                or (size := size + sum(map(len, outcome.results))) > REPLY_BYTES
-            ):
+            size += sum(map(len, outcome.results))
+            if doubt or outcome.failure is not None or outcome.rest or size > REPLY_BYTES:
                 break
 
         seconds = perf_counter() - started
@@ -325,12 +342,12 @@ class Helpers(Window):
 
         # Drop the last outcome, so that the task repeats that call. A function may fail only in the
         # helper, for example because its model does not fit on the GPU a second time.
-        if reply.outcomes and (
-            reply.outcomes[-1].rest or (reply.outcomes[-1].failure and not self.stage.is_paid)
-        ):
+        last = reply.outcomes[-1] if reply.outcomes else None
+        if last and (last.rest or (last.failure and not self.stage.is_paid)):
             reply.outcomes.pop()
             note(
-                "repeats a call in its task: it has failed in a helper, or its results are too large or cannot be copied"
+                "repeats a call in its task: it has failed in a helper, or its results are too "
+                "large or cannot be copied"
             )
         self.task.streams.write(Up.OUTCOMES, TICKET.pack(0), b"\1", reply.packed())
 
@@ -343,44 +360,44 @@ class Helpers(Window):
         results = 0
         result = None
         for record in records:
-            n = n + 1
+            n += 1
             started = perf_counter()
-            for result in (made := iter(self.here((record,)))):
-                seconds = seconds + perf_counter() - started
-                results = results + 1
+            produced = iter(self.here((record,)))
+            for result in produced:
+                seconds += perf_counter() - started
+                results += 1
                 yield result
                 if results > TRIAL_RESULTS:
-                    yield from made
+                    yield from produced
                 started = perf_counter()
             seconds += perf_counter() - started
 
         seconds -= PER_RESULT * results
         self.seconds = seconds / n
         self.sample = (record, result, results / n)
-        is_slow = self.seconds > PER_RECORD
-        self.slow_seconds, self.slow_trials = (
-            (self.slow_seconds + seconds, self.slow_trials + 1) if is_slow else (0.0, 0)
-        )
+        if self.seconds > PER_RECORD:
+            self.slow_seconds += seconds
+            self.slow_trials += 1
+        else:
+            self.slow_seconds = 0.0
+            self.slow_trials = 0
 
     def begin(self) -> None:
         """After a trial, starts sharing or schedules the next trial."""
         sample = self.sample
         self.sample = None
         started = perf_counter()
-        if sample and self.slow_seconds > (2 * STRETCH if self.slow_trials > 1 else CERTAIN):
+        threshold = 2 * STRETCH if self.slow_trials > 1 else CERTAIN
+        if sample and self.slow_seconds > threshold:
             helpers = self.ask(Site.HELPERS, 0, 1).interpreters
             started = perf_counter()
-            self.helpers = (
-                helpers
-                if helpers and self.can_pack(*sample) and self.pays() and self.is_stateless()
-                else 0
-            )
+            if helpers and self.can_pack(*sample) and self.pays() and self.is_stateless():
+                self.helpers = helpers
+            else:
+                self.helpers = 0
         elif self.slow_trials:
-            self.state = (
-                self.watch.summary()
-                if self.state is None and self.slow_seconds > STRETCH / 5
-                else self.state
-            )
+            if self.state is None and self.slow_seconds > STRETCH / 5:
+                self.state = self.watch.summary()
             return
 
         self.pause = min(2 * self.pause, MAX_PAUSE)
@@ -389,7 +406,8 @@ class Helpers(Window):
     def is_stateless(self) -> bool:
         before = self.state
         self.state = self.watch.summary()
-        if doubt := before and remembers(changed(before, self.state)):
+        doubt = remembers(changed(before, self.state)) if before else None
+        if doubt:
             self.may_share = False
             note(f"gives {self.name()} no helpers, because it {doubt}")
         return not doubt
@@ -398,19 +416,19 @@ class Helpers(Window):
         return " or ".join(map(profile.name_of, self.stage.functions))
 
     def can_pack(self, record: Record, result: Record, results: float) -> bool:
-        self.bytes = self.packing = 0.0
+        self.bytes = 0.0
+        self.packing = 0.0
         stage = self.stage
         for value, is_strict, is_batch, n in (
             (record, not stage.is_first, stage.is_batched, 1),
             (result, not stage.is_last, False, results),
         ):
             started = process_time()
-            if (data := packed_if_exact(value, is_strict, is_batch)) is None:
+            data = packed_if_exact(value, is_strict, is_batch)
+            if data is None:
                 return False
-            self.bytes, self.packing = (
-                self.bytes + n * len(data),
-                self.packing + n * (process_time() - started),
-            )
+            self.bytes += n * len(data)
+            self.packing += n * (process_time() - started)
         return True
 
     def pays(self) -> bool:
@@ -422,9 +440,12 @@ class Helpers(Window):
         if self.refusals >= MAX_REFUSALS:
             self.next_trial = perf_counter() + self.rest
             self.refusals = 0
-            self.rest = 2 * self.rest
-        self.helpers = self.slow_trials = 0
-        self.slow_seconds, self.next_trial = 0.0, max(self.next_trial, perf_counter() + self.pause)
+            self.rest *= 2
+
+        self.helpers = 0
+        self.slow_trials = 0
+        self.slow_seconds = 0.0
+        self.next_trial = max(self.next_trial, perf_counter() + self.pause)
 
     def doubt(self, doubt: str) -> None:
         """Handles evidence that helpers may have changed the results.
@@ -438,15 +459,15 @@ class Helpers(Window):
             self.abandon()
             raise Restart("no_helpers", f"{self.name()} {doubt}")
         warn(
-            f"{self.name()} {doubt}, but other interpreters have made some of its calls; if that matters, run it with gm.local(threads=1)"
+            f"{self.name()} {doubt}, but other interpreters have made some of its calls; if that "
+            "matters, run it with gm.local(threads=1)"
         )
 
     # Sharing records with helpers.
 
     def share(self, record: Record) -> None:
-        if (
-            data := packed_if_exact(record, not self.stage.is_first, self.stage.is_batched)
-        ) is None:
+        data = packed_if_exact(record, not self.stage.is_first, self.stage.is_batched)
+        if data is None:
             self.end()
             return self.out.write(self.stage.apply((record,)))
 
@@ -498,10 +519,8 @@ class Helpers(Window):
         if answer.kind is Answer.TAKE_BACK:
             pending.outcomes = deque()
             if pending is not self.pending[0]:
-                self.receive(
-                    pending,
-                    self.compute(Piece(pending.unsaved(), self.state or {}), pending.places),
-                )
+                piece = Piece(pending.unsaved(), self.state or {})
+                self.receive(pending, self.compute(piece, pending.places))
         elif answer.kind is Answer.OUTCOMES:
             self.receive(pending, reply_of(answer.payload))
         else:
@@ -515,39 +534,46 @@ class Helpers(Window):
     def receive(self, pending: Pending, reply: Reply) -> None:
         profile.merge(reply.times)
         pending.outcomes = deque(reply.outcomes)
-        self.refusals = self.refusals + (not reply.outcomes)
+        if not reply.outcomes:
+            self.refusals += 1
         if reply.doubt and not self.has_doubted:
             self.doubt(reply.doubt)
 
-        if calls := len(reply.outcomes):
-            size = sum(
-                sum(map(len, outcome.results)) for outcome in reply.outcomes
-            ) / calls + pending.bytes / len(pending.items)
-            self.seconds = self.seconds + (reply.seconds / calls - self.seconds) / 4
-            self.bytes = self.bytes + (size - self.bytes) / 4
+        calls = len(reply.outcomes)
+        if calls:
+            result_bytes = sum(sum(map(len, outcome.results)) for outcome in reply.outcomes)
+            size = result_bytes / calls + pending.bytes / len(pending.items)
+            self.seconds += (reply.seconds / calls - self.seconds) / 4
+            self.bytes += (size - self.bytes) / 4
 
     def computed(self, pending: Pending, item: Item) -> Records:
-        return (
-            self.results(pending.outcomes.popleft())
-            if pending.outcomes
-            else self.in_order(item, item is pending.items[-1])
-        )
+        if pending.outcomes:
+            return self.results(pending.outcomes.popleft())
+        return self.in_order(item, is_last=item is pending.items[-1])
 
     def in_order(self, item: Item, is_last: bool) -> Iterator[Record]:
         """Makes a call that no helper has completed.
 
         Helpers may already have made the calls for later records.
         """
-        changes, state = Changes(record := unpacked(item.data), item.shared), self.state
+        record = unpacked(item.data)
+        changes = Changes(record, item.shared)
+        state = self.state
         yield from self.here((record,))
+
         # Saving a call replaces `self.state`, so check for changes now. A later check would miss
         # the changes that this call made.
-        doubt = (
-            SHARED if changes else (is_last or self.state is not state) and self.change_since(state)
-        )
+        doubt = None
+        if changes:
+            doubt = SHARED
+        elif is_last or self.state is not state:
+            doubt = self.change_since(state)
+
         if doubt and not self.has_doubted:
             self.doubt(doubt)
 
 
 def remembers(variable: str | None) -> str | None:
-    return variable and f"remembers {variable} from one call to the next"
+    if not variable:
+        return variable
+    return f"remembers {variable} from one call to the next"

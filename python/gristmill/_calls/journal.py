@@ -27,8 +27,8 @@ INDEXED = struct.Struct("16s12s")
 VERSION = 1
 REUSING = "reusing the results of calls from the checkpoint"
 UNUSED = (
-    "the checkpoint has saved calls, but none of {} as it is now; to keep its calls whatever else changes, such as code, "
-    'variables or packages, add version="1" to its method'
+    "the checkpoint has saved calls, but none of {} as it is now; to keep its calls whatever else "
+    'changes, such as code, variables or packages, add version="1" to its method'
 )
 
 
@@ -45,35 +45,36 @@ class Journal:
         self.function = hashlib.blake2b(function.encode(), digest_size=8).digest()
         self.is_batched = is_batched
         self.name = name
-        self.has_told = False
+        self.has_announced_reuse = False
 
     @functools.cached_property
     def unused(self) -> dict[bytes, list[bytes]]:
         """Positions of the entries from earlier runs that have not been reused yet, by key."""
-        found: dict[bytes, list[bytes]] = {}
+        positions: dict[bytes, list[bytes]] = {}
         answer = self.streams.ask(Up.LOAD, self.function)
         for call, position in reversed(list(INDEXED.iter_unpack(answer[1:]))):
-            found.setdefault(self.function + call, []).append(position)
+            positions.setdefault(self.function + call, []).append(position)
         if self.name and answer == b"\1":
             self.streams.write(Up.NOTE, UNUSED.format(self.name).encode("utf-8", "replace"))
-        return found
+        return positions
 
-    def key(self, known: str | None, record: bytes) -> bytes:
+    def key(self, context: str | None, record: bytes) -> bytes:
         """The journal key of a call.
 
-        `known` holds the call's inputs other than the record: the file name and the random seed.
+        `context` holds the call's inputs other than the record: the file name and the random seed.
         """
-        digest = hashlib.blake2b(marshal.dumps(known, 2), digest_size=16)
+        digest = hashlib.blake2b(marshal.dumps(context, 2), digest_size=16)
         digest.update(record)
         return self.function + digest.digest()
 
     def take(self, key: bytes) -> Outcome | None:
         """A saved outcome for this key. Each entry is used once."""
-        if not (positions := self.unused.get(key)):
+        positions = self.unused.get(key)
+        if not positions:
             return None
 
-        if not self.has_told:
-            self.has_told = True
+        if not self.has_announced_reuse:
+            self.has_announced_reuse = True
             self.streams.write(Up.NOTE, REUSING.encode())
 
         position = positions.pop()
@@ -81,12 +82,9 @@ class Journal:
             del self.unused[key]
 
         version, results, counts, *skips = marshal.loads(self.streams.ask(Up.LOAD, position))
-        return Outcome(
-            [packed(Whole(unpacked(one))) for one in results]
-            if self.is_batched and not version
-            else results,
-            (counts, skips),
-        )
+        if self.is_batched and version == 0:
+            results = [packed(Whole(unpacked(result))) for result in results]
+        return Outcome(results, (counts, skips))
 
 
 def save(streams: Streams, ticket: int, key: bytes, outcome: Outcome) -> None:
@@ -94,10 +92,12 @@ def save(streams: Streams, ticket: int, key: bytes, outcome: Outcome) -> None:
 
     `ticket` identifies an actor's piece.
     """
-    if key and outcome.failure is None and (outcome.results or not outcome.tally[1]):
-        streams.write(
-            Up.SAVE,
-            TICKET.pack(ticket),
-            key,
-            marshal.dumps((VERSION, outcome.results, outcome.tally[0], *outcome.tally[1])),
-        )
+    if not key or outcome.failure is not None:
+        return
+
+    counts, skips = outcome.tally
+    if skips and not outcome.results:
+        return
+
+    value = marshal.dumps((VERSION, outcome.results, counts, *skips))
+    streams.write(Up.SAVE, TICKET.pack(ticket), key, value)

@@ -93,17 +93,24 @@ def piece_of(data: bytes | memoryview) -> Piece:
 
 
 def gather(
-    results: Iterator[Record], pack: Callable[[Record], bytes | None], most: int, into: list[bytes]
+    results: Iterator[Record],
+    pack: Callable[[Record], bytes | None],
+    max_bytes: int,
+    into: list[bytes],
 ) -> Iterator[Record] | None:
     """Packs results and appends them to `into`. Each is packed immediately, because the function
     may mutate and reuse it.
 
-    Returns the remaining results if one cannot be packed or if they exceed `most` bytes.
+    Returns the remaining results if one cannot be packed or if they exceed `max_bytes` bytes.
     """
+    room = max_bytes
     for result in results:
-        if (data := pack(result)) is None:
+        data = pack(result)
+        if data is None:
             return chain((result,), results)
+
         into.append(data)
-        if (most := most - len(data)) < 0:
+        room -= len(data)
+        if room < 0:
             return results
     return None

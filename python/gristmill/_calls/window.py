@@ -53,11 +53,9 @@ class Pending:
         self.outcomes: deque[Outcome] | None = None
 
     def unsaved(self) -> list[Item]:
-        return (
-            [item for n, item in enumerate(self.items) if n not in self.saved]
-            if self.saved
-            else self.items
-        )
+        if not self.saved:
+            return self.items
+        return [item for n, item in enumerate(self.items) if n not in self.saved]
 
 
 class Answered(NamedTuple):
@@ -116,45 +114,40 @@ class Window(Writer):
         current = self.current
         current.events += self.tally(len(current.items))
         key = self.key(data, position)
-        if self.journal and (saved := self.journal.take(key)):
-            current.saved[len(current.items)] = saved
+        if self.journal:
+            saved = self.journal.take(key)
+            if saved:
+                current.saved[len(current.items)] = saved
 
-        current.progress = current.progress if current.items else task.position.progress()
-        current.items.append(
-            Item(
-                data,
-                task.scope.file,
-                key,
-                self.aliases.shared(record, len(data)) if self.aliases else (),
-                position,
-            )
-        )
+        if not current.items:
+            current.progress = task.position.progress()
+
+        shared = self.aliases.shared(record, len(data)) if self.aliases else ()
+        item = Item(data, task.scope.file, key, shared, position)
+        current.items.append(item)
         current.offsets.append(task.position.offset())
         if self.cursor:
-            current.places[id(current.items[-1])] = self.cursor.place()
+            current.places[id(item)] = self.cursor.place()
         current.bytes += len(data)
 
     def key(self, data: bytes, position: str = "") -> bytes:
+        if not self.journal:
+            return b""
         file = self.task.scope.file
-        return (
-            self.journal.key(f"{position} {file}" if position else file, data)
-            if self.journal
-            else b""
-        )
+        context = f"{position} {file}" if position else file
+        return self.journal.key(context, data)
 
-    def tally(self, at: int) -> list[tuple[int, Callable[[], None]]]:
+    def tally(self, index: int) -> list[tuple[int, Callable[[], None]]]:
         """If the task has a record limit, takes the counters and skipped records so far, and
         returns an event that adds them back.
 
-        The event runs just before record `at` is written. If the task reaches its limit earlier,
+        The event runs just before record `index` is written. If the task reaches its limit earlier,
         they are never reported.
         """
         scope = self.task.scope
-        return (
-            [(at, functools.partial(scope.add, scope.take()))]
-            if self.task.limit and (scope.counts or scope.skips)
-            else []
-        )
+        if self.task.limit and (scope.counts or scope.skips):
+            return [(index, functools.partial(scope.add, scope.take()))]
+        return []
 
     def end_piece(self) -> None:
         pending = self.current
@@ -169,21 +162,19 @@ class Window(Writer):
         self.task.streams.write(Up.OFFER, ADDRESS.pack(site, self.function, number), piece.packed())
 
     def ask(self, site: Site, number: int, least: int) -> Answered:
-        answer = self.task.streams.ask(
-            Up.ASK, ADDRESS.pack(site, self.function, number), struct.pack("<I", least)
-        )
-        kind, interpreters, waiting, number = ANSWER.unpack_from(answer)
-        return Answered(
-            Answer(kind), interpreters, waiting, number, memoryview(answer)[ANSWER.size :]
-        )
+        address = ADDRESS.pack(site, self.function, number)
+        answer = self.task.streams.ask(Up.ASK, address, struct.pack("<I", least))
+
+        kind, interpreters, waiting, piece = ANSWER.unpack_from(answer)
+        payload = memoryview(answer)[ANSWER.size :]
+        return Answered(Answer(kind), interpreters, waiting, piece, payload)
 
     # Writing results.
 
     def hold(self, length: int) -> None:
         if self.pending or self.current.items or self.current.events:
-            self.current.events.append(
-                (len(self.current.items), functools.partial(self.out.hold, length))
-            )
+            event = functools.partial(self.out.hold, length)
+            self.current.events.append((len(self.current.items), event))
         else:
             self.out.hold(length)
 
@@ -199,9 +190,11 @@ class Window(Writer):
 
     def move_cursor(self, place: Place | None) -> Place | None:
         """Moves the cursor to `place`, and returns its previous place."""
-        if self.cursor:
-            place, self.cursor.of_piece = self.cursor.of_piece, place
-        return place
+        if not self.cursor:
+            return place
+        previous = self.cursor.of_piece
+        self.cursor.of_piece = place
+        return previous
 
     def flush(self) -> None:
         self.drain()
@@ -214,12 +207,10 @@ class Window(Writer):
         self.task.scope.add(outcome.tally)
         yield from map(unpacked, outcome.results)
         yield from outcome.rest or ()
+        if isinstance(outcome.failure, BaseException):
+            raise outcome.failure
         if outcome.failure is not None:
-            raise (
-                outcome.failure
-                if isinstance(outcome.failure, BaseException)
-                else Forwarded(outcome.failure)
-            )
+            raise Forwarded(outcome.failure)
 
     def pass_on(self) -> None:
         """Writes the results of the oldest piece."""
@@ -238,11 +229,10 @@ class Window(Writer):
                 if self.cursor:
                     self.cursor.of_piece = pending.places[id(pending.items[n])]
 
-                yield from (
-                    self.results(pending.saved[n])
-                    if n in pending.saved
-                    else self.computed(pending, pending.items[n])
-                )
+                if n in pending.saved:
+                    yield from self.results(pending.saved[n])
+                else:
+                    yield from self.computed(pending, pending.items[n])
 
         try:
             for end, event in pending.events:
@@ -257,7 +247,8 @@ class Window(Writer):
         scope.file, position.of_piece, position.at = before
         self.move_cursor(place)
         if self.pending or self.current.items:
-            (self.pending[0] if self.pending else self.current).events[:0] = self.tally(0)
+            following = self.pending[0] if self.pending else self.current
+            following.events[:0] = self.tally(0)
 
     def abandon(self) -> None:
         """Drops all pieces after an error, so that an error for a later record cannot hide the
