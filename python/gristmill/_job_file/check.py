@@ -36,20 +36,15 @@ def functions(job: Job) -> Iterator[dict[str, Any]]:
             function = step.map_batch or mapper(step, source)
             if function:
                 of_source = f"{where}, for {source}," if len(sources) > 1 else where
-                yield described(
-                    function, ("map", number, index), of_source, source in job.graph.inputs
-                )
+                reads_splits = source in job.graph.inputs
+                yield described(function, ("map", number, index), of_source, reads_splits)
 
         if step.combine:
             yield described(step.combine, ("combine", number, 0), where)
 
         if step.reduce or step.join:
-            yield described(
-                step.reduce or step.join,
-                ("reduce", number, 0),
-                where,
-                role="join" if step.join else "",
-            )
+            role = "join" if step.join else ""
+            yield described(step.reduce or step.join, ("reduce", number, 0), where, role=role)
 
 
 def described(
@@ -57,9 +52,13 @@ def described(
 ) -> dict[str, Any]:
     role = role or id_[0]
     function = inspect.unwrap(getattr(function, "func", function))
-    own = getattr(function, "__name__", type(function).__name__)
+    function_name = getattr(function, "__name__", type(function).__name__)
     code = getattr(function, "__code__", None)
-    name = own if own in (role, f"{role}_batch") else f"{role} function {own}"
+    name = (
+        function_name
+        if function_name in (role, f"{role}_batch")
+        else f"{role} function {function_name}"
+    )
     place = f" ({os.path.basename(code.co_filename)}, line {code.co_firstlineno})" if code else ""
     return {
         "id": dict(zip(("kind", "step", "source"), id_)),
@@ -75,18 +74,15 @@ def vary(job: Job, variation: dict[str, Any]) -> None:
     combining = variation["combining"]
     order = variation["order"]
     if not job.graph:
-        job.combine, job.reduce = (
-            varied_combine(job.combine, combining, order),
-            varied_reduce(job.reduce, order),
-        )
+        job.combine = varied_combine(job.combine, combining, order)
+        job.reduce = varied_reduce(job.reduce, order)
         return
 
     for number, step in enumerate(job.graph.steps):
         if not variation["function"] or variation["function"]["step"] == number:
             combine = varied_combine(step.combine, combining, order)
-            job.graph.steps[number] = step._replace(
-                combine=combine, reduce=varied_reduce(step.reduce, order)
-            )
+            reduce = varied_reduce(step.reduce, order)
+            job.graph.steps[number] = step._replace(combine=combine, reduce=reduce)
 
 
 def varied_reduce(reduce: Any, order: str) -> Any:
@@ -97,10 +93,12 @@ def varied_reduce(reduce: Any, order: str) -> Any:
 
 def varied_combine(combine: Any, combining: str, order: str) -> Any:
     def apart(key: Any, values: list[Any]) -> Iterator[Any]:
-        for some in filter(None, (values[:1], values[1:])):
-            made = combine(key, some)
-            if made is not None:
-                yield from made if hasattr(made, "__next__") else (made,)
+        for part in filter(None, (values[:1], values[1:])):
+            result = combine(key, part)
+            if hasattr(result, "__next__"):
+                yield from result
+            elif result is not None:
+                yield result
 
     def twice(key: Any, values: list[Any]) -> Any:
         combined = list(combined_values(key, values, combine(key, list(values))))

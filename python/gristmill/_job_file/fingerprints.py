@@ -22,11 +22,11 @@ def names_in(trees: Iterable[ast.AST]) -> set[str]:
     return {node.id for tree in trees for node in ast.walk(tree) if isinstance(node, ast.Name)}
 
 
-def has_effects(statement: ast.stmt, used: set[str], own: set[str]) -> bool:
+def has_effects(statement: ast.stmt, used: set[str], user_names: set[str]) -> bool:
     """Whether a top-level statement may do more than define names, as `random.seed(1)` does.
 
-    `used` has the names that the file reads. `own` has the names of the user's functions, classes
-    and modules.
+    `used` has the names that the file reads. `user_names` has the names of the user's functions,
+    classes and modules.
     """
     if isinstance(statement, (ast.Assign, ast.AnnAssign)):
         targets = statement.targets if isinstance(statement, ast.Assign) else [statement.target]
@@ -38,30 +38,25 @@ def has_effects(statement: ast.stmt, used: set[str], own: set[str]) -> bool:
             return True
 
         called = names_in(node.func for node in ast.walk(statement) if isinstance(node, ast.Call))
-        return (
-            bool(called)
-            and "steps" not in names_in(targets)
-            and bool(called & own or not names_in(targets) & used)
-        )
+        target_names = names_in(targets)
+        if not called or "steps" in target_names:
+            return False
+        return bool(called & user_names) or not target_names & used
 
     if isinstance(statement, ast.If):
-        return bool(statement.orelse) or ast.dump(statement.test) != ast.dump(
-            ast.parse("__name__ == '__main__'", mode="eval").body
-        )
+        is_main = ast.parse("__name__ == '__main__'", mode="eval").body
+        return bool(statement.orelse) or ast.dump(statement.test) != ast.dump(is_main)
 
-    is_text = isinstance(statement, ast.Expr) and isinstance(statement.value, ast.Constant)
-    return not is_text and not isinstance(
-        statement, (ast.FunctionDef, ast.ClassDef, ast.Import, ast.ImportFrom)
-    )
+    if isinstance(statement, ast.Expr) and isinstance(statement.value, ast.Constant):
+        return False
+    return not isinstance(statement, (ast.FunctionDef, ast.ClassDef, ast.Import, ast.ImportFrom))
 
 
 def module_of(value: Any) -> str | None:
     """The name of a module, or of the module that defines a function or a class."""
-    return (
-        value.__name__
-        if isinstance(value, types.ModuleType)
-        else getattr(value, "__module__", None)
-    )
+    if isinstance(value, types.ModuleType):
+        return value.__name__
+    return getattr(value, "__module__", None)
 
 
 def effects_of(job: Job, path: str) -> types.FunctionType:
@@ -78,8 +73,8 @@ def effects_of(job: Job, path: str) -> types.FunctionType:
         if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load)
     }
     modules = {job.module.__name__, *dict(own_modules())}
-    own = {name for name, value in namespace.items() if module_of(value) in modules}
-    tree.body = [statement for statement in tree.body if has_effects(statement, used, own)]
+    user_names = {name for name, value in namespace.items() if module_of(value) in modules}
+    tree.body = [statement for statement in tree.body if has_effects(statement, used, user_names)]
     return types.FunctionType(compile(tree, path, "exec", dont_inherit=True), namespace)
 
 
@@ -88,13 +83,8 @@ def functions_of(job: Job) -> Iterator[tuple[str, Function]]:
     the rest of the step.
     """
     if not job.graph:
-        yield (
-            "0/0",
-            Function(
-                "the map function",
-                (job.map, job.map_batch, job.combine, job.partition, job.shuffle, bool(job.reduce)),
-            ),
-        )
+        map_code = job.map, job.map_batch, job.combine, job.partition, job.shuffle, bool(job.reduce)
+        yield "0/0", Function("the map function", map_code)
         yield "0/reduce", Function("the reduce function", job.reduce, ["0/0"])
         return
 
@@ -114,10 +104,8 @@ def functions_of(job: Job) -> Iterator[tuple[str, Function]]:
                 job.graph.is_named,
                 rounds,
             )
-            yield (
-                key,
-                Function(f"the map of {name} in step {step.name}", code, results.get(name, ())),
-            )
+            sources = results.get(name, ())
+            yield key, Function(f"the map of {name} in step {step.name}", code, sources)
 
         results[str(step.name)] = [f"{n}/reduce"]
         rest = step.reduce, step.join, step.how, step.repeat and step.repeat.condition
@@ -139,11 +127,12 @@ def of_file(job: Job, path: str) -> dict[str, dict[str, str]]:
 
     # All functions depend on all imported user modules, because importing one module may modify
     # others.
-    imported = (
-        [file for name, file in sorted(own_modules()) if sys.modules[name] is not job.module]
-        if process.is_supervised
-        else []
-    )
+    imported = []
+    if process.is_supervised:
+        for name, file in sorted(own_modules()):
+            if sys.modules[name] is not job.module:
+                imported.append(file)
+
     common = {
         "the top-level statements": (
             effects_of(job, path),

@@ -28,9 +28,12 @@ class Job:
 
     def __init__(self, path: str, file: str, stem: str = "") -> None:
         """`file` is the file name shown in tracebacks, and `stem` is the module name."""
-        name = self.name = os.path.basename(path)
+        name = os.path.basename(path)
+        self.name = name
         self.file = file
-        stem = stem or (name[:-3] if name.endswith(".py") else name).replace(".", "_")
+        if not stem:
+            stem = name[:-3] if name.endswith(".py") else name
+            stem = stem.replace(".", "_")
         while stem in sys.modules:
             stem += "_"
 
@@ -40,20 +43,20 @@ class Job:
         self.graph = None
         self.notes = []
         try:
-            module = self.module = executed(source, path, file, stem)
+            module = executed(source, path, file, stem)
         except (AttributeError, NameError, TypeError) as error:
             if not is_of_annotation(error, source, file):
                 raise
 
             # Retry with postponed annotations. Earlier releases loaded all files that way, so
             # existing files may rely on it.
-            module = self.module = executed(
-                source, path, file, stem, __future__.annotations.compiler_flag
-            )
+            module = executed(source, path, file, stem, __future__.annotations.compiler_flag)
             self.notes.append(
-                f"{name} has an annotation that Python rejects ({error}); add `from __future__ import annotations`"
+                f"{name} has an annotation that Python rejects ({error}); add `from __future__ "
+                "import annotations`"
             )
 
+        self.module = module
         self.batch_format = module.__dict__.get("batch_format", "list")
         if self.batch_format not in ("list", "pyarrow"):
             raise Wrong(f"batch_format must be 'list' or 'pyarrow', not {self.batch_format!r}")
@@ -87,10 +90,10 @@ class Job:
             "combine": self.combine,
             "reduce": self.reduce,
         }
-        self.map = self.map and with_two(self.map, with_value)
-        self.reduce = self.reduce and with_two(
-            self.reduce, lambda reduce, key, values: reduce((key, values))
-        )
+        if self.map:
+            self.map = with_two(self.map, with_value)
+        if self.reduce:
+            self.reduce = with_two(self.reduce, lambda reduce, key, values: reduce((key, values)))
 
     def takes_arrow(self) -> bool:
         """Whether `map_batch` takes pyarrow batches."""
@@ -104,46 +107,51 @@ class Job:
             "arrow": self.takes_arrow(),
         }
 
-    def functions_of(self, told: Description) -> tuple[steps.Functions, str]:
+    def functions_of(self, description: Description) -> tuple[steps.Functions, str]:
         """Returns the functions of a task, and the key that is passed to `map` with each record of
         an input file.
         """
-        if not (self.graph and told.pass_):
-            return steps.Functions(
+        if not (self.graph and description.pass_):
+            functions = steps.Functions(
                 self.map, self.map_batch, self.combine, self.reduce, self.partition, self.shuffle
-            ), told.name
-        functions, key = self.graph.of_pass(told.pass_)
-        return functions._replace(
-            map=functions.map and with_two(functions.map, with_value)
-        ), key or told.name
+            )
+            return functions, description.name
 
-    def work_of(self, told: Description) -> Work:
-        own, key = self.functions_of(told)
-        is_shuffled = told.stage == "map" and not told.map_only
-        takes_records = told.rows and not (is_shuffled and own.reduce)
-        setting = operators.Setting(
-            self.name, self.file, takes_records, told.rows and not is_shuffled
-        )
+        functions, key = self.graph.of_pass(description.pass_)
+        if functions.map:
+            functions = functions._replace(map=with_two(functions.map, with_value))
+        return functions, key or description.name
+
+    def work_of(self, description: Description) -> Work:
+        functions, key = self.functions_of(description)
+        is_shuffled = description.stage == "map" and not description.map_only
+        takes_records = description.rows and not (is_shuffled and functions.reduce)
+        keeps_tables = description.rows and not is_shuffled
+        setting = operators.Setting(self.name, self.file, takes_records, keeps_tables)
+
         chain: list[Operator]
-        if own.join:
-            chain = [operators.Combinations(own.how), operators.Reduce(own.join, setting)]
-        elif told.stage == "reduce":
-            chain = [operators.Reduce(own.reduce or operators.unreduced, setting)]
-        elif own.map_batch:
+        if functions.join:
             chain = [
-                operators.MapBatch(own.map_batch, setting, key, self.takes_arrow(), told.skip > 0),
-                operators.Flush(),
+                operators.Combinations(functions.how),
+                operators.Reduce(functions.join, setting),
             ]
-        elif own.map and own.shuffle and is_shuffled:
-            chain = [
-                operators.MapAndShuffle(
-                    own.map, setting._replace(takes_records=False), own.shuffle
-                ),
-                operators.Flush(),
-            ]
+        elif description.stage == "reduce":
+            chain = [operators.Reduce(functions.reduce or operators.unreduced, setting)]
+        elif functions.map_batch:
+            skips = description.skip > 0
+            map_batch = operators.MapBatch(
+                functions.map_batch, setting, key, self.takes_arrow(), skips
+            )
+            chain = [map_batch, operators.Flush()]
+        elif functions.map and functions.shuffle and is_shuffled:
+            setting = setting._replace(takes_records=False)
+            map_ = operators.MapAndShuffle(functions.map, setting, functions.shuffle)
+            chain = [map_, operators.Flush()]
         else:
-            chain = [operators.Map(own.map, setting)] if own.map else []
-        return Work(Chain(chain), Grouping(own.combine, own.partition, bool(own.shuffle)), key)
+            chain = [operators.Map(functions.map, setting)] if functions.map else []
+
+        grouping = Grouping(functions.combine, functions.partition, bool(functions.shuffle))
+        return Work(Chain(chain), grouping, key)
 
     @staticmethod
     def find(module: types.ModuleType, *names: str) -> Any:
@@ -159,7 +167,7 @@ class Job:
         return None
 
 
-BUILTINS = {one for one in vars(builtins).values() if isinstance(one, type)}
+BUILTINS = {value for value in vars(builtins).values() if isinstance(value, type)}
 
 
 def executed(source: bytes, path: str, file: str, stem: str, flags: int = 0) -> types.ModuleType:
@@ -178,17 +186,12 @@ def is_of_annotation(error: Exception, source: bytes, file: str) -> bool:
         for frame, line in traceback.walk_tb(error.__traceback__)
         if frame.f_code.co_filename == file
     ]
-    annotations = (
-        getattr(node, name, None)
-        for node in ast.walk(ast.parse(source))
-        for name in ("annotation", "returns")
-    )
-    return any(
-        node.lineno <= line <= node.end_lineno
-        for node in annotations
-        if node
-        for line in lines[-1:]
-    )
+    for node in ast.walk(ast.parse(source)):
+        for name in ("annotation", "returns"):
+            annotation = getattr(node, name, None)
+            if lines and annotation and annotation.lineno <= lines[-1] <= annotation.end_lineno:
+                return True
+    return False
 
 
 def reduce_mistakes(source: bytes, reduce: object) -> Iterator[str]:
@@ -206,18 +209,22 @@ def reduce_mistakes(source: bytes, reduce: object) -> Iterator[str]:
 
         if function.name == "reduce" and not any(map(gives_value, ast.walk(function))):
             yield "has no return or yield in reduce, so the job writes nothing"
-        elif (
-            not reduce
-            and abs(len(function.name) - 6) < 2
-            and len(set(function.name.lower()) ^ set("reduce")) < 2
-        ):
-            yield f"has {function.name} but no function reduce, so the output of map is written as it is"
+        elif not reduce and resembles_reduce(function.name):
+            yield (
+                f"has {function.name} but no function reduce, so the output of map is written as "
+                "it is"
+            )
+
+
+def resembles_reduce(name: str) -> bool:
+    different_letters = set(name.lower()) ^ set("reduce")
+    return abs(len(name) - len("reduce")) < 2 and len(different_letters) < 2
 
 
 def gives_value(node: ast.AST) -> bool:
-    return isinstance(node, (ast.Yield, ast.YieldFrom)) or (
-        isinstance(node, ast.Return) and node.value is not None
-    )
+    if isinstance(node, ast.Return):
+        return node.value is not None
+    return isinstance(node, (ast.Yield, ast.YieldFrom))
 
 
 def with_two(

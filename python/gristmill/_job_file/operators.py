@@ -28,14 +28,13 @@ class Setting(NamedTuple):
     takes_records: bool
     keeps_tables: bool
 
-    def pairs(self, made: Any, what: str) -> Records:
-        return (
-            ()
-            if made is None
-            else records_or_pairs(made, what, self.keeps_tables)
-            if self.takes_records
-            else pairs_of(made, what)
-        )
+    def pairs(self, result: Any, function_name: str) -> Records:
+        if result is None:
+            return ()
+        if self.takes_records:
+            return records_or_pairs(result, function_name, self.keeps_tables)
+        pairs: Records = pairs_of(result, function_name)
+        return pairs
 
     def skip(
         self, operator: Operator, error: Exception, record: Record, offset: int | None = None
@@ -44,19 +43,16 @@ class Setting(NamedTuple):
 
         The reason names the exception and the line of the job file that raised it.
         """
-        what = (
-            masked(traceback.format_exception_only(type(error), error)[0])
-            .strip()
-            .splitlines()[0][:500]
-        )
+        text = masked(traceback.format_exception_only(type(error), error)[0])
+        reason = text.strip().splitlines()[0][:500]
         lines = [
             line
             for frame, line in traceback.walk_tb(error.__traceback__)
             if frame.f_code.co_filename == self.file
         ]
-        operator.task.scope.skip(
-            (f"{what} ({self.name}, line {lines[-1]})" if lines else what, field(record), offset)
-        )
+        if lines:
+            reason += f" ({self.name}, line {lines[-1]})"
+        operator.task.scope.skip((reason, field(record), offset))
 
 
 class Calling(Each):
@@ -78,11 +74,14 @@ class Map(Calling):
         takes_records = self.setting.takes_records
         for key, value in pairs:
             position.at = value
-            made = function(key, value)
-            if type(made) is GeneratorType and not takes_records:
-                yield made
-            elif made is not None:
-                yield self.setting.pairs(made, "map") if takes_records else pairs_of(made, "map")
+            result = function(key, value)
+            if type(result) is GeneratorType and not takes_records:
+                yield result
+            elif result is not None:
+                if takes_records:
+                    yield self.setting.pairs(result, "map")
+                else:
+                    yield pairs_of(result, "map")
 
     def whole(self, key: Any, value: Record) -> Any:
         """Calls the function, and collects all of its pairs before returning any.
@@ -91,8 +90,8 @@ class Map(Calling):
         """
         function = self.function
         try:
-            made = function(key, value)
-            return list(made) if hasattr(made, "__next__") else made
+            result = function(key, value)
+            return list(result) if hasattr(result, "__next__") else result
         except MemoryError:
             raise
         except Exception as error:
@@ -114,13 +113,12 @@ class MapAndShuffle(Map):
     def apply(self, frames: Records) -> Iterator[Record]:
         for values in frames:
             self.task.position.count = 0
-            pairs = list(
-                super().apply(zip(repeat(self.task.told.name), self.task.position.through(values)))
-            )
-            for key, of_key in pairs_of(self.shuffle(pairs) or (), "shuffle_function"):
-                yield from zip(
-                    repeat(key), of_key if isinstance(of_key, (list, tuple)) else [of_key]
-                )
+            records = self.task.position.through(values)
+            pairs = list(super().apply(zip(repeat(self.task.told.name), records)))
+            for key, group in pairs_of(self.shuffle(pairs) or (), "shuffle_function"):
+                if not isinstance(group, (list, tuple)):
+                    group = [group]
+                yield from zip(repeat(key), group)
 
 
 class MapBatch(Calling):
@@ -136,21 +134,21 @@ class MapBatch(Calling):
         self.takes_arrow = takes_arrow
         self.skips = skips
         # Disable helpers when skipping: only the task knows the offsets of bad records.
-        self.functions = () if skips else self.functions
+        if skips:
+            self.functions = ()
 
     def apply(self, frames: Records) -> Records:
-        return chain.from_iterable(
-            self.halving(values, 0)
-            if self.skips
-            else self.setting.pairs(self.call(values), "map_batch")
-            for values in frames
-        )
+        if self.skips:
+            batches = (self.halving(values, 0) for values in frames)
+        else:
+            batches = (self.setting.pairs(self.call(values), "map_batch") for values in frames)
+        return chain.from_iterable(batches)
 
     def call(self, values: Record) -> Any:
         function = self.function
-        return function(
-            self.key, as_arrow(values) if self.takes_arrow and type(values) is list else values
-        )
+        if self.takes_arrow and type(values) is list:
+            values = as_arrow(values)
+        return function(self.key, values)
 
     def halving(self, values: Record, first: int) -> Records:
         """Maps a batch, and bisects it on failure to skip the bad records.
@@ -159,21 +157,18 @@ class MapBatch(Calling):
         """
         counts = dict(self.task.scope.counts)
         try:
-            made = self.call(restored(snapshot(values)))
-            made = list(made) if hasattr(made, "__next__") else made
+            result = self.call(restored(snapshot(values)))
+            if hasattr(result, "__next__"):
+                result = list(result)
         except MemoryError:
             raise
         except Exception as error:
             self.task.scope.reset(counts)
             if len(values) == 1:
-                self.setting.skip(
-                    self,
-                    error,
-                    (values if type(values) is list else values.to_pylist())[0],
-                    self.task.position.offset_of(first),
-                )
+                rows = values if type(values) is list else values.to_pylist()
+                self.setting.skip(self, error, rows[0], self.task.position.offset_of(first))
             return chain.from_iterable(self.halving(*half) for half in halves(values, first))
-        return self.setting.pairs(made, "map_batch")
+        return self.setting.pairs(result, "map_batch")
 
 
 class Flush(Operator):
@@ -201,20 +196,21 @@ class Reduce(Calling):
         position = self.task.position
         takes_records = self.setting.takes_records
         for arguments in calls:
-            position.at = key = arguments[0]
-            made = function(*arguments)
-            if type(made) in SCALARS:
-                yield key, made
-            elif made is not None:
-                for one in (
-                    made if type(made) is GeneratorType or hasattr(made, "__next__") else (made,)
-                ):
-                    if type(one) is tuple and len(one) == 2:
-                        yield one
-                    elif takes_records and (is_record(one) or is_table(one)):
-                        yield from self.setting.pairs([one], "reduce")
+            key = arguments[0]
+            position.at = key
+            result = function(*arguments)
+            if type(result) in SCALARS:
+                yield key, result
+            elif result is not None:
+                is_iterator = type(result) is GeneratorType or hasattr(result, "__next__")
+                items = result if is_iterator else (result,)
+                for item in items:
+                    if type(item) is tuple and len(item) == 2:
+                        yield item
+                    elif takes_records and (is_record(item) or is_table(item)):
+                        yield from self.setting.pairs([item], "reduce")
                     else:
-                        yield with_key(key, one)
+                        yield with_key(key, item)
 
 
 class Combinations(Each):

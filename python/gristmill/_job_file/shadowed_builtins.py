@@ -19,15 +19,16 @@ def reveal(namespace: dict[str, Any]) -> None:
     callable.
     """
     steps = namespace.get("steps")
-    for name, usual in HIDDEN.items():
-        own = namespace.get(name)
+    for name, builtin in HIDDEN.items():
+        shadowing = namespace.get(name)
         # In a file with steps, a function of this name may be an ordinary utility that no step
         # uses. Leave it alone then.
-        is_jobs = not isinstance(steps, (list, tuple)) or any(
-            getattr(step, name, None) is own for step in steps
-        )
-        if is_jobs and getattr(own, "__globals__", None) is namespace:
-            namespace[name] = either(own, usual)
+        if isinstance(steps, (list, tuple)):
+            if not any(getattr(step, name, None) is shadowing for step in steps):
+                continue
+
+        if getattr(shadowing, "__globals__", None) is namespace:
+            namespace[name] = either(shadowing, builtin)
 
 
 def either(own: Any, usual: Callable[..., Any]) -> Callable[..., Any]:

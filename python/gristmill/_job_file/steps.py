@@ -35,7 +35,10 @@ def until(condition: Callable[[Any, Any], Any] | str, most: int) -> Until:
         ... from gristmill import step, until
         ... steps = [
         ...     step(map=lambda _, line: [("n", 100)], reduce=lambda key, values: values[0]),
-        ...     step(reduce=lambda key, values: max(values[0] // 2, 1), repeat=until(lambda before, after: before == after, most=20)),
+        ...     step(
+        ...         reduce=lambda key, values: max(values[0] // 2, 1),
+        ...         repeat=until(lambda before, after: before == after, most=20),
+        ...     ),
         ... ]''')
         >>> gm.run("job.py", "examples/books").output.collect()
         [('n', 1)]
@@ -97,19 +100,20 @@ def step(
         >>> _ = Path("job.py").write_text('''
         ... from gristmill import step
         ... steps = [
-        ...     step(map=lambda _, line: [(word, 1) for word in line.split()], reduce=lambda word, ones: sum(ones)),
-        ...     step(map=lambda word, n: [("most", (n, word))], reduce=lambda key, counts: max(counts)[1]),
+        ...     step(
+        ...         map=lambda _, line: [(word, 1) for word in line.split()],
+        ...         reduce=lambda word, ones: sum(ones),
+        ...     ),
+        ...     step(
+        ...         map=lambda word, n: [("most", (n, word))],
+        ...         reduce=lambda key, counts: max(counts)[1],
+        ...     ),
         ... ]''')
         >>> gm.run("job.py", "examples/books").output.collect()
         [('most', 'the')]
     """
-    for function in (
-        *(map.values() if isinstance(map, dict) else [map]),
-        map_batch,
-        combine,
-        reduce,
-        join,
-    ):
+    maps = map.values() if isinstance(map, dict) else [map]
+    for function in (*maps, map_batch, combine, reduce, join):
         if function is not None and not callable(function):
             raise TypeError(f"step takes functions, not {function!r}")
 
@@ -133,23 +137,15 @@ def step(
         raise TypeError(f"a repeated step needs a number of rounds from 1, not {repeat.most!r}")
 
     sources = None if inputs is None else names(inputs)
-    return Step(
-        None if name is None else names(name)[0],
-        sources,
-        map,
-        map_batch,
-        combine,
-        reduce,
-        join,
-        how,
-        repeat,
-    )
+    if name is not None:
+        name = names(name)[0]
+    return Step(name, sources, map, map_batch, combine, reduce, join, how, repeat)
 
 
-def names(given: Any) -> list[str]:
-    listed = list(given) if isinstance(given, (list, tuple, dict)) else [given]
+def names(value: Any) -> list[str]:
+    listed = list(value) if isinstance(value, (list, tuple, dict)) else [value]
     if not listed or not all(isinstance(name, str) for name in listed):
-        raise TypeError(f"names of inputs and steps must be strings, not {given!r}")
+        raise TypeError(f"names of inputs and steps must be strings, not {value!r}")
     return listed
 
 
@@ -196,11 +192,9 @@ class Functions(NamedTuple):
 
 def has_steps(file: dict[str, Any]) -> bool:
     steps = file.get("steps")
-    return (
-        isinstance(steps, Step)
-        or isinstance(steps, (list, tuple))
-        and any(isinstance(one, Step) for one in steps)
-    )
+    if isinstance(steps, Step):
+        return True
+    return isinstance(steps, (list, tuple)) and any(isinstance(item, Step) for item in steps)
 
 
 class Graph:
@@ -213,71 +207,73 @@ class Graph:
         self.formats = declared if isinstance(declared, dict) else {}
         if not all(isinstance(format_, (str, type(None))) for format_ in self.formats.values()):
             raise TypeError("the formats in inputs must be strings, such as 'csv'")
-        if not all(isinstance(one, Step) for one in file["steps"]):
+        if not all(isinstance(step, Step) for step in file["steps"]):
             raise TypeError("steps must be a list of calls of step")
 
         self.steps: list[Step] = []
         sources = self.inputs
-        for number, one in enumerate(file["steps"], 1):
-            name = one.name or str(number)
-            self.steps.append(one._replace(name=name, inputs=one.inputs or sources))
+        for number, step in enumerate(file["steps"], 1):
+            name = step.name or str(number)
+            self.steps.append(step._replace(name=name, inputs=step.inputs or sources))
             self.check(self.steps[-1])
             sources = [name]
 
-    def check(self, one: Step) -> None:
-        sources = one.inputs or []
-        unknown = (
-            [name for name in one.map if name not in sources] if isinstance(one.map, dict) else []
-        )
-        if unknown:
+    def check(self, step: Step) -> None:
+        sources = step.inputs or []
+        if isinstance(step.map, dict):
+            for name in step.map:
+                if name not in sources:
+                    raise TypeError(
+                        f"step {step.name} has a map function for {name!r}, "
+                        f"but reads {', '.join(sources)}"
+                    )
+
+        if step.map_batch and not set(sources) <= set(self.inputs):
             raise TypeError(
-                f"step {one.name} has a map function for {unknown[0]!r}, but reads {', '.join(sources)}"
+                f"step {step.name} reads the pairs of a step, so it needs map instead of map_batch"
             )
 
-        if one.map_batch and not set(sources) <= set(self.inputs):
+        if step.combine and len(sources) > 1:
             raise TypeError(
-                f"step {one.name} reads the pairs of a step, so it needs map instead of map_batch"
+                f"step {step.name} is a join, which has no combine; combine in a step before it"
             )
 
-        if one.combine and len(sources) > 1:
+        if step.join and len(sources) == 2 and not takes(step.join, 3):
             raise TypeError(
-                f"step {one.name} is a join, which has no combine; combine in a step before it"
+                f"the join function of step {step.name} must take a key, and a value of each of "
+                f"{', '.join(sources)}"
             )
 
-        if one.join and len(sources) == 2 and not takes(one.join, 3):
-            raise TypeError(
-                f"the join function of step {one.name} must take a key, and a value of each of {', '.join(sources)}"
-            )
-
-        if one.reduce and not takes(one.reduce, 1 + len(sources)):
+        if step.reduce and not takes(step.reduce, 1 + len(sources)):
             values = ", ".join(sources) if len(sources) > 1 else "values"
-            raise TypeError(f"the reduce function of step {one.name} must take (key, {values})")
+            raise TypeError(f"the reduce function of step {step.name} must take (key, {values})")
 
     def describe(self) -> dict[str, Any]:
         """Describes the graph as JSON data, for the program that runs the passes."""
 
-        def repeat(given: Until) -> dict[str, Any]:
-            if isinstance(given.condition, str):
-                return {"most": min(int(given.most), 2**63), "until": {"counter": given.condition}}
-            return {"most": min(int(given.most), 2**63), "until": given.condition and "converged"}
+        def repeat(until: Until) -> dict[str, Any]:
+            most = min(int(until.most), 2**63)
+            if isinstance(until.condition, str):
+                return {"most": most, "until": {"counter": until.condition}}
+            return {"most": most, "until": until.condition and "converged"}
 
-        def described(one: Step) -> dict[str, Any]:
+        def described(step: Step) -> dict[str, Any]:
             sources = [
-                {"name": name, "maps": bool(mapper(one, name) or one.map_batch)}
-                for name in one.inputs or []
+                {"name": name, "maps": bool(mapper(step, name) or step.map_batch)}
+                for name in step.inputs or []
             ]
-            rounds = one.repeat and repeat(one.repeat)
-            join = one.how if one.join else None
+            rounds = repeat(step.repeat) if step.repeat else None
+            join = step.how if step.join else None
             return {
-                "name": one.name,
+                "name": step.name,
                 "sources": sources,
-                "reduces": bool(one.reduce or join),
+                "reduces": bool(step.reduce or join),
                 "repeat": rounds,
                 "join": join,
             }
 
         inputs = [{"name": name, "format": self.formats.get(name)} for name in self.inputs]
-        return {"inputs": inputs, "steps": [described(one) for one in self.steps]}
+        return {"inputs": inputs, "steps": [described(step) for step in self.steps]}
 
     def of_pass(self, pass_: Pass) -> tuple[Functions, str | None]:
         """Returns the functions of a pass, and the key passed to `map` with input records, or None
@@ -285,27 +281,27 @@ class Graph:
 
         The reduce function of a join takes the key and a sequence with the values of each source.
         """
-        one = self.steps[pass_["step"]]
+        step = self.steps[pass_["step"]]
         work = pass_["work"]
         if work == "write":
             return Functions(), None
         if work == "compare":
-            return Functions(reduce=comparison(one.repeat)), None
-        if one.join and work in ("probe", "reduce"):
-            return Functions(join=one.join, how=one.how), None
+            return Functions(reduce=comparison(step.repeat)), None
+        if step.join and work in ("probe", "reduce"):
+            return Functions(join=step.join, how=step.how), None
 
-        source = (one.inputs or [])[pass_["source"]]
-        reduce = one.reduce
+        source = (step.inputs or [])[pass_["source"]]
+        reduce = step.reduce
         if reduce and len(pass_["reads"]) > 1:
             return Functions(reduce=lambda key, sides: reduce(key, *sides)), None
 
-        return Functions(
-            mapper(one, source), one.map_batch, one.combine, reduce
-        ), source if self.is_named else None
+        functions = Functions(mapper(step, source), step.map_batch, step.combine, reduce)
+        key = source if self.is_named else None
+        return functions, key
 
 
-def mapper(one: Step, source: str) -> Function:
-    return one.map.get(source) if isinstance(one.map, dict) else one.map
+def mapper(step: Step, source: str) -> Function:
+    return step.map.get(source) if isinstance(step.map, dict) else step.map
 
 
 def comparison(repeat: Any) -> Function:
