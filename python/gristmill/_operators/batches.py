@@ -67,14 +67,12 @@ class Batches(Operator):
             self.send()
 
     def write_view(self, view: View) -> None:
+        batch = None
         try:
-            batch = (
-                view.to_arrow(self.task.streams, self.stacks)
-                if view.columns and arrow.is_installed()
-                else None
-            )
+            if view.columns and arrow.is_installed():
+                batch = view.to_arrow(self.task.streams, self.stacks)
         except (TypeError, ValueError):
-            batch = None
+            pass
 
         if batch is None:
             return self.write(view.records(self.task.streams))
@@ -85,11 +83,14 @@ class Batches(Operator):
 
     def add(self, batch: Table, may_widen: bool, is_borrowed: bool) -> None:
         if not len(batch):
-            self.empty = batch if self.empty is None else self.empty
+            if self.empty is None:
+                self.empty = batch
             return
+
         if self.batch:
             self.send()
         self.call_each(self.tables.add(batch, may_widen))
+
         if is_borrowed and self.tables.pieces:
             self.tables.pieces[-1] = arrow.parsed(arrow.serialised(self.tables.pieces[-1]))
 
@@ -103,11 +104,14 @@ class Batches(Operator):
         position = self.task.position
         for batch in batches:
             file = scope.file
-            scope.file = "" if position.has_files else scope.file
+            if position.has_files:
+                scope.file = ""
+
             self.has_called = True
             size = len(batch)
             self.call(batch)
-            position.batched += size * (position.batcher is self)
+            if position.batcher is self:
+                position.batched += size
 
             # Have later operators copy or send any results that they hold, because the function may
             # reuse those objects for its next batch.
@@ -162,23 +166,25 @@ class Groups(Batches):
         self.pieces.append(batch)
         self.bytes += batch.get_total_buffer_size()
         if self.bytes > MAX_GROUP:
+            first_row = batch.slice(0, 1).to_pylist()[0]
             raise Wrong(
-                f"a group exceeds 2 GiB, that of {shown(batch.slice(0, 1).to_pylist()[0])}; select fewer columns, or add to its key"
+                f"a group exceeds 2 GiB, that of {shown(first_row)}; "
+                "select fewer columns, or add to its key"
             )
 
     def send(self) -> None:
         pieces = self.pieces
         self.pieces = []
         self.bytes = 0
-        whole = None if list in map(type, pieces) or not pieces else arrow.combined(pieces)
-        if pieces:
-            self.call_each(
-                [
-                    [row for piece in pieces for row in formatted(piece, "list")]
-                    if whole is None
-                    else whole
-                ]
-            )
+        if not pieces:
+            return
+
+        group: Any = None
+        if list not in map(type, pieces):
+            group = arrow.combined(pieces)
+        if group is None:
+            group = [row for piece in pieces for row in formatted(piece, "list")]
+        self.call_each([group])
 
     def flush(self) -> None:
         self.send()
@@ -210,12 +216,13 @@ class MapBatches(Each):
                 continue
 
             try:
-                made = awaited(function(record := self.function.argument_of(batch)), True)
+                record = self.function.argument_of(batch)
+                result = awaited(function(record), True)
             except Exception:
                 if fields_read(function) is not None:
                     record = formatted(batch, self.function.format)  # noqa: F841
                 raise
-            yield from results_of(batch, made)
+            yield from results_of(batch, result)
 
 
 class MapGroups(MapBatches):
@@ -232,12 +239,11 @@ def columns_for(function: Function, empty: Table, scope: Scope) -> list[Whole]:
     """
     counts = dict(scope.counts)
     try:
-        (made,) = function.results_of(
-            empty, awaited(function.call(function.argument_of(empty)), True)
-        )
-        return [
-            Whole(next(libraries.batches_of(made.table, False, made.like) or iter(())).slice(0, 0))
-        ]
+        returned = awaited(function.call(function.argument_of(empty)), True)
+        (whole,) = function.results_of(empty, returned)
+        batches = libraries.batches_of(whole.table, False, whole.like)
+        first_batch = next(batches or iter(()))
+        return [Whole(first_batch.slice(0, 0))]
     except Exception:
         return []
     finally:
@@ -256,17 +262,18 @@ class Unpack(Operator):
         for kind, run in groupby(results, type):
             if kind is not Whole:
                 self.out.write(run)
+                continue
 
-            for table, like in run if kind is Whole else ():
-                batches = (
-                    libraries.batches_of(table, self.out.keeps_rows, like)
-                    if self.out.takes_tables and type(table) is not list
-                    else None
-                )
+            for table, like in run:
+                batches = None
+                if self.out.takes_tables and type(table) is not list:
+                    batches = libraries.batches_of(table, self.out.keeps_rows, like)
+
                 if batches is None:
                     self.out.write(records_of(table))
-                for batch in batches or ():
-                    self.out.write_table(batch, True)
+                else:
+                    for batch in batches:
+                        self.out.write_table(batch, True)
 
 
 class Examples(Batches):
@@ -279,8 +286,11 @@ class Examples(Batches):
         self.schemas: set[bytes] = set()
 
     def call(self, batch: Any) -> None:
-        batch = as_arrow([as_row((), record) for record in batch]) if type(batch) is list else batch
-        if (schema := batch.schema.serialize().to_pybytes()) not in self.schemas:
+        if type(batch) is list:
+            batch = as_arrow([as_row((), record) for record in batch])
+
+        schema = batch.schema.serialize().to_pybytes()
+        if schema not in self.schemas:
             self.schemas.add(schema)
             self.out.write_table(batch.slice(0, 1))
 
@@ -305,21 +315,23 @@ class Cast(Batches):
                 record if type(record) is dict else as_row(self.columns, record) for record in batch
             ]
             arrays = [
-                of_values(field, [row.get(field.name) for row in rows]) for field in self.schema
+                typed_column(field, [row.get(field.name) for row in rows]) for field in self.schema
             ]
         else:
-            own = dict(zip(batch.schema.names, batch.columns))
-            arrays = [
-                cast(field, own[field.name] if field.name in own else pyarrow.nulls(len(batch)))
-                for field in self.schema
-            ]
+            columns = dict(zip(batch.schema.names, batch.columns))
+            arrays = []
+            for field in self.schema:
+                if field.name in columns:
+                    arrays.append(cast(field, columns[field.name]))
+                else:
+                    arrays.append(cast(field, pyarrow.nulls(len(batch))))
         self.out.write_table(pyarrow.RecordBatch.from_arrays(arrays, schema=self.schema))
 
     def call_empty(self) -> None:
         self.out.write_table(arrow.empty_batch(self.schema))
 
 
-def of_values(field: pa.Field, values: list[Any]) -> pa.Array:
+def typed_column(field: pa.Field, values: list[Any]) -> pa.Array:
     """Builds a column of the field's type.
 
     It infers the values' own type first and then casts, because pyarrow silently truncates floats
@@ -332,13 +344,10 @@ def of_values(field: pa.Field, values: list[Any]) -> pa.Array:
 
     # Maps, and structs that are given as tuples, cannot be inferred from the values, so build them
     # directly with the schema's type.
-    is_by_position = any(arrow.name_of(one) == "map" for one in arrow.types_in(field.type))
-    return cast(
-        field,
-        values
-        if is_by_position or (arrow.name_of(field.type) == "struct" and tuple in map(type, values))
-        else array,
-    )
+    has_map = any(arrow.name_of(type_) == "map" for type_ in arrow.types_in(field.type))
+    if has_map or (arrow.name_of(field.type) == "struct" and tuple in map(type, values)):
+        return cast(field, values)
+    return cast(field, array)
 
 
 def cast(field: pa.Field, cells: Any) -> pa.Array:

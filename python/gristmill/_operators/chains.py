@@ -40,9 +40,9 @@ class Call(Each):
         self.takes_views = self.calls = function.method in ("filter", "with_column")
 
     def arranged(self, columns: Mapping[str, Any], is_strict: bool) -> dict[str, Any]:
-        return (
-            dict(columns) if self.function.column is None else {**columns, self.function.column: []}
-        )
+        if self.function.column is None:
+            return dict(columns)
+        return {**columns, self.function.column: []}
 
     def needs(self, later: set[str] | None) -> set[str] | None:
         """Needs all columns, because skipped records and saved calls contain whole rows."""
@@ -52,23 +52,23 @@ class Call(Each):
         return fields_read(self.function.call) is not None
 
     def begin(self) -> None:
-        told = self.task.told
+        description = self.task.told
         self.attempts = Attempts(
             self.function,
             self.function.call,
             self.task.scope,
-            not (told.opens_files or told.delivers),
+            not (description.opens_files or description.delivers),
         )
         self.keeps_tables = self.is_batched and self.out.keeps_tables
 
     def apply(self, records: Records) -> Records:
-        return (
-            self.of_batches(records)
-            if self.is_batched
-            else self.attempts.apply(records, self.task.position if self.is_first else None)
-        )
+        if self.is_batched:
+            return self.apply_to_batches(records)
 
-    def of_batches(self, batches: Records) -> Iterator[Record]:
+        position = self.task.position if self.is_first else None
+        return self.attempts.apply(records, position)
+
+    def apply_to_batches(self, batches: Records) -> Iterator[Record]:
         for batch in batches:
             if type(batch) is Empty:
                 yield from columns_for(self.function, batch.batch, self.task.scope)
@@ -99,17 +99,18 @@ def stages(operators: Sequence[Operator]) -> list[list[int]]:
     A stage ends after an operator that changes the number of records. A function with options
     always starts a new stage.
     """
-    found: list[list[int]] = []
-    for n, (before, one) in enumerate(zip([Operator(), *operators], operators)):
-        if (
-            isinstance(before, Each)
-            and isinstance(one, Each)
-            and not (before.resizes or before.is_beginning or one.paid)
-        ):
-            found[-1].append(n)
+    positions: list[list[int]] = []
+    for n, (previous, operator) in enumerate(zip([Operator(), *operators], operators)):
+        continues_stage = (
+            isinstance(previous, Each)
+            and isinstance(operator, Each)
+            and not (previous.resizes or previous.is_beginning or operator.paid)
+        )
+        if continues_stage:
+            positions[-1].append(n)
         else:
-            found.append([n])
-    return found
+            positions.append([n])
+    return positions
 
 
 def fused(operators: Sequence[Each], records: Records) -> Records:
@@ -122,70 +123,68 @@ def chained(chain: Chain, task: Task, out: Writer) -> Writer:
     """Builds the chain that writes to `out`, and returns its first link."""
     operators = chain.operators
     staff = chain.staff
-    each = {n: one for n, one in enumerate(operators) if isinstance(one, Each)}
-    calling = [n for n, one in each.items() if one.functions]
+    stateless = {n: operator for n, operator in enumerate(operators) if isinstance(operator, Each)}
+    calling = [n for n, operator in stateless.items() if operator.functions]
     for positions in reversed(stages(operators)):
         first = positions[0]
-        next_ = out
-        paid = operators[positions[0]].paid
-        is_fresh = not any(one.aliases for n, one in each.items() if n < first)
+        next_link = out
+        paid = operators[first].paid
+        is_fresh = not any(operator.aliases for n, operator in stateless.items() if n < first)
         started: list[Each] = []
         for n in reversed(positions):
             out = operators[n].started(task, out)
-            started[:0] = [out] if isinstance(out, Each) else []
+            if isinstance(out, Each):
+                started.insert(0, out)
 
-        if not any(one.functions for one in started):
+        if not any(operator.functions for operator in started):
             continue
 
         keys = [
-            chain.keys.get(n) if n in calling else f"{type(each[n]).__name__}{each[n].arguments}"
+            chain.keys.get(n)
+            if n in calling
+            else f"{type(stateless[n]).__name__}{stateless[n].arguments}"
             for n in positions
         ]
-        name = paid and paid.version is None and profile.name_of(paid.call)
-        journal = (
-            Journal(task.streams, " ".join(map(str, keys)), started[0].is_batched, name or None)
-            if all(keys)
-            else None
-        )
+        name = None
+        if paid and paid.version is None:
+            name = profile.name_of(paid.call) or None
+
+        journal = None
+        if all(keys):
+            journal = Journal(task.streams, " ".join(map(str, keys)), started[0].is_batched, name)
+
         may_get_files = task.told.opens_files and all(
             operators[n].takes_views for n in calling if n < first
         )
 
         # With seeded random numbers, run a function with options in actors, which seed each call
         # separately. Otherwise the numbers that a call draws would depend on the calls before it.
-        if (
-            paid
-            and staff
-            and (paid.needs_actors or ((task.told.isolates or staff.seeds) and not may_get_files))
-        ):
-            out = Actors(task, next_, paid, staff, journal, is_fresh)
-            continue
+        if paid and staff:
+            isolates = (task.told.isolates or staff.seeds) and not may_get_files
+            if paid.needs_actors or isolates:
+                out = Actors(task, next_link, paid, staff, journal, is_fresh)
+                continue
 
         if isinstance(started[0], Call):
-            task.scope.may_need_actors, started[0].is_first = (
-                True,
-                first > 0 and all(one.is_beginning for one in operators[:first]),
+            task.scope.may_need_actors = True
+            started[0].is_first = first > 0 and all(
+                operator.is_beginning for operator in operators[:first]
             )
 
         stage = Stage(
             functools.partial(fused, started),
-            [function for one in started for function in one.functions],
-            [function for n in calling for function in each[n].functions],
+            [function for operator in started for function in operator.functions],
+            [function for n in calling for function in stateless[n].functions],
             is_paid=bool(paid),
-            is_task_paid=any(one.paid for one in operators),
+            is_task_paid=any(operator.paid for operator in operators),
             is_batched=started[0].is_batched,
             is_first=first <= calling[0],
             is_last=positions[-1] + 1 == len(operators),
         )
 
         # Use no helpers with a limit: they would call the function on records that are not needed.
-        out = Helpers(
-            task,
-            next_,
-            stage,
-            task.told.shares and not (task.limit or (staff and staff.seeds)),
-            journal,
-            is_fresh,
-        )
+        has_seeds = staff and staff.seeds
+        may_share = task.told.shares and not (task.limit or has_seeds)
+        out = Helpers(task, next_link, stage, may_share, journal, is_fresh)
         out.keeps_tables = started[0].keeps_tables
     return out

@@ -28,17 +28,19 @@ class WithColumn(OfRows):
         name = self.name
         ready = READY
         for record in records:
-            made = function(record)
+            cell = function(record)
             yield {
                 **(record if type(record) is dict else fields_of(record)),
-                name: made if type(made) in ready else awaited(made),
+                name: cell if type(cell) in ready else awaited(cell),
             }
 
     def arranged(self, columns: Named, is_strict: bool) -> dict[str, Any]:
         return {**columns, self.name: []}
 
     def needs(self, later: set[str] | None) -> set[str] | None:
-        return super().needs(later and later - {self.name})
+        if not later:
+            return super().needs(later)
+        return super().needs(later - {self.name})
 
 
 class Projection(Operator):
@@ -78,7 +80,8 @@ class Select(Projection):
         self.label = f"select {', '.join(names)}"
 
     def arranged(self, columns: Named, is_strict: bool) -> dict[str, Any]:
-        require(self.names if is_strict else (), columns)
+        if is_strict:
+            require(self.names, columns)
         return {name: columns[name] for name in self.names if name in columns}
 
     def needs(self, later: set[str] | None) -> set[str] | None:
@@ -92,11 +95,8 @@ class Drop(Projection):
         self.label = f"drop {', '.join(names)}"
 
     def arranged(self, columns: Named, is_strict: bool) -> dict[str, Any]:
-        require(
-            self.names if is_strict and self.is_strict else (),
-            columns,
-            "to allow that, add strict=False",
-        )
+        if is_strict and self.is_strict:
+            require(self.names, columns, "to allow that, add strict=False")
         return {name: column for name, column in columns.items() if name not in self.names}
 
 
@@ -108,11 +108,8 @@ class Rename(Projection):
         self.is_strict = is_strict
 
     def arranged(self, columns: Named, is_strict: bool) -> dict[str, Any]:
-        require(
-            self.names if is_strict and self.is_strict else (),
-            columns,
-            "to allow that, add strict=False",
-        )
+        if is_strict and self.is_strict:
+            require(self.names, columns, "to allow that, add strict=False")
         renamed = {self.names.get(name, name): column for name, column in columns.items()}
         if len(renamed) < len(columns):
             taken = next(
@@ -126,4 +123,6 @@ class Rename(Projection):
         return renamed
 
     def needs(self, later: set[str] | None) -> set[str] | None:
-        return later and later | {old for old, new in self.names.items() if new in later}
+        if not later:
+            return later
+        return later | {old for old, new in self.names.items() if new in later}

@@ -22,7 +22,7 @@ MAX_KEYS = 200_000
 MISSING = object()
 
 
-def own(value: Any) -> Any:
+def private_copy(value: Any) -> Any:
     """Copies a value, because the function may mutate its first argument (as `a += b` does) and
     other records may share the value.
     """
@@ -55,7 +55,7 @@ class Combine(Operator):
             if before is not MISSING:
                 values[key] = function(before, value)
             elif key in firsts:
-                values[key] = function(own(firsts.pop(key)), value)
+                values[key] = function(private_copy(firsts.pop(key)), value)
             else:
                 firsts[key] = value
                 if len(firsts) + len(values) > MAX_KEYS:
@@ -84,7 +84,10 @@ class Aggregate(Combine):
         for record in records:
             key, value = record if type(record) is tuple and len(record) == 2 else as_pair(record)
             before = values.get(key, MISSING)
-            values[key] = function(copy.deepcopy(self.zero) if before is MISSING else before, value)
+            if before is MISSING:
+                values[key] = function(copy.deepcopy(self.zero), value)
+            else:
+                values[key] = function(before, value)
             if len(values) > MAX_KEYS:
                 self.send()
 
@@ -150,7 +153,10 @@ class Count(Operator):
 def reduced(function: UserFunction, before: list[Any], records: Records) -> list[Any]:
     value = before[0] if before else MISSING
     for record in records:
-        value = own(record) if value is MISSING else function(value, record)
+        if value is MISSING:
+            value = private_copy(record)
+        else:
+            value = function(value, record)
     return [] if value is MISSING else [value]
 
 
@@ -162,8 +168,8 @@ def same(record: Any) -> Any:
     return record
 
 
-def first(one: Any, other: Any) -> Any:
-    return one
+def first(earlier: Any, later: Any) -> Any:
+    return earlier
 
 
 def one(_: Any) -> int:

@@ -89,7 +89,9 @@ class OfRows(Calling):
 
     def needs(self, later: set[str] | None) -> set[str] | None:
         reads = fields_read(self.function)
-        return None if later is None or reads is None else later | reads
+        if later is None or reads is None:
+            return None
+        return later | reads
 
     def is_proven(self) -> bool:
         return fields_read(self.function) is not None
@@ -107,8 +109,8 @@ class Map(Mapping):
         function = self.function
         ready = READY
         for record in records:
-            made = function(record)
-            yield made if type(made) in ready else awaited(made)
+            result = function(record)
+            yield result if type(result) in ready else awaited(result)
 
 
 class Filter(OfRows):
@@ -119,7 +121,8 @@ class Filter(OfRows):
         function = self.function
         ready = READY
         for record in records:
-            if (is_kept := function(record)) and (type(is_kept) in ready or awaited(is_kept)):
+            is_kept = function(record)
+            if is_kept and (type(is_kept) in ready or awaited(is_kept)):
                 yield record
 
 
@@ -130,12 +133,13 @@ class FlatMap(Mapping):
         function = self.function
         iterables = ITERABLES
         for record in records:
-            made = function(record)
-            yield from (
-                made
-                if type(made) in iterables
-                else items_of(made if type(made) in READY else awaited(made, True))
-            )
+            result = function(record)
+            if type(result) in iterables:
+                yield from result
+            elif type(result) in READY:
+                yield from items_of(result)
+            else:
+                yield from items_of(awaited(result, True))
 
 
 class MapValues(Calling):
@@ -144,8 +148,8 @@ class MapValues(Calling):
         ready = READY
         for record in records:
             key, value = record if type(record) is tuple and len(record) == 2 else as_pair(record)
-            made = function(value)
-            yield key, made if type(made) in ready else awaited(made)
+            result = function(value)
+            yield key, result if type(result) in ready else awaited(result)
 
 
 class Keyed(OfRows):
@@ -200,7 +204,10 @@ class SortKeyed(OfRows):
         function = self.function
         for record in records:
             key = function(record)
-            yield key if type(key) in PLAIN or is_hashable(key) else without_lists(key), record
+            if type(key) in PLAIN or is_hashable(key):
+                yield key, record
+            else:
+                yield without_lists(key), record
 
 
 def without_lists(key: Any) -> Any:
@@ -224,8 +231,10 @@ class Ranges(Each):
         return chain.from_iterable(map(self.numbers, starmap(range, bounds)))
 
     def numbers(self, numbers: range) -> Records:
-        self.task.position.count, self.task.position.originals = 0, None
-        return self.task.position.through(numbers)
+        position = self.task.position
+        position.count = 0
+        position.originals = None
+        return position.through(numbers)
 
 
 class Paired(Each):
@@ -277,13 +286,11 @@ class AsLines(Each):
 
     def apply(self, records: Records) -> Iterator[Record]:
         for record in records:
-            is_pair = type(record) is tuple and len(record) == 2
-            # The line writer would omit a None field and its tab, so use "" instead.
-            yield (
-                tuple("" if field is None else field for field in record)
-                if is_pair
-                else (None, record)
-            )
+            if type(record) is tuple and len(record) == 2:
+                # The line writer would omit a None field and its tab, so use "" instead.
+                yield tuple("" if field is None else field for field in record)
+            else:
+                yield None, record
 
 
 class AsFolders(Each):
@@ -298,7 +305,8 @@ class AsFolders(Each):
             line = field(record[1])
             if not {"/", "\t", "\n", "\r"}.isdisjoint(key) or "\n" in line:
                 raise ValueError(
-                    "with partition_by, a key cannot have slashes, tabs or line ends, and a value no line feed; use write_json"
+                    "with partition_by, a key cannot have slashes, tabs or line ends, "
+                    "and a value no line feed; use write_json"
                 )
             yield f"{self.column}={key}", line
 
@@ -322,7 +330,8 @@ class Sample(Operator):
     def write_view(self, view: View) -> None:
         draw = self.draw
         fraction = self.fraction
-        self.out.write_view(view.only([n for n in range(len(view)) if draw() < fraction]))
+        kept = [n for n in range(len(view)) if draw() < fraction]
+        self.out.write_view(view.only(kept))
 
 
 class Shard(Operator):
@@ -345,4 +354,5 @@ class Shard(Operator):
         self.out.write(compress(records, self.turns))
 
     def write_view(self, view: View) -> None:
-        self.out.write_view(view.only(list(compress(range(len(view)), self.turns))))
+        kept = list(compress(range(len(view)), self.turns))
+        self.out.write_view(view.only(kept))

@@ -54,8 +54,8 @@ class End(Each):
 
     def write_view(self, view: View) -> None:
         columns = {
-            name: one if isinstance(one, int) else self.column_of(name, one)
-            for name, one in view.columns.items()
+            name: column if isinstance(column, int) else self.column_of(name, column)
+            for name, column in view.columns.items()
         }
         keys = view.keys and self.keys_of(view.keys)
         if (
@@ -74,13 +74,16 @@ class End(Each):
         Returns None if the values will be read back into Python, and a round trip through Arrow
         would change them.
         """
-        if not self.keeps_rows and (numbers := as_numbers(cells, self.stacks)):
-            return tuple(numbers)
+        if not self.keeps_rows:
+            numbers = as_numbers(cells, self.stacks)
+            if numbers:
+                return tuple(numbers)
 
         if (self.keeps_rows or self.end == "stream") and not are_read_back(cells):
             if not (isinstance(self.end, dict) and "table" in self.end):
                 note(
-                    f"stores whole rows as Python's values, and so loses their types, because Arrow would change the column {name!r}"
+                    "stores whole rows as Python's values, and so loses their types, "
+                    f"because Arrow would change the column {name!r}"
                 )
             return None
 
@@ -97,9 +100,13 @@ class End(Each):
         """
         if PLAIN.issuperset(map(type, keys)):
             return keys
-        return with_tags(keys, {tuple}) or (
-            None if any(map(with_own_order, keys)) else [sent(key, self.sorts) for key in keys]
-        )
+        tagged = with_tags(keys, {tuple})
+        if tagged:
+            return tagged
+
+        if any(map(with_own_order, keys)):
+            return None
+        return [sent(key, self.sorts) for key in keys]
 
 
 class WithKeys(End):
@@ -144,4 +151,7 @@ class AsRows(End):
     def apply(self, records: Records) -> Iterator[Record]:
         columns = self.columns
         for record in records:
-            yield None, record if type(record) is dict and not columns else as_row(columns, record)
+            if type(record) is dict and not columns:
+                yield None, record
+            else:
+                yield None, as_row(columns, record)

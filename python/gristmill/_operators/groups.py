@@ -57,21 +57,25 @@ def joined(records: Records, how: str, task: Task) -> Iterator[tuple[Any, Any, A
     Values are copied as needed, so that a function may mutate them.
     """
     pass_ = task.told.pass_
-    return (
-        probes(records, pass_["source"])
-        if pass_ and pass_["work"] == "probe"
-        else nested_loops(records, how)
-    )
+    if pass_ and pass_["work"] == "probe":
+        return probes(records, pass_["source"])
+    return nested_loops(records, how)
 
 
 def nested_loops(groups: Records, how: str) -> Iterator[tuple[Any, Any, Any]]:
     """Joins the groups of two sorted sources."""
+    keeps_left = how in ("left", "full")
+    keeps_right = how in ("right", "full")
     for key, (lefts, rights) in groups:
-        rights = rights or ([None] if how in ("left", "full") else [])
+        if not rights:
+            rights = [None] if keeps_left else []
+        if not lefts:
+            lefts = [None] if keeps_right else []
+
         is_shared = len(lefts) > 1
-        for left in lefts or ([None] if how in ("right", "full") else []):
-            for own, right in zip(copies(left, len(rights)), rights):
-                yield key, own, next(copies(right, 2)) if is_shared else right
+        for left in lefts:
+            for left_copy, right in zip(copies(left, len(rights)), rights):
+                yield key, left_copy, next(copies(right, 2)) if is_shared else right
 
 
 def probes(
@@ -83,5 +87,5 @@ def probes(
             yield (key, matches[0], value) if source else (key, value, matches[0])
             continue
         matches = unpickled(matches) or [None]
-        for own, match in zip(copies(value, len(matches)), matches):
-            yield (key, match, own) if source else (key, own, match)
+        for copy, match in zip(copies(value, len(matches)), matches):
+            yield (key, match, copy) if source else (key, copy, match)

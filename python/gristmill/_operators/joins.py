@@ -27,10 +27,10 @@ class Side(ByColumns):
 
     def apply(self, records: Records) -> Iterator[Record]:
         names = self.names
-        for pair in super().apply(
-            record if type(record) is dict else fields_of(record) for record in records
-        ):
-            if not names.issuperset(record := pair[1]):
+        rows = (record if type(record) is dict else fields_of(record) for record in records)
+        for pair in super().apply(rows):
+            record = pair[1]
+            if not names.issuperset(record):
                 if not all(type(name) is str for name in record):
                     raise TypeError(
                         f"the columns of a join need text for their names, unlike {list(record)}"
@@ -71,11 +71,17 @@ class JoinRows(Beginning):
             if name in self.shared:
                 # The left key is missing only if the left row is a blank for an unmatched right
                 # row.
-                row[name] = cell if self.how == "right" or left.get(name) is None else left[name]
-            elif (own := name + self.suffix if name in left else name) in row:
+                if self.how == "right" or left.get(name) is None:
+                    row[name] = cell
+                else:
+                    row[name] = left[name]
+                continue
+
+            new_name = name + self.suffix if name in left else name
+            if new_name in row:
                 raise ValueError(
-                    f"the join would give a row two columns {own!r}; rename one, or choose another suffix"
+                    f"the join would give a row two columns {new_name!r}; "
+                    "rename one, or choose another suffix"
                 )
-            else:
-                row[own] = cell
+            row[new_name] = cell
         return row

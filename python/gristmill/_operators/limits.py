@@ -42,10 +42,11 @@ class Head(Operator):
         self.may_defer = may_defer
 
     def begin(self) -> None:
-        told = self.task.told
+        description = self.task.told
         self.task.limit = self
-        self.left = self.left if told.room is None else told.room
-        self.defers = self.may_defer and not told.is_exact
+        if description.room is not None:
+            self.left = description.room
+        self.defers = self.may_defer and not description.is_exact
 
     def write(self, records: Records) -> None:
         self.out.write(self.taken(records))
@@ -80,7 +81,9 @@ class Head(Operator):
         if not self.defers:
             self.task.commit(tally)
         elif any(tally) or failure:
-            self.task.counts[HAS_EVENTS], self.task.skipped = 1, self.task.skipped + len(tally[1])
+            _, skips = tally
+            self.task.counts[HAS_EVENTS] = 1
+            self.task.skipped += len(skips)
             return [Event(tally, failure)]
         return []
 
@@ -113,9 +116,8 @@ class Replay(Operator):
             if type(value) is not Event:
                 yield value
                 continue
-            self.task.scope.add(
-                (value.tally[0], [(reason, text, None) for reason, text, _ in value.tally[1]])
-            )
+            counts, skips = value.tally
+            self.task.scope.add((counts, [(reason, text, None) for reason, text, _ in skips]))
             if value.failure:
                 raise Forwarded(value.failure)
 

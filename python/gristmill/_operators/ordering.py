@@ -43,11 +43,19 @@ def comparable(value: Any, nan: Extreme) -> Any:
 
 def least(a: Any, b: Any) -> Any:
     """Like `min`, but returns NaN if either value is NaN."""
-    return b if b < a or (not a < b and comparable(b, LEAST) < comparable(a, LEAST)) else a
+    if b < a:
+        return b
+    if a < b:
+        return a
+    return b if comparable(b, LEAST) < comparable(a, LEAST) else a
 
 
 def greatest(a: Any, b: Any) -> Any:
-    return b if a < b or (not b < a and comparable(a, GREATEST) < comparable(b, GREATEST)) else a
+    if a < b:
+        return b
+    if b < a:
+        return a
+    return b if comparable(a, GREATEST) < comparable(b, GREATEST) else a
 
 
 def largest(
@@ -57,18 +65,19 @@ def largest(
 
     As in `sort_by`, NaN is the greatest number.
     """
-    bound, is_full = (
-        (comparable(best[-1][0], GREATEST), True) if best and len(best) == n else (None, False)
-    )
+    is_full = bool(best) and len(best) == n
+    bound = comparable(best[-1][0], GREATEST) if is_full else None
+
     for record in records:
-        own = key(record) if key else record
-        if not (is_full and own < bound):
-            best.append((own, record))
-            if len(best) > 2 * n + SPARE:
-                best = first_of(n, best)
-                bound, is_full = (
-                    (comparable(best[-1][0], GREATEST), True) if best else (None, False)
-                )
+        sort_key = key(record) if key else record
+        if is_full and sort_key < bound:
+            continue
+
+        best.append((sort_key, record))
+        if len(best) > 2 * n + SPARE:
+            best = first_of(n, best)
+            is_full = bool(best)
+            bound = comparable(best[-1][0], GREATEST) if is_full else None
     return first_of(n, best)
 
 

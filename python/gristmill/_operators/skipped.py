@@ -25,9 +25,8 @@ class Skipped(Each):
             # Unpickle only records that a function skipped. An unreadable record holds raw input,
             # which must never be unpickled.
             if line["reason"].startswith(BY_FUNCTION):
-                file, record = pickle.loads(
-                    zlib.decompress(base64.b64decode(text.rpartition(b"\0")[2]))
-                )
+                encoded = text.rpartition(b"\0")[2]
+                file, record = pickle.loads(zlib.decompress(base64.b64decode(encoded)))
                 yield {"record": record, "file": file, "error": line["reason"][len(BY_FUNCTION) :]}
             else:
                 file = None if line["input"] == NO_FILE else line["input"]

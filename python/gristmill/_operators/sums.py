@@ -41,7 +41,8 @@ def as_number(value: Any) -> Any:
         getattr(value, "shape", None) == ()
         and getattr(getattr(value, "dtype", None), "kind", "O") in "biuf"
     )
-    value = simpler(value) if is_scalar else value
+    if is_scalar:
+        value = simpler(value)
     return int(value) if type(value) is bool else value
 
 
@@ -49,7 +50,8 @@ def check_summand(value: Any) -> None:
     """Rejects numeric text, which `+` would concatenate and Python's `sum` would refuse."""
     if isinstance(value, (str, bytes)) and is_number(value):
         raise TypeError(
-            f"sum_by_key would join text such as {shown(value)}; convert it first, as in map_values(float)"
+            f"sum_by_key would join text such as {shown(value)}; "
+            "convert it first, as in map_values(float)"
         )
 
 
@@ -67,9 +69,11 @@ def added(a: tuple[Any, ...], b: tuple[Any, ...]) -> tuple[Any, ...]:
 
 
 def same_length(tuples: Sequence[Any]) -> Sequence[Any]:
-    if len(set(map(len, tuples))) > 1:
+    lengths = set(map(len, tuples))
+    if len(lengths) > 1:
         raise ValueError(
-            f"sum_by_key adds the items of tuples, but these differ in their lengths: {sorted(set(map(len, tuples)))}"
+            "sum_by_key adds the items of tuples, but these differ in their lengths: "
+            f"{sorted(lengths)}"
         )
     return tuples
 
@@ -105,19 +109,20 @@ class Numbers(Pairs):
         self.are_hashed = False
         self.adds = sign == "+"
         self.head = bytes([ord(sign), Up.SHUFFLED if self.is_shuffled else Up.PAIRS])
-        self.others = Combine(
-            operator.add if self.adds else least if sign == "<" else greatest
-        ).started(task, out)
+        if self.adds:
+            self.others = Combine(operator.add).started(task, out)
+        else:
+            self.others = Combine(least if sign == "<" else greatest).started(task, out)
         self.tuples = Combine(added).started(task, out)
 
     def write(self, records: Records) -> None:
         items = self.items
-        most = self.most
+        max_items = self.most
         for record in records:
             items += record if type(record) is tuple and len(record) == 2 else as_pair(record)
-            if len(items) > most:
+            if len(items) > max_items:
                 self.send()
-                most = self.most
+                max_items = self.most
 
     def send(self) -> None:
         items = self.items
@@ -127,9 +132,8 @@ class Numbers(Pairs):
             self.others.write(zip(items[::2], values))
             items.clear()
         elif not (kinds <= NUMBERS or (self.adds and kinds == {tuple} and are_folded(values))):
-            items[:] = chain.from_iterable(
-                self.folded(zip(items[::2], map(as_number, values) if self.adds else values))
-            )
+            pairs = zip(items[::2], map(as_number, values) if self.adds else values)
+            items[:] = chain.from_iterable(self.folded(pairs))
         super().send()
 
     def folded(self, pairs: Records) -> list[tuple[Any, Any]]:
@@ -142,21 +146,23 @@ class Numbers(Pairs):
                 folded.append(pair)
             elif self.adds and is_numbers(pair[1]):
                 numbers = tuple(map(as_number, pair[1]))
-                (folded if are_folded([numbers]) else tuples).append((pair[0], numbers))
+                if are_folded([numbers]):
+                    folded.append((pair[0], numbers))
+                else:
+                    tuples.append((pair[0], numbers))
             else:
                 others.append(pair)
 
-        joined = (
-            [value for _, value in others if isinstance(value, (str, bytes, tuple, list))]
-            if self.adds
-            else []
-        )
+        joined = []
+        if self.adds:
+            joined = [value for _, value in others if isinstance(value, (str, bytes, tuple, list))]
         for value in joined:
             check_summand(value)
 
         for kind in set(map(type, joined)):
             warn(
-                f"sum_by_key joins values of type {kind.__name__}; if you mean that, write reduce_by_key(operator.add)"
+                f"sum_by_key joins values of type {kind.__name__}; "
+                "if you mean that, write reduce_by_key(operator.add)"
             )
 
         self.tuples.write(tuples)
@@ -187,8 +193,9 @@ def sum_group(key: Any, values: Sequence[Any]) -> tuple[Any, Any]:
 
     kinds = set(map(type, values))
     if tuple in kinds and any(map(is_numbers, values)):
-        if odd := [value for value in values if not is_numbers(value)]:
-            raise TypeError(f"sum_by_key cannot add {shown(odd[0])} to a tuple of numbers")
+        others = [value for value in values if not is_numbers(value)]
+        if others:
+            raise TypeError(f"sum_by_key cannot add {shown(others[0])} to a tuple of numbers")
         return key, tuple(sum_group(key, items)[1] for items in zip(*same_length(values)))
 
     if not kinds <= NUMBERS:
@@ -199,8 +206,9 @@ def sum_group(key: Any, values: Sequence[Any]) -> tuple[Any, Any]:
     # The tasks' partial sums are exact, so the result is the float nearest to the true sum,
     # whatever the order of the values.
     try:
-        are_floats = int not in kinds or max(map(abs, values)) <= 2**53
-        return key, math.fsum(values) if are_floats else extreme_sum(values)
+        if int not in kinds or max(map(abs, values)) <= 2**53:
+            return key, math.fsum(values)
+        return key, extreme_sum(values)
     except (OverflowError, ValueError):
         return key, extreme_sum(values)
 

@@ -33,8 +33,8 @@ VIEW_BYTES = 2 << 20
 
 def columns_read(run: Sequence[Operator]) -> list[str] | None:
     reads: set[str] | None = set()
-    for one in reversed(run):
-        reads = one.needs(reads)
+    for operator in reversed(run):
+        reads = operator.needs(reads)
     return None if reads is None else sorted(reads)
 
 
@@ -43,20 +43,21 @@ def with_narrow_map(chain: Sequence[Operator]) -> Sequence[Operator]:
 
     For JSON, earlier operators may only filter rows.
     """
-    run = list(takewhile(lambda one: one.takes_views, chain[1:]))
-    own = chain[1 : len(run) + 2]
-    if (
-        not (own and own[-1].maps_rows and all(one.is_proven() for one in run))
-        or (reads := columns_read(own)) is None
-    ):
+    run = list(takewhile(lambda operator: operator.takes_views, chain[1:]))
+    readers = chain[1 : len(run) + 2]
+    if not (readers and readers[-1].maps_rows and all(operator.is_proven() for operator in run)):
         return chain
 
-    if not (
-        chain[0].gives_tables
-        or (chain[0].gives_json and all(type(one).arranged is Operator.arranged for one in run))
-    ):
+    reads = columns_read(readers)
+    if reads is None:
         return chain
-    return [chain[0], Open(reads, True, False), *own, Release(), *chain[len(own) + 1 :]]
+
+    only_filters = all(type(operator).arranged is Operator.arranged for operator in run)
+    if not (chain[0].gives_tables or (chain[0].gives_json and only_filters)):
+        return chain
+
+    rest = chain[len(readers) + 1 :]
+    return [chain[0], Open(reads, True, False), *readers, Release(), *rest]
 
 
 def with_views(chain: Sequence[Operator]) -> Iterator[Operator]:
@@ -65,28 +66,37 @@ def with_views(chain: Sequence[Operator]) -> Iterator[Operator]:
     """
     rest = deque(chain)
     while rest:
-        yield (before := rest.popleft())
-        run = list(takewhile(lambda one: one.takes_views, rest)) if before.gives_tables else []
-        taker = rest[len(run)] if len(run) < len(rest) else WithKeys(any(one.sorts for one in run))
+        previous = rest.popleft()
+        yield previous
+        if not previous.gives_tables:
+            continue
+
+        run = list(takewhile(lambda operator: operator.takes_views, rest))
+        if len(run) < len(rest):
+            taker = rest[len(run)]
+        else:
+            taker = WithKeys(any(operator.sorts for operator in run))
         if not (run and taker.takes_tables):
             continue
 
         # Process single rows up to the last function, or up to a later limit, because a limit must
         # stop the function at the exact row. The remaining operators work on whole views.
-        has_functions = any(one.calls for one in run)
+        has_functions = any(operator.calls for operator in run)
         is_keyed = isinstance(taker, WithKeys)
-        of_rows = (
-            run[: max(n + 1 for n, one in enumerate(run) if one.calls or one.stops)]
-            if has_functions
-            else []
-        )
-        yield Open(columns_read(of_rows), has_functions or taker.keeps_rows)
-        yield from of_rows
+        row_operators = []
         if has_functions:
-            yield Close(all(one.is_proven() for one in of_rows), is_keyed)
+            last = max(n for n, operator in enumerate(run) if operator.calls or operator.stops)
+            row_operators = run[: last + 1]
+        yield Open(columns_read(row_operators), has_functions or taker.keeps_rows)
+        yield from row_operators
+        if has_functions:
+            yield Close(all(operator.is_proven() for operator in row_operators), is_keyed)
 
-        yield from run[len(of_rows) :]
-        rest = deque([taker] if is_keyed else islice(rest, len(run), None))
+        yield from run[len(row_operators) :]
+        if is_keyed:
+            rest = deque([taker])
+        else:
+            rest = deque(islice(rest, len(run), None))
 
 
 class Open(Beginning):
@@ -129,15 +139,14 @@ class Open(Beginning):
         cursor.count = 0
         for rows in source.lists(self.reads):
             cursor.count += len(rows)
-            cursor.left = (
-                self.task.position.through(rows)
-                if isinstance(source.reference, int)
-                else iter(rows)
-            )
+            if isinstance(source.reference, int):
+                cursor.left = self.task.position.through(rows)
+            else:
+                cursor.left = iter(rows)
             self.out.write(cursor.left)
 
         cursor.source = None
-        if sum(one.source.size for one in self.close.opened) > MAX_OPEN_BYTES:
+        if sum(opened.source.size for opened in self.close.opened) > MAX_OPEN_BYTES:
             for window in cursor.windows:
                 window.drain()
 
@@ -150,54 +159,51 @@ class Open(Beginning):
         Columns that functions will add are included, but are still empty.
         """
         columns = View.of_all(source).columns
-        for one in takewhile(lambda one: one is not operator, self.operators):
-            columns = one.arranged(columns, self.reads is not None)
+        for earlier in self.operators:
+            if earlier is operator:
+                break
+            columns = earlier.arranged(columns, self.reads is not None)
         return columns
 
     def oldest(self) -> int | None:
-        return next(
-            (
-                view.source.reference
-                for view in self.close.opened
-                if isinstance(view.source.reference, int)
-            ),
-            None,
-        )
+        for view in self.close.opened:
+            if isinstance(view.source.reference, int):
+                return view.source.reference
+        return None
 
     def complete(self, error: BaseException) -> None:
         assert self.cursor
         source, number = self.cursor.place()
+        variables = self.failed_locals(error)
+        if not isinstance(source, Source) or not variables or self.reads is None:
+            return
+
+        row = variables["record"]
+        if type(row) is not dict:
+            return
+
+        columns = self.columns_before(variables["self"], source)
+        columns = {name: [row[name]] if name in row else column for name, column in columns.items()}
+        streams = self.task.streams
+        if source.is_json:
+            whole_row = source.whole_rows(streams)[number]
+        else:
+            whole_row = View(source, [number], columns).records(streams)[0]
+
+        row.clear()
+        row.update(whole_row)
+
+    def failed_locals(self, error: BaseException) -> Any:
+        """The local variables of the innermost of its operators that held a record, or None."""
         frames = [
             frame.f_locals
             for frame, _ in traceback.walk_tb(error.__traceback__)
             if "record" in frame.f_locals
         ]
-        failed = next(
-            (
-                own
-                for own in reversed(frames)
-                if any(own.get("self") is one for one in self.operators)
-            ),
-            None,
-        )
-        if (
-            isinstance(source, Source)
-            and failed
-            and self.reads is not None
-            and type(row := failed["record"]) is dict
-        ):
-            columns = self.columns_before(failed["self"], source)
-            columns = {
-                name: [row[name]] if name in row else column for name, column in columns.items()
-            }
-            streams = self.task.streams
-            whole = (
-                source.whole_rows(streams)[number]
-                if source.is_json
-                else View(source, [number], columns).records(streams)[0]
-            )
-            row.clear()
-            row.update(whole)
+        for variables in reversed(frames):
+            if any(variables.get("self") is operator for operator in self.operators):
+                return variables
+        return None
 
 
 class Close(Operator):
@@ -222,7 +228,7 @@ class Close(Operator):
         self.cursor = self.task.cursor = Cursor(self)
         # If the task streams its output, the maximum rows of the next view; otherwise 0. A timer is
         # not used, because the inferred types would then depend on timing.
-        self.most = int(self.task.told.delivers)
+        self.max_rows = int(self.task.told.delivers)
 
     def write(self, records: Records) -> None:
         if not self.opened:
@@ -232,7 +238,7 @@ class Close(Operator):
         kind: Any = tuple if self.is_keyed else dict
         place = self.cursor.place
         current = None
-        made = []
+        new_columns = []
         for record in records:
             source, number = place()
             if source is None or type(record) is not kind:
@@ -241,38 +247,41 @@ class Close(Operator):
                 continue
 
             if source is not current:
-                self.finish_before(current := source)
-                made = list(self.opened[0].made())
+                current = source
+                self.finish_before(source)
+                new_columns = list(self.opened[0].made())
 
             self.records.append(record)
             self.numbers.append(number)
-            if made:
-                self.keep(record[1] if self.is_keyed else record, made)
+            if new_columns:
+                self.keep(record[1] if self.is_keyed else record, new_columns)
 
-            if self.most and len(self.records) >= self.most:
-                self.most += 1 + self.most // 8
+            if self.max_rows and len(self.records) >= self.max_rows:
+                self.max_rows += 1 + self.max_rows // 8
                 self.send()
 
     def keep(self, row: Row, names: list[str]) -> None:
         """Copies new cells, because a function may use the same object for its next result."""
         for name in names:
-            if type(cell := row.get(name)) not in IMMUTABLE:
+            cell = row.get(name)
+            if type(cell) not in IMMUTABLE:
                 row[name] = restored(snapshot(cell))
             self.bytes += weight(cell)
         if self.bytes > VIEW_BYTES:
             self.send()
 
     def finish_before(self, source: object) -> None:
-        """Flushes and closes all tables before `source`, because no more of their rows will arrive."""
+        """Flushes and closes all tables before `source`, because no more of their rows will
+        arrive.
+        """
         while self.opened and self.opened[0].source is not source:
             self.send()
             view = self.opened.popleft()
             if not self.has_sent:
                 # Write an empty view, so that an output without rows still has its columns.
                 self.has_sent = True
-                self.out.write_view(
-                    View(view.source, (), view.columns, [] if self.is_keyed else None)
-                )
+                keys: list[Any] | None = [] if self.is_keyed else None
+                self.out.write_view(View(view.source, (), view.columns, keys))
 
     def send(self) -> None:
         if not self.records:
@@ -285,7 +294,11 @@ class Close(Operator):
         self.numbers = []
         self.bytes = 0
         self.has_sent = True
-        keys, rows = map(list, zip(*records)) if self.is_keyed else (None, records)
+
+        keys = None
+        rows = records
+        if self.is_keyed:
+            keys, rows = map(list, zip(*records))
         columns = self.columns_of(rows, numbers, view)
         if columns is None:
             return self.out.write(records)
@@ -297,20 +310,16 @@ class Close(Operator):
         A source column is reused only if none of its cells changed.
         """
         names = list(rows[0])
-        if not self.are_read_only and not (
-            set(map(type, names)) <= {str} and set(map(tuple, rows)) == {tuple(names)}
-        ):
+        if self.are_read_only:
+            columns = dict(view.columns)
+        elif set(map(type, names)) <= {str} and set(map(tuple, rows)) == {tuple(names)}:
+            columns = {name: view.columns.get(name, []) for name in names}
+        else:
             return None
 
-        columns: Columns = (
-            dict(view.columns)
-            if self.are_read_only
-            else {name: view.columns.get(name, []) for name in names}
-        )
         for name, cells in zip(names, zip(*map(dict.values, rows))):
-            if not isinstance(column := columns[name], int) or self.has_changed(
-                cells, view.source, column, numbers
-            ):
+            column = columns[name]
+            if not isinstance(column, int) or self.has_changed(cells, view.source, column, numbers):
                 columns[name] = list(cells)
         return columns
 
@@ -319,9 +328,8 @@ class Close(Operator):
     ) -> bool:
         if self.are_read_only and IMMUTABLE.issuperset(map(type, cells)):
             return False
-        return not are_same(
-            cells, list(map(source.originals[source.names[column]].__getitem__, numbers))
-        )
+        originals = source.originals[source.names[column]]
+        return not are_same(cells, list(map(originals.__getitem__, numbers)))
 
     def flush(self) -> None:
         self.finish_before(None)
