@@ -41,8 +41,11 @@ class Ranges(io.RawIOBase):
         return True
 
     def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
-        if (offset := offset + (0, self.offset, self.size)[whence]) < 0:
+        origins = (0, self.offset, self.size)
+        offset = offset + origins[whence]
+        if offset < 0:
             raise OSError(errno.EINVAL, os.strerror(errno.EINVAL))
+
         self.offset = offset
         return offset
 
@@ -72,14 +75,14 @@ class OpenFile(io.BufferedReader):
 
     def __reduce_ex__(self, _: object) -> NoReturn:
         raise BoundToTask(
-            f"{self!r} cannot leave its task; read it first, with a plain function of map or flat_map"
+            f"{self!r} cannot leave its task; "
+            "read it first, with a plain function of map or flat_map"
         )
 
     def __deepcopy__(self, _: object) -> OpenFile:
         ranges = self._ranges
-        return OpenFile(
-            Ranges(ranges.name, ranges.size, ranges.read_at, 0 if self.closed else self.tell())
-        )
+        offset = 0 if self.closed else self.tell()
+        return OpenFile(Ranges(ranges.name, ranges.size, ranges.read_at, offset))
 
 
 class OpenFiles(Each):
@@ -113,8 +116,8 @@ class OpenFiles(Each):
                 return content[1 + offset : 1 + offset + length]
             return streams.ask(Up.READ, struct.pack("<QQQ", number, offset, length))
 
-        return Ranges(
-            name,
-            len(content) - 1 if content[0] == CONTENT else int.from_bytes(content[1:9], "little"),
-            read_at,
-        )
+        if content[0] == CONTENT:
+            size = len(content) - 1
+        else:
+            size = int.from_bytes(content[1:9], "little")
+        return Ranges(name, size, read_at)

@@ -35,11 +35,9 @@ POSITIONS = ("__fragment_index", "__batch_index", "__last_in_fragment")
 
 def leaves_of(dataset: ds.Dataset) -> list[ds.Dataset]:
     """Flattens a union into its underlying datasets."""
-    return (
-        [leaf for child in dataset.children for leaf in leaves_of(child)]
-        if hasattr(dataset, "children")
-        else [dataset]
-    )
+    if not hasattr(dataset, "children"):
+        return [dataset]
+    return [leaf for child in dataset.children for leaf in leaves_of(child)]
 
 
 def file_systems_of(fragments: Sequence[list[ds.FileFragment]]) -> list[FileSystem]:
@@ -47,9 +45,11 @@ def file_systems_of(fragments: Sequence[list[ds.FileFragment]]) -> list[FileSyst
 
     It is taken from a fragment, because pyarrow 27 crashes if it is read from an in-memory dataset.
     """
-    return [
-        next(filter(None, (fragment.filesystem for fragment in own)), None) for own in fragments
-    ]
+    file_systems = []
+    for leaf_fragments in fragments:
+        candidates = (fragment.filesystem for fragment in leaf_fragments)
+        file_systems.append(next(filter(None, candidates), None))
+    return file_systems
 
 
 def pieces_of(fragments: Sequence[list[ds.FileFragment]]) -> list[tuple[int, ds.FileFragment]]:
@@ -57,11 +57,12 @@ def pieces_of(fragments: Sequence[list[ds.FileFragment]]) -> list[tuple[int, ds.
 
     Each piece comes with the number of its leaf.
     """
-    most = -(-MIN_TASKS // max(sum(map(len, fragments)), 1))
+    count = max(sum(map(len, fragments)), 1)
+    max_pieces = -(-MIN_TASKS // count)
     pieces = []
-    for number, of_leaf in enumerate(fragments):
-        for fragment in of_leaf:
-            pieces += [(number, piece) for piece in divided(fragment, most)]
+    for number, leaf_fragments in enumerate(fragments):
+        for fragment in leaf_fragments:
+            pieces += [(number, piece) for piece in divided(fragment, max_pieces)]
     return pieces
 
 
@@ -82,14 +83,14 @@ def records_of(pieces: list[tuple[int, ds.FileFragment]], scan: Scan) -> Iterato
             yield file.getvalue()
 
 
-def divided(fragment: ds.FileFragment, most: int) -> list[ds.FileFragment]:
-    if most == 1 or not hasattr(type(fragment), "row_groups"):
+def divided(fragment: ds.FileFragment, max_pieces: int) -> list[ds.FileFragment]:
+    if max_pieces == 1 or not hasattr(type(fragment), "row_groups"):
         return [fragment]
     ids = [group.id for group in fragment.row_groups]
-    n = min(most, len(ids))
+    n = min(max_pieces, len(ids))
     return [
-        fragment.subset(row_group_ids=ids[len(ids) * at // n : len(ids) * (at + 1) // n])
-        for at in range(n)
+        fragment.subset(row_group_ids=ids[len(ids) * piece // n : len(ids) * (piece + 1) // n])
+        for piece in range(n)
     ]
 
 
@@ -120,20 +121,11 @@ class Unpickler(pickle.Unpickler):
 
 
 def rows_at_a_time(fragment: ds.FileFragment) -> int:
-    groups = getattr(fragment, "row_groups", ())
-    return max(
-        1,
-        min(
-            [
-                ROWS,
-                *(
-                    group.num_rows * BYTES // (group.total_byte_size + 1)
-                    for group in groups
-                    if group.num_rows
-                ),
-            ]
-        ),
-    )
+    rows = ROWS
+    for group in getattr(fragment, "row_groups", ()):
+        if group.num_rows:
+            rows = min(rows, group.num_rows * BYTES // (group.total_byte_size + 1))
+    return max(1, rows)
 
 
 class Scan(Operator):

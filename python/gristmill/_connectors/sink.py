@@ -118,7 +118,8 @@ class Write(Batches):
 
     def run(self) -> None:
         try:
-            if isinstance(receipt := self.sink.write(self.batches()), CoroutineType):
+            receipt = self.sink.write(self.batches())
+            if isinstance(receipt, CoroutineType):
                 import asyncio
 
                 # Use a separate event loop. `write` blocks its loop while it waits for a batch, so
@@ -131,7 +132,8 @@ class Write(Batches):
     def batches(self) -> Iterator[Record]:
         while True:
             self.answers.put(None)
-            if (batch := self.offers.get()) is None:
+            batch = self.offers.get()
+            if batch is None:
                 return
             if batch is TaskFailed:
                 raise TaskFailed
@@ -139,7 +141,9 @@ class Write(Batches):
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
         """Copies a borrowed batch, because the sink may keep it."""
-        super().write_table(arrow.parsed(arrow.serialised(batch)) if is_borrowed else batch)
+        if is_borrowed:
+            batch = arrow.parsed(arrow.serialised(batch))
+        super().write_table(batch)
 
     def call(self, batch: Record) -> None:
         if self.thread.ident is None:
@@ -152,13 +156,17 @@ class Write(Batches):
     def wait(self, may_return: bool) -> Record:
         """Waits until `write` asks for a batch, or returns its receipt."""
         answer = self.answers.get()
-        if answer and answer.error is not None:
+        if answer is None:
+            return None
+
+        if answer.error is not None:
             raise answer.error
-        if answer and not may_return:
+        if not may_return:
             raise Wrong(
-                f"{type(self.sink).__name__}.write must loop over all of its batches, and then return one receipt"
+                f"{type(self.sink).__name__}.write must loop over all of its batches, "
+                "and then return one receipt"
             )
-        return answer and answer.receipt
+        return answer.receipt
 
     def flush(self) -> None:
         super().flush()
