@@ -42,12 +42,13 @@ def keeping_classes() -> Iterator[None]:
     When cloudpickle loads a class that it already knows, it overwrites the class's attributes and
     its methods' globals. That would undo any changes that a kept instance has made to them.
     """
-    before = [(cls, dict(vars(cls))) for actor in KEPT.values() for cls in type(actor.call).__mro__]
+    classes = [cls for actor in KEPT.values() for cls in type(actor.call).__mro__]
+    saved = [(cls, dict(vars(cls))) for cls in classes]
     yield
-    for cls, attributes in before:
-        for name in [
-            name for name, value in attributes.items() if vars(cls).get(name) is not value
-        ]:
+
+    for cls, attributes in saved:
+        changed = [name for name, value in attributes.items() if vars(cls).get(name) is not value]
+        for name in changed:
             setattr(cls, name, attributes[name])
 
 
@@ -86,8 +87,13 @@ def serve(streams: Streams, program_of: Callable[[str | None], Program], role: R
     if actor.concurrent:
         profile.pause()
 
-    while (frame := streams.read())[0] is Down.PIECE:
-        (ticket,), piece = TICKET.unpack_from(frame[1]), memoryview(frame[1])[TICKET.size :]
+    while True:
+        kind, payload = streams.read()
+        if kind is not Down.PIECE:
+            break
+
+        (ticket,) = TICKET.unpack_from(payload)
+        piece = memoryview(payload)[TICKET.size :]
         if piece:
             actor.begin(
                 piece_of(piece),
@@ -99,8 +105,8 @@ def serve(streams: Streams, program_of: Callable[[str | None], Program], role: R
             # built.
             send(ticket, iter([(Reply([], 0.0, []), True)]))
 
-    if frame[0] is not Down.END:
-        raise ValueError(f"an actor cannot take a frame of the kind {frame[0].name}")
+    if kind is not Down.END:
+        raise ValueError(f"an actor cannot take a frame of the kind {kind.name}")
 
     actor.release()
     profile.pause()

@@ -42,50 +42,33 @@ class Program(Protocol):
     name: str
     file: str
 
-    def work_of(self, told: Description) -> Work: ...
+    def work_of(self, description: Description) -> Work: ...
 
 
 class Input:
-    def __init__(self, program: Program, streams: Streams, told: Description, raises: bool) -> None:
+    def __init__(
+        self, program: Program, streams: Streams, description: Description, raises: bool
+    ) -> None:
         """`raises` means that a Python caller started the job and re-raises its errors."""
         self.program = program
         self.streams = streams
-        self.told = told
+        self.told = description
         self.raises = raises
-        work = program.work_of(told)
+        work = program.work_of(description)
         self.is_dataset = work.chain.staff is not None
         self.key = work.key
         self.beginning = next(iter(work.chain.operators), Operator())
-        self.task = Task(
-            told,
-            streams,
-            told.name if told.reads_file or not self.is_dataset else None,
-            self.describe,
-        )
+        file = description.name if description.reads_file or not self.is_dataset else None
+        self.task = Task(description, streams, file, self.describe)
         self.position = self.task.position
-        self.sides = max(len(told.pass_["reads"]), 1) if told.pass_ else 1
-        has_types = self.is_dataset and not any(
-            last.keeps_rows for last in work.chain.operators[-1:]
-        )
-        self.output: Output = (
-            Rows(streams, has_types)
-            if told.rows
-            else Pairs(streams)
-            if told.pairs
-            else Lines(streams)
-        )
-        if told.stage == "map" and not told.map_only:
-            self.output = Shuffle(streams, self.position, work.grouping, told.parts)
-        elif told.pass_ and told.pass_["writes"] == "dataset":
-            self.output = Pairs(streams)
-        elif told.delivers:
-            self.output = Delivered(streams)
+        self.sides = max(len(description.pass_["reads"]), 1) if description.pass_ else 1
+        self.output = self.choose_output(work)
 
         self.output.sorts = any(operator.sorts for operator in work.chain.operators)
         self.first = chained(work.chain, self.task, self.output)
 
         # With --limit: the number of input records that a job file still needs.
-        self.room = None if self.is_dataset else told.room
+        self.room = None if self.is_dataset else description.room
         # Whether further input is ignored, and whether this task has only run a piece as a helper.
         self.is_over = self.has_helped = False
 
@@ -93,11 +76,29 @@ class Input:
         self.views = 0
         self.task.scope.add(context.EARLY.take())
 
+    def choose_output(self, work: Work) -> Output:
+        description = self.told
+        if description.stage == "map" and not description.map_only:
+            return Shuffle(self.streams, self.position, work.grouping, description.parts)
+        if description.pass_ and description.pass_["writes"] == "dataset":
+            return Pairs(self.streams)
+        if description.delivers:
+            return Delivered(self.streams)
+
+        if description.rows:
+            operators = work.chain.operators
+            keeps_rows = bool(operators) and operators[-1].keeps_rows
+            return Rows(self.streams, self.is_dataset and not keeps_rows)
+        if description.pairs:
+            return Pairs(self.streams)
+        return Lines(self.streams)
+
     def handle(self, kind: Down, payload: bytes) -> None:
         if kind not in HANDLERS:
             raise ValueError(f"a task cannot take a frame of the kind {kind.name}")
 
-        self.views += kind is Down.VIEW
+        if kind is Down.VIEW:
+            self.views += 1
         if self.is_over:
             return
 
@@ -105,14 +106,16 @@ class Input:
             self.draining(kind, payload)
         except (Enough, TooManySkipped):
             self.is_over = True
-            (self.task.limit.stop if self.task.limit else self.output.flush)()
+            if self.task.limit:
+                self.task.limit.stop()
+            else:
+                self.output.flush()
         except (Closed, KeyboardInterrupt, Restart):
             raise
         except BaseException as error:
             self.complete(error)
-            self.is_over = bool(
-                self.task.limit and self.task.limit.stop(self.describe(error, True))
-            )
+            limit = self.task.limit
+            self.is_over = bool(limit and limit.stop(self.describe(error, True)))
             if not self.is_over:
                 raise
 
@@ -131,12 +134,10 @@ class Input:
             raise
 
     def next_file(self, payload: bytes) -> None:
-        told = json.loads(payload)
-        self.task.scope.file, self.position.parsed, self.position.has_files = (
-            told["name"],
-            told["parsed"],
-            True,
-        )
+        file = json.loads(payload)
+        self.task.scope.file = file["name"]
+        self.position.parsed = file["parsed"]
+        self.position.has_files = True
         self.check_format(b"")
 
     def check_format(self, _: bytes) -> None:
@@ -144,19 +145,19 @@ class Input:
 
         The program detects Parquet by content, whatever format was requested.
         """
-        if isinstance(self.beginning, Read) and self.beginning.is_parquet != (
-            self.position.parsed == "parquet"
-        ):
-            mistake = (
-                "is not a Parquet file"
-                if self.beginning.is_parquet
-                else "is a Parquet file; use read_parquet"
-            )
-            raise Wrong(f"{self.task.scope.file} {mistake}")
+        if not isinstance(self.beginning, Read):
+            return
+
+        is_parquet = self.position.parsed == "parquet"
+        if self.beginning.is_parquet and not is_parquet:
+            raise Wrong(f"{self.task.scope.file} is not a Parquet file")
+        if is_parquet and not self.beginning.is_parquet:
+            raise Wrong(f"{self.task.scope.file} is a Parquet file; use read_parquet")
 
     def help(self, payload: bytes) -> None:
         self.has_helped = True
-        self.task.windows[TICKET.unpack_from(payload)[0]].help(payload[TICKET.size :])
+        (window,) = TICKET.unpack_from(payload)
+        self.task.windows[window].help(payload[TICKET.size :])
         self.is_over = True
 
     # Mapping.
@@ -175,23 +176,20 @@ class Input:
         spans = list(spans_in(data))
         values = [data[start : start + length] for start, length in spans]
         self.position.begin_frame(len(data), [start - 4 for start, _ in spans])
-        self.write(
-            [
-                values
-                if self.told.is_raw
-                else [value.decode("utf-8", "surrogateescape") for value in values]
-            ]
-        )
+        if self.told.is_raw:
+            self.write([values])
+        else:
+            self.write([[value.decode("utf-8", "surrogateescape") for value in values]])
 
     def content_of(self, data: bytes) -> memoryview:
         """Parses the header of a frame of rows, starts the frame in `position`, and returns the
         content.
         """
         length, n = struct.unpack_from("<II", data)
-        self.position.begin_frame(
-            length, memoryview(data)[8 : 8 + 4 * n].cast("I") if n else range(2**32)
-        )
-        return memoryview(data)[8 + 4 * n :]
+        start = 8 + 4 * n
+        offsets = memoryview(data)[8:start].cast("I") if n else range(2**32)
+        self.position.begin_frame(length, offsets)
+        return memoryview(data)[start:]
 
     def rows(self, data: bytes) -> None:
         self.write_decoded(functools.partial(pickled_lists, self.content_of(data)))
@@ -201,26 +199,29 @@ class Input:
 
     def batch(self, data: bytes) -> None:
         batch = arrow.parsed(self.content_of(data))
-        self.write(
-            [batch if self.first.takes_tables or self.beginning.takes_tables else batch.to_pylist()]
-        )
+        if self.first.takes_tables or self.beginning.takes_tables:
+            self.write([batch])
+        else:
+            self.write([batch.to_pylist()])
 
     def view(self, data: bytes) -> None:
         source = Source.of_frame(self.views - 1, self.content_of(data))
         self.first.write_view(View.of_all(source))
-        self.position.left, self.position.count = None, source.length
+        self.position.left = None
+        self.position.count = source.length
         self.end_frame()
 
     def needed(self) -> bytes:
         """The payload of a `PROCESSED` frame: the number of the first batch that is still needed,
         and of the next batch to process.
         """
-        oldest = [] if self.is_over else [opening.oldest() for opening in self.task.openings]
-        return struct.pack(
-            "<QQ",
-            min([self.views, *(number for number in oldest if number is not None)]),
-            self.views,
-        )
+        first_needed = self.views
+        if not self.is_over:
+            for opening in self.task.openings:
+                oldest = opening.oldest()
+                if oldest is not None:
+                    first_needed = min(first_needed, oldest)
+        return struct.pack("<QQ", first_needed, self.views)
 
     def write_decoded(self, decode: Callable[[], Iterable[list[Record]]]) -> None:
         self.position.originals = functools.lru_cache(maxsize=1)(lambda: joined(decode()))
@@ -231,24 +232,26 @@ class Input:
         takes = self.beginning.takes
         position = self.position
         if self.room is not None:
-            lists = [values := joined(lists)[: self.room]]
+            values = joined(lists)[: self.room]
+            lists = [values]
             self.room -= len(values)
             self.task.write_room(self.room)
 
-        for values in [joined(lists)] if takes == "frames" else lists:
-            if takes == "frames":
-                position.count += len(values)
-                # Skip an empty list. A frame may hold only a header, or only blank lines.
-                self.first.write([values] if len(values) else [])
-            elif type(values) is list:
-                self.first.write(
-                    position.through(values)
-                    if takes == "records"
-                    else zip(repeat(self.key), position.through(values))
-                )
-            else:
-                position.left, position.count = None, position.count + len(values)
-                self.first.write_table(values)
+        if takes == "frames":
+            values = joined(lists)
+            position.count += len(values)
+            # Skip an empty list. A frame may hold only a header, or only blank lines.
+            self.first.write([values] if len(values) else [])
+        else:
+            for values in lists:
+                if type(values) is not list:
+                    position.left = None
+                    position.count += len(values)
+                    self.first.write_table(values)
+                elif takes == "records":
+                    self.first.write(position.through(values))
+                else:
+                    self.first.write(zip(repeat(self.key), position.through(values)))
         self.end_frame()
 
     def pairs(self, data: bytes) -> None:
@@ -257,9 +260,9 @@ class Input:
         self.position.originals = functools.lru_cache(maxsize=1)(
             lambda: unpickled(tags.loads(data, 2)[1::2])
         )
-        self.first.write(
-            zip(all_restored(items[::2]), self.position.through(unpickled(items[1::2])))
-        )
+
+        keys = all_restored(items[::2])
+        self.first.write(zip(keys, self.position.through(unpickled(items[1::2]))))
         self.end_frame()
 
     def matches(self, data: bytes) -> None:
@@ -279,33 +282,38 @@ class Input:
 
     def groups_in_runs(self, data: bytes) -> None:
         def whole(key: Any, runs: Any) -> tuple[Any, Any]:
-            return key, [list(unpacked(side)) for side in runs] if self.sides > 1 else list(
-                unpacked(runs)
-            )
+            if self.sides > 1:
+                return key, [list(unpacked(side)) for side in runs]
+            return key, list(unpacked(runs))
 
         self.write_groups([whole(*group) for group in tags.loads(data)])
 
     def large_group(self, data: bytes) -> None:
         """Handles a `LARGE_GROUP` frame, and reads the group's remaining frames too."""
-        (key, runs), kind, payload = marshal.loads(data), Down.LARGE_GROUP, b""
-        sides = [
-            LargeGroup(may_change=bool(getattr(self.beginning, "functions", ())))
-            for _ in range(self.sides)
-        ]
+        key, runs = marshal.loads(data)
+        may_change = bool(getattr(self.beginning, "functions", ()))
+        sides = [LargeGroup(may_change=may_change) for _ in range(self.sides)]
+
+        kind = Down.LARGE_GROUP
+        payload = b""
         while kind is not Down.GROUP_END:
             if payload and self.sides == 1:
                 sides[0].add(payload)
+            elif payload:
+                add_runs(sides, marshal.loads(payload))
+            elif self.sides > 1:
+                add_runs(sides, runs)
             else:
-                for side, own in zip(
-                    sides, marshal.loads(payload) if payload else runs if self.sides > 1 else [runs]
-                ):
-                    if own:
-                        side.add(marshal.dumps(own, 2))
+                add_runs(sides, [runs])
             kind, payload = self.streams.read()
 
-        # Convert a small side of a join to a list, as it would be in an ordinary group.
-        values = [side if side.is_large() or self.sides == 1 else list(side) for side in sides]
-        self.write_groups([(tags.without_tags([key])[0], values if self.sides > 1 else values[0])])
+        key = tags.without_tags([key])[0]
+        if self.sides == 1:
+            self.write_groups([(key, sides[0])])
+        else:
+            # Convert a small side of a join to a list, as it would be in an ordinary group.
+            values = [side if side.is_large() else list(side) for side in sides]
+            self.write_groups([(key, values)])
 
     def write_groups(self, groups: list[tuple[Any, Any]]) -> None:
         if tuple in map(type, map(itemgetter(0), groups)):
@@ -323,9 +331,8 @@ class Input:
 
         generators.check()
         if self.told.pass_ and self.is_dataset and not self.has_helped:
-            profile.report(
-                f"{self.told.stage} task {self.told.number} of step {self.told.pass_['step'] + 1}"
-            )
+            step = self.told.pass_["step"] + 1
+            profile.report(f"{self.told.stage} task {self.told.number} of step {step}")
             self.streams.write(Up.HEARTBEAT, self.reached(True))
         return self.task.counts
 
@@ -334,13 +341,13 @@ class Input:
         heartbeat.
         """
         position = self.position
-        left = self.position.left
+        unread = self.position.left
         marks = (
             position.bytes_before,
             position.records_before,
             position.count,
             id(position.at),
-            left and length_hint(left),
+            unread and length_hint(unread),
         )
         return (*marks, self.output.n, LargeGroup.read, self.streams.exchanged), self.reached()
 
@@ -348,26 +355,30 @@ class Input:
         """The payload of a heartbeat: how many records a Dataset's functions have finished, and
         what fraction of the job's input that is.
         """
-        told = self.told
-        if told.stage == "reduce" or not self.is_dataset:
+        description = self.told
+        if description.stage == "reduce" or not self.is_dataset:
             return b""
 
-        records, done = min(
-            [
-                self.position.progress(),
-                *filter(None, (window.oldest() for window in self.task.windows)),
-            ]
-        )
+        marks = [self.position.progress()]
+        for window in self.task.windows:
+            oldest = window.oldest()
+            if oldest:
+                marks.append(oldest)
+        records, done = min(marks)
 
         # Frame bytes measure progress only if they match the input's bytes, which rules out Parquet
         # and compressed files.
-        size = (
-            0
-            if told.parsed == "parquet" or (PACKED.search(told.name) and not told.is_raw)
-            else told.size
+        is_packed = description.parsed == "parquet" or (
+            PACKED.search(description.name) and not description.is_raw
         )
-        share = 1.0 if has_ended else min(done / size, 1.0) if size else None
-        return json.dumps([records, share and share / max(told.maps, 1)]).encode()
+        maps = max(description.maps, 1)
+        if has_ended:
+            share = 1.0 / maps
+        elif description.size and not is_packed:
+            share = min(done / description.size, 1.0) / maps
+        else:
+            share = None
+        return json.dumps([records, share]).encode()
 
     def complete(self, error: BaseException) -> None:
         for opening in self.task.openings:
@@ -384,10 +395,8 @@ class Input:
         failure = described(
             error, self.position.at, self.program.file, self.raises, file if names_file else None
         )
-        failure["what"], failure["done"] = (
-            failure["what"] + self.advice(str(error)),
-            self.position.offset(),
-        )
+        failure["what"] += self.advice(str(error))
+        failure["done"] = self.position.offset()
         return failure
 
     def advice(self, message: str) -> str:
@@ -395,14 +404,10 @@ class Input:
         parsed = self.position.parsed
         name = (self.task.scope.file or "").lower()
         if not parsed and message.startswith(("string indices", "'str' object has no attribute")):
-            return next(
-                (
-                    f"; map gets lines of text unless you add --input-format {own}"
-                    for own in ("csv", "json")
-                    if f".{own}" in name
-                ),
-                "",
-            )
+            for format_ in ("csv", "json"):
+                if f".{format_}" in name:
+                    return f"; map gets lines of text unless you add --input-format {format_}"
+            return ""
 
         if (
             parsed == "parquet"
@@ -441,6 +446,12 @@ def joined(lists: Iterable[Record]) -> Record:
     """The records of a frame as one list, or one batch of pyarrow."""
     first, *others = [*lists] or [[]]
     return list(chain(first, *others)) if others else first
+
+
+def add_runs(sides: list[LargeGroup], runs_by_side: Iterable[Any]) -> None:
+    for side, runs in zip(sides, runs_by_side):
+        if runs:
+            side.add(marshal.dumps(runs, 2))
 
 
 def all_restored(keys: list[Any]) -> list[Any]:

@@ -29,7 +29,7 @@ from gristmill._worker.input import Program
 from gristmill._worker.serve import Server
 
 
-def of_file(path: str) -> tuple[Program, dict[str, object]]:
+def load_job_file(path: str) -> tuple[Program, dict[str, object]]:
     """Loads a job file, and returns it with its description for the program."""
     from gristmill._job_file.job import Job
 
@@ -55,9 +55,9 @@ def run(path: str, server: Server) -> None:
         from gristmill._worker.plan import load
 
         profile.begin()
-        program_of = lambda own: load(own or path)  # noqa: E731
+        program_of = lambda plan_path: load(plan_path or path)  # noqa: E731
     else:
-        job, defined = of_file(path)
+        job, defined = load_job_file(path)
         program_of = lambda _: job  # noqa: E731
 
     # A batch has many small objects without cycles, so collect garbage rarely.
@@ -103,9 +103,8 @@ def main(path: str) -> None:
 
         streams_class = Again
 
-    server = Server(
-        streams := streams_class(*descriptors), bool(os.environ.get("GRISTMILL_RAISES"))
-    )
+    streams = streams_class(*descriptors)
+    server = Server(streams, bool(os.environ.get("GRISTMILL_RAISES")))
     params.update(json.loads(os.environ.get("GRISTMILL_PARAMS", "{}")))
     sys.path.insert(0, os.path.dirname(path))
     site = os.path.join(os.path.dirname(path), ".wheels")
@@ -122,7 +121,9 @@ def main(path: str) -> None:
         if os.getpid() != pid:
             # This is a child process of the job's code: exit as Python normally does.
             code = error.code if isinstance(error, SystemExit) else 1
-            os._exit(code if isinstance(code, int) else 0 if code is None else 1)
+            if code is None:
+                code = 0
+            os._exit(code if isinstance(code, int) else 1)
 
         if socket:
             debug(error)

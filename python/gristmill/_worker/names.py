@@ -132,6 +132,5 @@ OF_FUNCTIONS = (
     context.Params,
     context.Interpreter,
 )
-NAMES: dict[str, object] = {
-    getattr(value, "__name__"): value for value in (*OPERATORS, *ARGUMENTS, *OF_FUNCTIONS)
-}  # noqa: B009
+NAMED: tuple[Any, ...] = (*OPERATORS, *ARGUMENTS, *OF_FUNCTIONS)
+NAMES: dict[str, object] = {value.__name__: value for value in NAMED}

@@ -82,12 +82,17 @@ class Plan:
         self.keys = keys
         self.staff = Staff(functions, seeds, most_tasks, here, instances or {})
 
-    def work_of(self, told: Description) -> Work:
-        assert told.pass_, "a plan has steps"
-        step = told.pass_["step"]
-        source = told.pass_["source"]
-        generators.seed(self.staff.seeds, f"{step} {source} {told.stage} {told.number}")
-        name = f"{step}/{source if told.stage == 'map' and told.pass_['work'] != 'probe' else 'reduce'}"
+    def work_of(self, description: Description) -> Work:
+        assert description.pass_, "a plan has steps"
+        step = description.pass_["step"]
+        source = description.pass_["source"]
+        generators.seed(
+            self.staff.seeds, f"{step} {source} {description.stage} {description.number}"
+        )
+        if description.stage == "map" and description.pass_["work"] != "probe":
+            name = f"{step}/{source}"
+        else:
+            name = f"{step}/reduce"
         return Work(Chain(self.chains[name], self.keys.get(name, {}), self.staff))
 
 
@@ -107,27 +112,30 @@ def versions(version: int = VERSION) -> str:
     return f"Python {sys.version_info[0]}.{sys.version_info[1]} and plans of version {version}"
 
 
-def version_in(wanted: object) -> int:
+def version_in(header: object) -> int:
     """Returns the version in a plan's header.
 
     Raises `Wrong` if this interpreter cannot run the plan.
     """
-    found = re.fullmatch(r"Python (\S+) and plans of version (\d+)", str(wanted))
-    version = int(found[2]) if found else 0
-    if not found or version < OLDEST:
+    match = re.fullmatch(r"Python (\S+) and plans of version (\d+)", str(header))
+    version = int(match[2]) if match else 0
+    if not match or version < OLDEST:
         raise Wrong(
-            "the job comes from a package that is too old for this cluster; install the package of the cluster's release"
+            "the job comes from a package that is too old for this cluster; "
+            "install the package of the cluster's release"
         )
 
     if version > VERSION:
         raise Wrong(
-            "the job comes from a package that is newer than this worker; upgrade the cluster, or install the package of its release"
+            "the job comes from a package that is newer than this worker; "
+            "upgrade the cluster, or install the package of its release"
         )
 
-    own = f"{sys.version_info[0]}.{sys.version_info[1]}"
-    if found[1] != own:
+    python = f"{sys.version_info[0]}.{sys.version_info[1]}"
+    if match[1] != python:
         raise Wrong(
-            f"the job needs Python {found[1]}, but this worker has Python {own}; run your program with that, or install yours here"
+            f"the job needs Python {match[1]}, but this worker has Python {python}; "
+            "run your program with that, or install yours here"
         )
     return version
 
@@ -141,10 +149,11 @@ class Unpickler(pickle.Unpickler):
 
     def find_class(self, module: str, name: str) -> Any:
         package = sys.modules["gristmill"]
-        if module.partition(".")[0] == "gristmill" and (
-            name in self.names or name in package.__all__
-        ):
-            return self.names[name] if name in self.names else getattr(package, name)
+        if module.partition(".")[0] == "gristmill":
+            if name in self.names:
+                return self.names[name]
+            if name in package.__all__:
+                return getattr(package, name)
         return super().find_class(module, name)
 
     def persistent_load(self, name: str) -> object:
@@ -164,7 +173,8 @@ def load(path: str) -> Plan:
         if version_in(pickle.load(file)[0]) == OLDEST:
             from gristmill._worker import released
 
-            names, converted = {**NAMES, **released.NAMES}, released.converted  # type: ignore[assignment]
+            names = {**NAMES, **released.NAMES}
+            converted = released.converted  # type: ignore[assignment]
 
         caller = Caller(*Unpickler(file, "", names).load())
         if caller.process:
@@ -174,11 +184,11 @@ def load(path: str) -> Plan:
         settings.apply(caller.settings)
         logs.forward(caller.levels)
         sys.setrecursionlimit(max(caller.recursion_limit, 1000))
-        fields, brought, copies = Unpickler(file, os.path.dirname(path), names).load()
+        fields, plan_classes, plan_generators = Unpickler(file, os.path.dirname(path), names).load()
 
-    classes.register(brought)
+    classes.register(plan_classes)
     user_warnings.use_filters(caller.filters)
-    generators.watch([*copies.values(), *variables.compare(caller.variables)])
+    generators.watch([*plan_generators.values(), *variables.compare(caller.variables)])
     return Plan(**converted(fields))
 
 
@@ -188,7 +198,7 @@ imported_from = time.time()
 
 
 @functools.lru_cache(maxsize=1)
-def own_among(_: tuple[str, ...]) -> dict[str, str]:
+def user_modules(_: tuple[str, ...]) -> dict[str, str]:
     """The user's modules.
 
     The argument is only a cache key, so the search reruns when the loaded modules change.
@@ -211,16 +221,18 @@ def imitate(folder: str, path: list[str], environment: dict[str, str]) -> None:
         os.environ.update(environment)
 
     time.tzset()
-    own = own_among(tuple(sys.modules))
+    modules = user_modules(tuple(sys.modules))
 
     # Allow a margin, because file timestamps lag the clock by a few milliseconds. Use ctime,
     # because unlike mtime it also changes when a file is moved.
-    if sys.path != path or not all(
+    are_current = sys.path == path and all(
         os.path.exists(file) and os.path.getctime(file) < imported_from - 0.02
-        for file in own.values()
-    ):
-        for name in own:
+        for file in modules.values()
+    )
+    if not are_current:
+        for name in modules:
             del sys.modules[name]
-        sys.path[:], imported_from = path, time.time()
-        own_among.cache_clear()
+        sys.path[:] = path
+        imported_from = time.time()
+        user_modules.cache_clear()
     importlib.invalidate_caches()

@@ -99,33 +99,33 @@ def function_of(called: Called) -> Function:
 def converted(plan: Sequence[Any]) -> dict[str, Any]:
     """Converts a version 5 plan to the fields of the current `Plan`."""
     steps, seeds, _, _, actors, fingerprints, most_tasks = plan
-    functions = {id(one): function_of(one) for one in actors}
+    functions = {id(called): function_of(called) for called in actors}
     keys = {
         id(function): fingerprints.get(f"actor/{n}")
         for n, function in enumerate(functions.values())
     }
-    found: dict[str, list[Operator]] = {}
-    for n, (maps, reduce, how, then) in enumerate(steps):
-        found.update(
-            (f"{n}/{source}", list(operators(chain, functions)))
-            for source, chain in enumerate(maps)
-        )
-        found[f"{n}/reduce"] = [
-            *([groups.Join(how)] if how else [groups.Reduce(reduce)] if reduce else []),
-            *operators(then, functions),
-        ]
+    new_chains: dict[str, list[Operator]] = {}
+    for n, (maps, reduce, how, after_reduce) in enumerate(steps):
+        for source, chain in enumerate(maps):
+            new_chains[f"{n}/{source}"] = list(operators(chain, functions))
+
+        reducers: list[Operator] = []
+        if how:
+            reducers.append(groups.Join(how))
+        elif reduce:
+            reducers.append(groups.Reduce(reduce))
+        new_chains[f"{n}/reduce"] = [*reducers, *operators(after_reduce, functions)]
 
     # Calls of a plain function are keyed by its task's fingerprint.
-    saved = {
-        name: {
-            n: keys[id(one.paid)] if one.paid else f"{fingerprints[name]} {n}"
-            for n, one in enumerate(chain)
-        }
-        for name, chain in found.items()
-        if fingerprints
-    }
+    saved = {}
+    if fingerprints:
+        for name, chain in new_chains.items():
+            saved[name] = {
+                n: keys[id(operator.paid)] if operator.paid else f"{fingerprints[name]} {n}"
+                for n, operator in enumerate(chain)
+            }
     return dict(
-        chains=found,
+        chains=new_chains,
         seeds=seeds,
         functions=list(functions.values()),
         keys=saved,
@@ -135,27 +135,31 @@ def converted(plan: Sequence[Any]) -> dict[str, Any]:
 
 def operators(chain: Sequence[Any], functions: Mapping[int, Function]) -> Iterator[Operator]:
     format_ = "list"
-    for one in chain:
-        kind: Any = getattr(one, "func", one)
-        arguments: Any = getattr(one, "args", ())
+    for pickled in chain:
+        kind: Any = getattr(pickled, "func", pickled)
+        arguments: Any = getattr(pickled, "args", ())
         if kind is functools.partial:
             kind, argument = arguments
-            arguments = (
-                argument if type(argument) is Fields else () if argument is None else (argument,)
-            )
+            if type(argument) is Fields:
+                arguments = argument
+            elif argument is None:
+                arguments = ()
+            else:
+                arguments = (argument,)
 
         if kind is batches.Batches:
             format_ = arguments[1]
             yield kind(arguments[0], format_ != "list")
         elif kind is batches.MapBatches:
-            yield from [] if arguments[0] is combine.same else [kind(arguments[0], format_)]
+            if arguments[0] is not combine.same:
+                yield kind(arguments[0], format_)
             yield batches.Unpack()
+        elif kind is chains.Call:
+            yield kind(functions[id(arguments[0])])
+        elif kind is limits.Head:
+            yield limits.Head(arguments[0], False)
         else:
-            yield (
-                kind(functions[id(arguments[0])])
-                if kind is chains.Call
-                else kind(*arguments, *[False] * (kind is limits.Head))
-            )
+            yield kind(*arguments)
 
 
 # In version 5, the fingerprint of a function with options included the code of one of these

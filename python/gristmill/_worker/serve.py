@@ -32,16 +32,18 @@ class Server:
         `program_of` is called with the path of each task's plan, or with None if the task names no
         plan.
         """
-        own: dict[str, str] = {}
+        overrides: dict[str, str] = {}
         while True:
             kind, payload = self.streams.read()
             if kind is Down.PLAN:
-                own = {"plan": payload.decode()}
+                overrides = {"plan": payload.decode()}
             elif kind is Down.TASK:
                 profile.resume()
-                told = Description(**{**json.loads(payload), **own})
-                own = {}
-                self.run(Input(program_of(told.plan), self.streams, told, self.raises))
+                description = Description(**{**json.loads(payload), **overrides})
+                overrides = {}
+                self.run(
+                    Input(program_of(description.plan), self.streams, description, self.raises)
+                )
                 profile.pause()
             elif kind is Down.ACTOR:
                 from gristmill._worker import actor
@@ -56,13 +58,12 @@ class Server:
         kind = Down.TASK
         payload = b""
         streams.progress = input_.progress
-        profile.shuffling = (
-            profile.WRITING
-            if input_.output.is_shuffled
-            else profile.READING
-            if input_.told.stage == "reduce"
-            else ""
-        )
+        if input_.output.is_shuffled:
+            profile.shuffling = profile.WRITING
+        elif input_.told.stage == "reduce":
+            profile.shuffling = profile.READING
+        else:
+            profile.shuffling = ""
         with context.using(input_.task.scope), input_.task.cleanups:
             while kind is not Down.END:
                 input_.handle(kind, payload)
@@ -85,6 +86,6 @@ class Server:
 
         `name` is the name of the job file.
         """
-        return (
-            self.input.describe(error) if self.input else described(error, None, name, self.raises)
-        )
+        if self.input:
+            return self.input.describe(error)
+        return described(error, None, name, self.raises)
