@@ -1,8 +1,8 @@
 """MapReduce from Python.
 
-A script reads a `Dataset`, as in
-`read_json("logs/").map(...).sum_by_key().collect()`. A job file defines `map` and `reduce`, or `steps`, and is started by `run` or by the command line. `local`, `in_process` and `connect`
-choose where both run.
+A script reads a `Dataset`, as in `read_json("logs/").map(...).sum_by_key().collect()`. A job file
+defines `map` and `reduce`, or `steps`, and is started by `run` or by the command line. `local`,
+`in_process` and `connect` choose where both run.
 """
 
 from __future__ import annotations
@@ -110,11 +110,13 @@ else:
             "_dataset.dataset",
             "_dataset.sources",
             "_dataset.result",
+            "_dataset.write_options",
         )
-        for module in (*modules, "_dataset.write_options") if name in __all__ else ():
-            found = getattr(importlib.import_module(f"gristmill.{module}"), name, None)
-            if found:
-                return found
+        if name in __all__:
+            for module in modules:
+                found = getattr(importlib.import_module(f"gristmill.{module}"), name, None)
+                if found:
+                    return found
         raise AttributeError(f"module 'gristmill' has no attribute {name!r}")
 
     def __dir__():

@@ -44,22 +44,22 @@ class Results:
         for path in self.stored.files():
             with pyarrow.memory_map(path) as file:
                 part = file.read_buffer()
-                at = 0
+                offset = 0
 
-            while at < part.size:
-                length, kind = HEAD.unpack_from(part, at)
-                content = part.slice(at + ALIGNMENT, length)
-                at = at + ALIGNMENT + length + -length % ALIGNMENT
+            while offset < part.size:
+                length, kind = HEAD.unpack_from(part, offset)
+                content = part.slice(offset + ALIGNMENT, length)
+                padding = -length % ALIGNMENT
+                offset += ALIGNMENT + length + padding
                 if kind == b"W":
-                    yield [
-                        as_row(self.columns, value)
-                        for value in unpickled(tags.loads(content.to_pybytes(), 2)[1::2])
-                    ]
+                    values = unpickled(tags.loads(content.to_pybytes(), 2)[1::2])
+                    yield [as_row(self.columns, value) for value in values]
                     continue
 
                 batch = arrow.parsed(content)
                 for key, value in (batch.schema.metadata or {}).items():
-                    self.metadata[key] = value if self.metadata.get(key, value) == value else None
+                    agrees = self.metadata.get(key, value) == value
+                    self.metadata[key] = value if agrees else None
 
                 if batch.num_columns or len(batch):
                     yield batch.select(self.columns) if self.columns else batch
@@ -71,17 +71,20 @@ class Results:
         """
         import pyarrow
 
-        def whole(field: pa.Field) -> pa.Field:
-            own = self.metadata.get((field.metadata or {}).get(OF_COLUMN, OF_COLUMN))
-            return field.with_metadata(json.loads(own)) if own else field
+        def restored(field: pa.Field) -> pa.Field:
+            key = (field.metadata or {}).get(OF_COLUMN, OF_COLUMN)
+            metadata = self.metadata.get(key)
+            return field.with_metadata(json.loads(metadata)) if metadata else field
 
         kept = {
             key: value
             for key, value in self.metadata.items()
             if value is not None and not key.startswith(OF_COLUMN)
         }
-        schema = pyarrow.schema(map(whole, table.schema), kept or None)
-        return pyarrow.Table.from_arrays(table.columns, schema=schema) if self.metadata else table
+        schema = pyarrow.schema(map(restored, table.schema), kept or None)
+        if not self.metadata:
+            return table
+        return pyarrow.Table.from_arrays(table.columns, schema=schema)
 
     def whole(self) -> pa.Table | list[Any]:
         """The whole result: a table if it has batches and their schemas can be unified, otherwise a
@@ -94,7 +97,8 @@ class Results:
                 [as_arrow(list(chain(*run)))] if kind is list else list(run)
                 for kind, run in groupby(pieces, type)
             )
-            if (table := arrow.concatenated(chain.from_iterable(runs))) is not None:
+            table = arrow.concatenated(chain.from_iterable(runs))
+            if table is not None:
                 return self.with_metadata(table)
         return [row for piece in pieces for row in formatted(piece, "list")]
 
@@ -105,11 +109,9 @@ class Results:
         if type(whole) is not list:
             return whole
 
-        return (
-            pyarrow.Table.from_batches([as_arrow(whole)])
-            if whole
-            else pyarrow.table({name: [] for name in self.columns})
-        )
+        if not whole:
+            return pyarrow.table({name: [] for name in self.columns})
+        return pyarrow.Table.from_batches([as_arrow(whole)])
 
     def frame(self) -> pd.DataFrame:
         """The result as a pandas frame.
@@ -118,16 +120,13 @@ class Results:
         """
         pieces = list(filter(len, self.pieces()))
         if not are_alike(pieces):
-            return as_frame(
-                [row for piece in pieces for row in formatted(piece, "list")], self.columns or None
-            )
+            rows = [row for piece in pieces for row in formatted(piece, "list")]
+            return as_frame(rows, self.columns or None)
 
         whole = self.whole()
-        return (
-            as_frame(whole, self.columns or None)
-            if type(whole) is list
-            else libraries.as_pandas(whole)
-        )
+        if type(whole) is list:
+            return as_frame(whole, self.columns or None)
+        return libraries.as_pandas(whole)
 
     def all_batches(self, stacks: bool) -> Iterator[pa.RecordBatch]:
         return (
@@ -145,13 +144,15 @@ class Results:
             (len(batch) > 0, batch.schema.serialize().to_pybytes()): batch.schema
             for batch in self.all_batches(stacks)
         }
-        schemas = [schema for (has_rows, _), schema in found.items() if has_rows] or [
-            *found.values()
-        ]
-        common = arrow.concatenated(
-            [*map(arrow.empty_batch, schemas)]
-            or [pyarrow.record_batch({name: [] for name in self.columns})]
-        )
+        schemas = [schema for (has_rows, _), schema in found.items() if has_rows]
+        if not schemas:
+            schemas = list(found.values())
+
+        empty_batches = [arrow.empty_batch(schema) for schema in schemas]
+        if not empty_batches:
+            empty_batches = [pyarrow.record_batch({name: [] for name in self.columns})]
+
+        common = arrow.concatenated(empty_batches)
         if common is None:
             raise TypeError(UNFIT)
         return self.with_metadata(common).schema
@@ -161,12 +162,8 @@ class Results:
         import pyarrow
 
         schema = self.schema(stacks)
-        batches = (
-            own
-            for batch in self.all_batches(stacks)
-            if len(batch)
-            for own in widened(batch, schema)
-        )
+        with_rows = filter(len, self.all_batches(stacks))
+        batches = (wide for batch in with_rows for wide in widened(batch, schema))
         return pyarrow.RecordBatchReader.from_batches(schema, batches)
 
     def arriving(self, size: int, stacks: bool) -> Iterator[pa.RecordBatch]:
@@ -178,32 +175,37 @@ class Results:
         for kind, run in groupby(filter(len, self.pieces()), type):
             # The sizes of the lists depend on timing. Regroup the rows into lists of `size`, so
             # that the inferred types are deterministic.
-            batches: Any = (
-                (as_arrow(rows, stacks) for rows in lists_of(chain.from_iterable(run), size))
-                if kind is list
-                else run
-            )
+            batches: Any = run
+            if kind is list:
+                lists = lists_of(chain.from_iterable(batches), size)
+                batches = (as_arrow(rows, stacks) for rows in lists)
+
             for batch in batches:
-                for own in [batch] if schema is None else widened(batch, schema):
-                    schema = own.schema
-                    yield own
+                wide_batches = [batch] if schema is None else widened(batch, schema)
+                for wide in wide_batches:
+                    schema = wide.schema
+                    yield wide
 
     def batches(self, size: int, format_: str, drops_last: bool, is_stream: bool) -> Iterator[Any]:
-        sized = Rebatcher(size)
-        for batch in (
-            self.arriving(size, format_ == "numpy")
-            if is_stream
-            else self.reader(format_ == "numpy")
-        ):
-            yield from (formatted(own, format_) for own in sized.add(batch, is_stream))
-        yield from (formatted(own, format_) for own in sized.take() if not drops_last)
+        stacks = format_ == "numpy"
+        batches = self.arriving(size, stacks) if is_stream else self.reader(stacks)
+
+        rebatcher = Rebatcher(size)
+        for batch in batches:
+            for sized in rebatcher.add(batch, is_stream):
+                yield formatted(sized, format_)
+
+        for last in rebatcher.take():
+            if not drops_last:
+                yield formatted(last, format_)
 
 
 def widened(batch: pa.RecordBatch, schema: pa.Schema) -> Iterable[pa.RecordBatch]:
     """Adds the columns of `schema` to a batch, and widens the types to hold the values of both."""
     if batch.schema.equals(schema):
         return [batch]
-    if (both := arrow.concatenated([arrow.empty_batch(schema), batch])) is None:
+    both = arrow.concatenated([arrow.empty_batch(schema), batch])
+    if both is None:
         raise TypeError(UNFIT)
     return filter(len, both.to_batches())
 
@@ -215,25 +217,19 @@ def are_alike(pieces: list[Any]) -> bool:
     """
     types: dict[str, set[str]] = {}
     batches = [piece for piece in pieces if type(piece) is not list]
-    for field in (
-        field for batch in batches for field in batch.schema if arrow.name_of(field.type) != "null"
-    ):
-        types.setdefault(field.name, set()).add(str(field.type))
+    for batch in batches:
+        for field in batch.schema:
+            if arrow.name_of(field.type) != "null":
+                types.setdefault(field.name, set()).add(str(field.type))
 
-    cells = (
-        cell
-        for piece in pieces
-        if batches and type(piece) is list
-        for row in piece
-        for cell in row.values()
-    )
-    if any(
-        type(cell) in (dict, list, Decimal) or (type(cell) is int and cell not in INT64)
-        for cell in cells
-    ):
-        return False
+    if batches:
+        rows = chain.from_iterable(piece for piece in pieces if type(piece) is list)
+        for row in rows:
+            for cell in row.values():
+                if type(cell) in (dict, list, Decimal) or (type(cell) is int and cell not in INT64):
+                    return False
 
-    return not any(
-        len(own) > 1 and any("<" in one or "decimal" in one for one in own)
-        for own in types.values()
-    )
+    for names in types.values():
+        if len(names) > 1 and any("<" in name or "decimal" in name for name in names):
+            return False
+    return True

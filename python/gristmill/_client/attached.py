@@ -10,7 +10,7 @@ import itertools
 import os
 import socket
 import sys
-from typing import Any, Iterator, Mapping
+from typing import Iterator, Mapping
 
 from gristmill._client.errors import TaskError, failure, raise_as_elsewhere
 from gristmill._client.session import Serve
@@ -29,7 +29,9 @@ NUMBERS = itertools.count(1)
 @contextlib.contextmanager
 def attached(connection: socket.socket) -> Iterator[tuple[Server, str]]:
     """Yields the server for a job that has connected, and the job's folder of shipped files."""
-    folder = os.fsdecode(b"".join(iter(lambda: connection.recv(1) or b"\0", b"\0")))
+    # The path ends with a NUL byte, or with the stream.
+    path_bytes = iter(lambda: connection.recv(1) or b"\0", b"\0")
+    folder = os.fsdecode(b"".join(path_bytes))
     process.temporary = os.path.join(folder, ".tmp")
     server = Server(Streams(connection.fileno(), connection.fileno()), True)
     context.EARLY.take()
@@ -61,11 +63,12 @@ def attached(connection: socket.socket) -> Iterator[tuple[Server, str]]:
         if isinstance(error, ConnectionError) and not is_open(connection):
             return
         input_ = server.input
-        raise_as_elsewhere(
-            error,
-            input_ and input_.position.at,
-            input_.task.scope.file if input_ and input_.told.reads_file else None,
-        )
+        record = file = None
+        if input_:
+            record = input_.position.at
+            if input_.told.reads_file:
+                file = input_.task.scope.file
+        raise_as_elsewhere(error, record, file)
         raise
 
 
@@ -86,7 +89,8 @@ def of_plan(plan: Plan) -> Serve:
                 server.serve(lambda _: plan)
             finally:
                 while plan.staff.here:
-                    plan.staff.here.popitem()[1].release()
+                    _, actor = plan.staff.here.popitem()
+                    actor.release()
 
     return run
 
@@ -95,17 +99,18 @@ def of_file(
     path: str, params: Mapping[str, str], variables: Mapping[str, str], has_checkpoint: bool
 ) -> Serve:
     def run(connection: socket.socket) -> None:
-        with attached(connection) as (server, folder), surroundings(
-            folder, os.path.dirname(path), params, variables
-        ):
-            # The module stays loaded, because the job's output may contain instances of its
-            # classes.
-            job = Job(path, path, f"_gristmill_job_{next(NUMBERS)}")
-            defined = job.describe()
-            if has_checkpoint:
-                defined.update(fingerprints.of_file(job, os.path.join(folder, job.name)))
-            server.streams.write(Up.LOADED, as_json(defined))
-            server.serve(lambda _: job)
+        beside = os.path.dirname(path)
+        with attached(connection) as (server, folder):
+            with surroundings(folder, beside, params, variables):
+                # The module stays loaded, because the job's output may contain instances of its
+                # classes.
+                job = Job(path, path, f"_gristmill_job_{next(NUMBERS)}")
+                defined = job.describe()
+                if has_checkpoint:
+                    defined.update(fingerprints.of_file(job, os.path.join(folder, job.name)))
+
+                server.streams.write(Up.LOADED, as_json(defined))
+                server.serve(lambda _: job)
 
     return run
 
@@ -119,17 +124,16 @@ def surroundings(
 
     Modules in `beside`, the job file's own folder, take precedence over their shipped copies.
     """
-    before: Any = (
-        os.getcwd(),
-        sys.path[:],
-        dict(context.params),
-        {name: os.environ.get(name) for name in variables},
-    )
+    old_folder = os.getcwd()
+    old_path = sys.path[:]
+    old_params = dict(context.params)
+    old_variables = {name: os.environ.get(name) for name in variables}
+
     change(folder, [beside, folder, *sys.path], params, variables)
     try:
         yield
     finally:
-        change(*before)
+        change(old_folder, old_path, old_params, old_variables)
 
 
 def change(

@@ -66,12 +66,13 @@ class Checkpoint:
         Prefers the folder of an identical job. Next is the first folder with the same outline,
         which probably belongs to an earlier edit of this job. Otherwise a new folder is created.
         """
-        while os.path.isdir(path := self.path(number := len(self.jobs) + 1)):
+        number = len(self.jobs) + 1
+        while os.path.isdir(self.path(number)):
             self.jobs[number] = Identity("", "")
-            with contextlib.suppress(OSError, TypeError, ValueError), open(
-                os.path.join(path, JOB)
-            ) as file:
-                self.jobs[number] = Identity(*file.read().split())
+            with contextlib.suppress(OSError, TypeError, ValueError):
+                with open(os.path.join(self.path(number), JOB)) as file:
+                    self.jobs[number] = Identity(*file.read().split())
+            number = len(self.jobs) + 1
 
         same = (n for n, other in self.jobs.items() if other == job)
         similar = (
@@ -79,7 +80,8 @@ class Checkpoint:
             for n, other in self.jobs.items()
             if other.outline in (job.outline, "") and self.path(n) not in completed
         )
-        path = self.path(number := next(itertools.chain(same, similar), number))
+        number = next(itertools.chain(same, similar), number)
+        path = self.path(number)
         self.jobs[number] = job
 
         # Ignore a write error here. The job will report it.

@@ -21,7 +21,7 @@ MIN_AHEAD = 16
 STREAMS_LEVEL = 7
 
 
-def choosing(variables: Mapping[str, str]) -> dict[str, str]:
+def connection_variables(variables: Mapping[str, str]) -> dict[str, str]:
     """The environment variables that can affect which cluster and user a connection gets."""
     return {
         name: value
@@ -38,7 +38,7 @@ class Cluster:
 
         # Notes about shipped files that were already printed. Every job would otherwise repeat
         # them.
-        self.told: set[str] = set()
+        self.printed_notes: set[str] = set()
         # References that keep the inputs of detached jobs from being deleted.
         self.kept: list[object] = []
 
@@ -71,7 +71,8 @@ class Cluster:
         if identity != self.identity:
             address, user = self.identity
             raise ClusterError(
-                f"the login or the context has changed since you connected to {address} as {user}; call connect again"
+                f"the login or the context has changed since you connected to {address} as {user}; "
+                "call connect again"
             )
 
     def can_stream(self) -> bool:
@@ -97,7 +98,8 @@ class Cluster:
         return next(session for session in self.spares if not session.is_lent)
 
     def begin(self) -> None:
-        (self.session, self.folder), self.folders = self.connected(), 0
+        self.session, self.folder = self.connected()
+        self.folders = 0
         # Folders that are no longer needed.
         self.garbage: list[str] = []
 
@@ -107,7 +109,7 @@ class Cluster:
         If so, adopts the new login.
         """
         if (
-            choosing(os.environ) != choosing(self.variables)
+            connection_variables(os.environ) != connection_variables(self.variables)
             or not self.session.is_alive()
             or not self.ask("reconnect")
         ):
@@ -152,18 +154,10 @@ class Cluster:
 
     def put(self, local: str) -> str:
         folder = self.path("list")
-        self.ask(
-            {
-                "put": [
-                    folder,
-                    [
-                        os.path.join(local, name)
-                        for name in os.listdir(local)
-                        if name.startswith("part-")
-                    ],
-                ]
-            }
-        )
+        parts = [
+            os.path.join(local, name) for name in os.listdir(local) if name.startswith("part-")
+        ]
+        self.ask({"put": [folder, parts]})
         return folder
 
     def sizes(self, folder: str) -> dict[str, int]:
@@ -192,23 +186,24 @@ class Cluster:
         Only workers in pods report their versions. Other workers are assumed to have the right
         version.
         """
-        told = self.ask("workers")
+        listing = self.ask("workers")
         needed = set(requires)
-        able = [
-            one["capabilities"]
-            for one in told["workers"]
-            if "python" in one["apps"] and needed <= set(one["capabilities"])
-        ]
-        versions = [
-            {word for word in words if re.fullmatch(r"python3\.\d+", word)} for words in able
-        ]
+
+        versions = []
+        for worker in listing["workers"]:
+            words = worker["capabilities"]
+            if "python" in worker["apps"] and needed <= set(words):
+                versions.append({word for word in words if re.fullmatch(r"python3\.\d+", word)})
+
         may_grow = any(
-            not pool["ready"] and needed <= set(pool["capabilities"]) for pool in told["pools"]
+            not pool["ready"] and needed <= set(pool["capabilities"]) for pool in listing["pools"]
         )
-        if versions and all(own and wanted not in own for own in versions) and not may_grow:
+        all_lack_it = all(reported and wanted not in reported for reported in versions)
+        if versions and all_lack_it and not may_grow:
             theirs = ", ".join(sorted(set().union(*versions)))
             raise ClusterError(
-                f"this program runs in {wanted}, but the workers have {theirs}; use that version, or give them this one"
+                f"this program runs in {wanted}, but the workers have {theirs}; "
+                "use that version, or give them this one"
             )
 
     def run(self, arguments: list[str], progress: Progress) -> Report:
@@ -216,31 +211,25 @@ class Cluster:
 
         A detached job's report has only the job id.
         """
-        return self.checked(
-            self.ask({"submit": [current_folder(), ["python", *arguments]]}, progress), progress
-        )
+        report = self.ask({"submit": [current_folder(), ["python", *arguments]]}, progress)
+        return self.checked(report, progress)
 
     def request_to_stream(self, arguments: list[str], chunks: str) -> object:
         """Builds the session request that submits a job and delivers its records to the folder
         `chunks`.
         """
-        return {
-            "cluster": {
-                "stream": [
-                    current_folder(),
-                    ["python", *arguments],
-                    max(AHEAD * self.slots(), MIN_AHEAD),
-                    chunks,
-                ]
-            }
-        }
+        folder = current_folder()
+        ahead = max(AHEAD * self.slots(), MIN_AHEAD)
+        return {"cluster": {"stream": [folder, ["python", *arguments], ahead, chunks]}}
 
     def checked(self, report: Report, progress: Progress) -> Report:
-        """Prints the notes of a job that this process submitted, and raises its error if it failed."""
+        """Prints the notes of a job that this process submitted, and raises its error if it
+        failed.
+        """
         for note in report["shipping"]:
-            if note not in self.told:
+            if note not in self.printed_notes:
                 progress.note(note)
-        self.told.update(report["shipping"])
+        self.printed_notes.update(report["shipping"])
         return completed(report, progress)
 
     def follow(self, job: str, progress: Progress) -> Report:
@@ -248,21 +237,17 @@ class Cluster:
 
 
 def completed(report: Report, progress: Progress) -> Report:
-    for note in filter(None, (step["note"] for step in report.get("steps", ()))):
-        progress.note(note)
+    for step in report.get("steps", ()):
+        if step["note"]:
+            progress.note(step["note"])
 
-    if not (error := report.get("error")):
+    error = report.get("error")
+    if not error:
         return dict(report)
 
-    message = "; ".join(
-        filter(
-            None, (f"job {report['job']} has not completed: {error['message']}", error["next_step"])
-        )
-    )
-    raise failure(
-        {
-            **error,
-            "error": message,
-            "exception": error["kind"] == "task_failed" and error["exception"],
-        }
-    )
+    message = f"job {report['job']} has not completed: {error['message']}"
+    if error["next_step"]:
+        message += f"; {error['next_step']}"
+
+    exception = error["exception"] if error["kind"] == "task_failed" else None
+    raise failure({**error, "error": message, "exception": exception})

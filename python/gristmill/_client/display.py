@@ -13,60 +13,72 @@ from gristmill._codec.tables import as_row
 WIDTH = 40
 
 
-def cell(value: Any, most: int = WIDTH) -> str:
+def cell(value: Any, limit: int = WIDTH) -> str:
     """Formats a value on one line, with control characters escaped."""
-    text = "".join(c if c.isprintable() else repr(c)[1:-1] for c in str(value)[: most + 1])
-    return text if len(text) <= most else text[: most - 1] + "…"
+    text = "".join(c if c.isprintable() else repr(c)[1:-1] for c in str(value)[: limit + 1])
+    return text if len(text) <= limit else text[: limit - 1] + "…"
 
 
 def width(text: str) -> int:
-    return sum(
-        0 if unicodedata.combining(c) else 2 if unicodedata.east_asian_width(c) in "WF" else 1
-        for c in text
-    )
+    columns = 0
+    for character in text:
+        if not unicodedata.combining(character):
+            columns += 2 if unicodedata.east_asian_width(character) in "WF" else 1
+    return columns
 
 
 def table(records: Sequence[Any]) -> list[list[str]]:
     """The names of the columns, and then the cells of each record."""
-    rows = [
-        dict(enumerate(one)) if type(one) is tuple and len(one) != 2 else as_row(None, one)
-        for one in records
-    ]
+    rows: list[Any] = []
+    for record in records:
+        if type(record) is tuple and len(record) != 2:
+            rows.append(dict(enumerate(record)))
+        else:
+            rows.append(as_row(None, record))
+
     names = list(dict.fromkeys(name for row in rows for name in row))
-    return [list(map(cell, names)), *([cell(row.get(name, "")) for name in names] for row in rows)]
+    cells = [[cell(name) for name in names]]
+    for row in rows:
+        cells.append([cell(row.get(name, "")) for name in names])
+    return cells
 
 
 def as_text(cells: list[list[str]]) -> str:
     widths = [max(map(width, column)) for column in zip(*cells)]
-    lines = [cells[0], ["-" * n for n in widths], *cells[1:]]
-    return "\n".join(
-        "  ".join(text + " " * (n - width(text)) for text, n in zip(line, widths)).rstrip()
-        for line in lines
-    )
+    rule = ["-" * n for n in widths]
+
+    lines = []
+    for row in [cells[0], rule, *cells[1:]]:
+        padded = [text + " " * (n - width(text)) for text, n in zip(row, widths)]
+        lines.append("  ".join(padded).rstrip())
+    return "\n".join(lines)
 
 
 def as_html(cells: list[list[str]]) -> str:
-    rows = (
-        "".join(f"<{tag}>{html.escape(text)}</{tag}>" for text in row)
-        for row, tag in zip(cells, ["th", *["td"] * len(cells)])
-    )
+    rows = []
+    for number, row in enumerate(cells):
+        tag = "th" if number == 0 else "td"
+        content = "".join(f"<{tag}>{html.escape(text)}</{tag}>" for text in row)
+        rows.append(f"<tr>{content}</tr>")
 
     # The CSS classes stop MathJax from treating dollar signs as math.
-    return (
-        '<table class="tex2jax_ignore mathjax_ignore">'
-        + "".join(f"<tr>{row}</tr>" for row in rows)
-        + "</table>"
-    )
+    return '<table class="tex2jax_ignore mathjax_ignore">' + "".join(rows) + "</table>"
 
 
 def show(records: Sequence[Any], n: int) -> None:
     """Shows the first n records, and whether there are more."""
     cells = table(records[:n])
-    more = f"(the first {n} records)" if len(records) > n else "" if records else "(no records)"
-    text = "\n".join(filter(None, (as_text(cells).strip("\n"), more)))
-    if getattr(getattr(sys.modules.get("IPython"), "get_ipython", lambda: None)(), "kernel", None):
-        sys.modules["IPython.display"].display(
-            {"text/plain": text, "text/html": as_html(cells) + more}, raw=True
-        )
+    if len(records) > n:
+        footer = f"(the first {n} records)"
+    elif not records:
+        footer = "(no records)"
+    else:
+        footer = ""
+    text = "\n".join(filter(None, (as_text(cells).strip("\n"), footer)))
+
+    get_ipython = getattr(sys.modules.get("IPython"), "get_ipython", lambda: None)
+    if getattr(get_ipython(), "kernel", None):
+        formats = {"text/plain": text, "text/html": as_html(cells) + footer}
+        sys.modules["IPython.display"].display(formats, raw=True)
     else:
         print(text)

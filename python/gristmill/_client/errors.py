@@ -16,7 +16,8 @@ from gristmill._task.tracebacks import is_ours
 F = TypeVar("F", bound=Callable[..., Any])
 # Command-line flags in the program's messages, which are rewritten as Python arguments.
 FLAGS = re.compile(
-    r"--(overwrite|append|replace-partitions|partition-by|network|skip-bad-records|memory|temp-dir|encoding|columns)\b( [A-Z]+\b)?"
+    r"--(overwrite|append|replace-partitions|partition-by|network|skip-bad-records|memory|temp-dir"
+    r"|encoding|columns)\b( [A-Z]+\b)?"
 )
 CSV_OPTION = re.compile(r"(?:--input-format )?\bcsv,(quote=none|escape=backslash)")
 AS_OPTION = r'options="\1" (for run: input_format="csv,\1")'
@@ -144,22 +145,19 @@ class CheckError(JobError):
 # Maps failure kinds to exceptions: first the kinds of `Failure::as_json` in
 # src/cli/output/failure.rs, then those of a cluster's `JobError`.
 KINDS: dict[str, type[JobError]] = {
-    **dict(
-        usage=UsageError,
-        no_input=InputNotFoundError,
-        data=DataError,
-        task=TaskError,
-        denied=AccessError,
-    ),
-    **dict(output_exists=OutputExistsError, cluster=ClusterError),
-    **dict(
-        task_failed=TaskError,
-        bad_record=DataError,
-        input=DataError,
-        arguments=UsageError,
-        no_worker=ClusterError,
-        cancelled=ClusterError,
-    ),
+    "usage": UsageError,
+    "no_input": InputNotFoundError,
+    "data": DataError,
+    "task": TaskError,
+    "denied": AccessError,
+    "output_exists": OutputExistsError,
+    "cluster": ClusterError,
+    "task_failed": TaskError,
+    "bad_record": DataError,
+    "input": DataError,
+    "arguments": UsageError,
+    "no_worker": ClusterError,
+    "cancelled": ClusterError,
 }
 
 
@@ -185,35 +183,39 @@ def with_source(frame: re.Match[str]) -> str:
 
     Workers cannot do this for notebook cells, whose source only this process has.
     """
-    return f"{frame[0]}\n    {linecache.getline(frame[1], int(frame[2])).strip()}".rstrip()
+    source = linecache.getline(frame[1], int(frame[2])).strip()
+    return f"{frame[0]}\n    {source}".rstrip()
 
 
-def failure(told: Mapping[str, Any]) -> BaseException:
+def failure(report: Mapping[str, Any]) -> BaseException:
     """Builds the exception for a failure that the program reported.
 
-    `told` has the message, the exit code, the kind, and possibly the exception of a user function.
+    `report` has the message, exit code and kind, and possibly the exception of a user function.
     """
-    message = told["error"]
-    exception = json.loads(told.get("exception") or "{}")
-    own = KINDS.get(told["kind"], JobError)(
-        FLAGS.sub(as_argument, CSV_OPTION.sub(AS_OPTION, message)), told["code"]
-    )
-    own._caused_by = exception.get("caused_by", "")
+    message = report["error"]
+    exception = json.loads(report.get("exception") or "{}")
+    error_class = KINDS.get(report["kind"], JobError)
+    text = FLAGS.sub(as_argument, CSV_OPTION.sub(AS_OPTION, message))
+    job_error = error_class(text, report["code"])
+    job_error._caused_by = exception.get("caused_by", "")
     if "traceback" not in exception:
-        return own
+        return job_error
 
     error = raised.unpacked(exception["error"])
-    error = error if isinstance(error, Exception) and not isinstance(error, SILENT) else own
-    error.__cause__ = TaskTraceback(
-        f"\n{FRAME.sub(with_source, exception['traceback'])}\n\n{told.get('where', message)}"
-    )
+    if not isinstance(error, Exception) or isinstance(error, SILENT):
+        error = job_error
+
+    traceback = FRAME.sub(with_source, exception["traceback"])
+    where = report.get("where", message)
+    error.__cause__ = TaskTraceback(f"\n{traceback}\n\n{where}")
     return with_record(error, raised.unpacked(exception["record"]))
 
 
 def as_argument(flag: re.Match[str]) -> str:
-    return flag[1].replace("-", "_") + (
-        "=True" if flag[1] in ("overwrite", "append", "replace-partitions", "network") else "=..."
-    )
+    name = flag[1].replace("-", "_")
+    if flag[1] in ("overwrite", "append", "replace-partitions", "network"):
+        return f"{name}=True"
+    return f"{name}=..."
 
 
 def raise_as_elsewhere(error: BaseException, at: object = None, file: str | None = None) -> None:
@@ -226,9 +228,8 @@ def raise_as_elsewhere(error: BaseException, at: object = None, file: str | None
         error = error.__cause__
 
     if isinstance(error, SILENT) or type(error).__name__ == "CancelledError":
-        raise with_record(
-            TaskError(f"a function has raised {error!r}", 3), raised.record_of(error, at)
-        ) from error
+        task_error = TaskError(f"a function has raised {error!r}", 3)
+        raise with_record(task_error, raised.record_of(error, at)) from error
 
     if isinstance(error, Exception):
         with_record(error, raised.record_of(error, at))
@@ -275,15 +276,12 @@ def without_our_frames(function: F) -> F:
 
 def users_part(traceback: TracebackType | None) -> TracebackType | None:
     entries = []
-    own = None
     while traceback:
         entries.append(traceback)
         traceback = traceback.tb_next
 
+    kept = None
     for entry in reversed(entries):
-        own = (
-            own
-            if is_ours(entry.tb_frame.f_code.co_filename)
-            else TracebackType(own, entry.tb_frame, entry.tb_lasti, entry.tb_lineno)
-        )
-    return own
+        if not is_ours(entry.tb_frame.f_code.co_filename):
+            kept = TracebackType(kept, entry.tb_frame, entry.tb_lasti, entry.tb_lineno)
+    return kept

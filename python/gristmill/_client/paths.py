@@ -15,10 +15,10 @@ Paths = Union[Path, Sequence[Path]]
 
 
 def listed(paths: Paths) -> list[str]:
-    names = [
-        os.fsdecode(path)
-        for path in ([paths] if isinstance(paths, (str, bytes, os.PathLike)) else paths)
-    ]
+    if isinstance(paths, (str, bytes, os.PathLike)):
+        paths = [paths]
+
+    names = [os.fsdecode(path) for path in paths]
     if not names:
         raise ValueError("the list of paths is empty")
     # The program would take "-" for standard input or output.
@@ -30,16 +30,20 @@ def located(path: str, folder: str | None = None) -> str:
     path = os.path.expanduser(path)
     if "://" in path or os.path.isabs(path) or folder is None or folder == os.getcwd():
         return path
-    whole = os.path.join(folder, path)
-    is_glob = re.search(r"[*?\[{]", path) and not os.path.lexists(whole)
-    return os.path.join(re.sub(r"[*?\[\]{}\\]", r"\\\g<0>", folder), path) if is_glob else whole
+    joined = os.path.join(folder, path)
+    is_glob = re.search(r"[*?\[{]", path) and not os.path.lexists(joined)
+    if not is_glob:
+        return joined
+
+    escaped_folder = re.sub(r"[*?\[\]{}\\]", r"\\\g<0>", folder)
+    return os.path.join(escaped_folder, path)
 
 
 def check_text(arguments: Sequence[str]) -> None:
     """Rejects command-line arguments that are not valid UTF-8."""
     for argument in arguments:
         if not argument.isascii() and re.search("[\ud800-\udfff]", argument):
+            value = argument.rpartition("=")[2]
             raise UsageError(
-                f"{argument.rpartition('=')[2]!a} is not UTF-8; name its folder, or a glob with * for those bytes",
-                2,
+                f"{value!a} is not UTF-8; name its folder, or a glob with * for those bytes", 2
             )

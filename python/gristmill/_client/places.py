@@ -26,17 +26,16 @@ def flags(**values: object) -> list[str]:
 
     None and False are omitted, and a list repeats the flag for each item.
     """
-    lists = {
-        name.replace("_", "-"): value if isinstance(value, (list, tuple)) else [value]
-        for name, value in values.items()
-    }
-    given = (
-        (name, value)
-        for name, items in lists.items()
-        for value in items
-        if value is not None and value is not False
-    )
-    return [f"--{name}" if value is True else f"--{name}={value}" for name, value in given]
+    arguments = []
+    for name, value in values.items():
+        flag = "--" + name.replace("_", "-")
+        items = value if isinstance(value, (list, tuple)) else [value]
+        for item in items:
+            if item is True:
+                arguments.append(flag)
+            elif item is not None and item is not False:
+                arguments.append(f"{flag}={item}")
+    return arguments
 
 
 class Place:
@@ -63,12 +62,12 @@ class Place:
         self._flags = flags_
         self._shows_progress = progress
         self._is_attached = is_attached
-        self._checkpoint = (
-            Checkpoint(os.fsdecode(checkpoint) if cluster else absolute(checkpoint), cluster)
-            if checkpoint
-            else None
-        )
         self._was_entered = False
+
+        self._checkpoint: Checkpoint | None = None
+        if checkpoint:
+            folder = os.fsdecode(checkpoint) if cluster else absolute(checkpoint)
+            self._checkpoint = Checkpoint(folder, cluster)
 
         # For a cluster. `_detaches`: whether writes return as soon as they are submitted.
         # `_unchecked`: the required worker capabilities, or None once `_checked` has verified the
@@ -83,33 +82,24 @@ class Place:
             PLACES.remove(self)
 
         within = WITHIN.get()
-        WITHIN.set(
-            (
-                *(
-                    within
-                    if self._was_entered
-                    else (place for place in within if place is not self)
-                ),
-                self,
-            )
-        )
+        if not self._was_entered:
+            within = tuple(place for place in within if place is not self)
+        WITHIN.set((*within, self))
         self._was_entered = True
         OPEN.append(Block(self, threading.current_thread(), set(threading.enumerate())))
         return self
 
     def __exit__(self, *_: object) -> None:
-        own = [block for block in OPEN if block.place is self]
-        for block in (
-            [block for block in own if block.thread is threading.current_thread()] or own
-        )[-1:]:
-            OPEN.remove(block)
+        blocks = [block for block in OPEN if block.place is self]
+        in_this_thread = [block for block in blocks if block.thread is threading.current_thread()]
+        if in_this_thread:
+            OPEN.remove(in_this_thread[-1])
+        elif blocks:
+            OPEN.remove(blocks[-1])
 
         within = WITHIN.get()
-        WITHIN.set(
-            within[
-                : max((n for n, place in enumerate(within) if place is self), default=len(within))
-            ]
-        )
+        depth = max((n for n, place in enumerate(within) if place is self), default=len(within))
+        WITHIN.set(within[:depth])
 
     def _checked(self) -> Cluster | None:
         """Returns the cluster after checking its workers' Python version.
@@ -134,12 +124,12 @@ class Place:
 
         With a `stream`, it only starts the job, and the report is empty.
         """
-        own = (
-            [*(flag for flag in self._flags if not flag.startswith("--threads=")), "--threads=1"]
-            if is_serial
-            else self._flags
-        )
-        arguments = [*own, "--raises", *arguments]
+        place_flags = self._flags
+        if is_serial:
+            place_flags = [flag for flag in self._flags if not flag.startswith("--threads=")]
+            place_flags.append("--threads=1")
+
+        arguments = [*place_flags, "--raises", *arguments]
         check_text(arguments)
         with LOCK, Progress(self._shows_progress and not serve) as progress:
             report: Report = {}
@@ -153,12 +143,8 @@ class Place:
                 if state:
                     session.prepare((state, self._flags))
                 if stream:
-                    stream.start(
-                        session,
-                        request_to_run([f"--deliver={stream.chunks}", *arguments]),
-                        progress,
-                        noted,
-                    )
+                    request = request_to_run([f"--deliver={stream.chunks}", *arguments])
+                    stream.start(session, request, progress, noted)
                 else:
                     report = session.run(arguments, progress, serve)
         return {**report, "times": progress.times}
@@ -209,9 +195,10 @@ def current(made_within: Iterable[Sequence[Place]] = ()) -> Place:
     blocks = list(OPEN)
     places: Sequence[Place] = WITHIN.get()
     if blocks and not places:
-        places = next(
-            (own for own in made_within if any(block.place in own for block in blocks)), ()
-        )
+        for candidates in made_within:
+            if any(block.place in candidates for block in blocks):
+                places = candidates
+                break
 
     if (
         not places
@@ -224,24 +211,23 @@ def current(made_within: Iterable[Sequence[Place]] = ()) -> Place:
 
     if not places and any(thread not in block.earlier for block in blocks):
         warn(
-            "this thread does not get the place of the `with` statement that it was started in; write `with place:` in the thread too"
+            "this thread does not get the place of the `with` statement that it was started in; "
+            "write `with place:` in the thread too"
         )
 
     places = places or PLACES[-1:]
-    return (
-        places[-1]
-        if places
-        else Place(
-            None, flags(python=sys.executable), True, os.environ.get("GRISTMILL_IN_PROCESS") == "1"
-        )
-    )
+    if places:
+        return places[-1]
+
+    is_attached = os.environ.get("GRISTMILL_IN_PROCESS") == "1"
+    return Place(None, flags(python=sys.executable), True, is_attached)
 
 
 def within() -> tuple[Place, ...]:
     return WITHIN.get()
 
 
-def chosen(place: Place) -> Place:
+def select(place: Place) -> Place:
     if WITHIN.get():
         WITHIN.set((*WITHIN.get(), place))
     else:
@@ -277,19 +263,19 @@ def local(
 
     Examples:
         >>> with gm.local(threads=2, memory="1GiB", checkpoint="kept"):
-        ...     gm.read_text("examples/books").flat_map(str.split).filter(lambda word: word == "miller").count()
+        ...     words = gm.read_text("examples/books").flat_map(str.split)
+        ...     words.filter(lambda word: word == "miller").count()
         12
     """
-    own = flags(
+    place_flags = flags(
         python=sys.executable,
         threads=threads,
         memory=memory,
         temp_dir=temp_dir and absolute(temp_dir),
         skip_bad_records=skip_bad_records,
     )
-    return chosen(
-        Place(None, own, progress, os.environ.get("GRISTMILL_IN_PROCESS") == "1", checkpoint)
-    )
+    is_attached = os.environ.get("GRISTMILL_IN_PROCESS") == "1"
+    return select(Place(None, place_flags, progress, is_attached, checkpoint))
 
 
 def in_process(*, memory: int | str | None = None, skip_bad_records: int | None = None) -> Place:
@@ -308,21 +294,15 @@ def in_process(*, memory: int | str | None = None, skip_bad_records: int | None 
         >>> seen
         [1, 2]
     """
-    return chosen(
-        Place(
-            None,
-            flags(python=sys.executable, memory=memory, skip_bad_records=skip_bad_records),
-            False,
-            True,
-        )
-    )
+    place_flags = flags(python=sys.executable, memory=memory, skip_bad_records=skip_bad_records)
+    return select(Place(None, place_flags, progress=False, is_attached=True))
 
 
 def capabilities(require: str | Sequence[str], pool: str | None) -> list[str]:
-    return [
-        *([require] if isinstance(require, str) else require),
-        *([f"pool:{pool}"] if pool else []),
-    ]
+    words = [require] if isinstance(require, str) else [*require]
+    if pool:
+        words.append(f"pool:{pool}")
+    return words
 
 
 def connect(
@@ -382,19 +362,18 @@ def connect(
             CLUSTERS[address] = Cluster(address)
 
     words = capabilities(require, pool)
-    own = flags(
-        python=python or (sys.executable if sys.prefix != sys.base_prefix else VERSION),
+    default_python = sys.executable if sys.prefix != sys.base_prefix else VERSION
+    place_flags = flags(
+        python=python or default_python,
         env=[f"{name}={value}" for name, value in (env or {}).items()],
         secret=[secrets] if isinstance(secrets, str) else list(secrets),
-        **dict(
-            priority=priority,
-            require=words,
-            task_memory=memory,
-            network=network,
-            skip_bad_records=skip_bad_records,
-        ),
+        priority=priority,
+        require=words,
+        task_memory=memory,
+        network=network,
+        skip_bad_records=skip_bad_records,
     )
-    place = Place(CLUSTERS[address], own, progress, checkpoint=checkpoint)
+    place = Place(CLUSTERS[address], place_flags, progress, checkpoint=checkpoint)
     place._detaches = detach
     place._unchecked = None if python and "/" in python else words
-    return chosen(place)
+    return select(place)

@@ -42,9 +42,9 @@ class Profile:
         self.records += [(step["name"], step["records"]) for step in report["steps"]]
         # Leave out the key None, which records without a key have.
         hot = [
-            (one["key"], one["values"])
-            for one in report["heaviest"]
-            if one["values"] > 1 and one["key"] != "None"
+            (entry["key"], entry["values"])
+            for entry in report["heaviest"]
+            if entry["values"] > 1 and entry["key"] != "None"
         ]
         self.hottest_keys = hot or self.hottest_keys
 
@@ -74,7 +74,8 @@ class Profile:
             >>> def nap(seconds):
             ...     time.sleep(seconds)
             >>> profile = gm.from_list([1]).map(nap).write_json("naps").profile
-            >>> [line.split(", ")[-1] for name in profile.seconds if name.startswith("nap") for line in profile.lines(name)]
+            >>> name = next(name for name in profile.seconds if name.startswith("nap"))
+            >>> [line.split(", ")[-1] for line in profile.lines(name)]
             ['line 2']
         """
         return by_size(
@@ -82,21 +83,27 @@ class Profile:
         )
 
     def _tables(self) -> list[list[list[str]]]:
-        seconds = self.seconds
-        times = [
-            [name, f"{s:.2f}", f"{s / sum(seconds.values()):.0%}", next(iter(self.lines(name)), "")]
-            for name, s in seconds.items()
-        ]
-        tables = [
-            [["time in", "seconds", "share", "mostly at"], *times[:ROWS]],
-            [["step", "records"], *([name, f"{n:,}"] for name, n in self.records[-ROWS:])],
-            [["hottest key", "values"], *([key, f"{n:,}"] for key, n in self.hottest_keys[:ROWS])],
-        ]
-        return [
-            [[display.cell(text, 100) for text in row] for row in table]
-            for table in tables
-            if table[1:]
-        ]
+        by_function = self.seconds
+        total = sum(by_function.values())
+        times = []
+        for name, seconds in by_function.items():
+            hottest_line = next(iter(self.lines(name)), "")
+            times.append([name, f"{seconds:.2f}", f"{seconds / total:.0%}", hottest_line])
+
+        steps = [[name, f"{n:,}"] for name, n in self.records[-ROWS:]]
+        keys = [[key, f"{n:,}"] for key, n in self.hottest_keys[:ROWS]]
+
+        tables = []
+        for header, rows in (
+            (["time in", "seconds", "share", "mostly at"], times[:ROWS]),
+            (["step", "records"], steps),
+            (["hottest key", "values"], keys),
+        ):
+            if rows:
+                tables.append(
+                    [[display.cell(text, 100) for text in row] for row in [header, *rows]]
+                )
+        return tables
 
     def __repr__(self) -> str:
         return "\n\n".join(map(display.as_text, self._tables()))

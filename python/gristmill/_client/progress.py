@@ -13,7 +13,7 @@ from typing import Any
 from gristmill._program import logs, user_warnings
 
 # Seconds before progress is first shown, so that short jobs show none.
-PATIENCE = 0.5
+DELAY = 0.5
 
 
 def is_notebook() -> bool:
@@ -39,7 +39,7 @@ class Progress:
         self.show("")
 
     def update(self, line: str) -> None:
-        if self.is_shown and time.monotonic() - self.begun > PATIENCE:
+        if self.is_shown and time.monotonic() - self.begun > DELAY:
             self.show(line)
 
     def note(self, text: str) -> None:
@@ -51,14 +51,21 @@ class Progress:
         """Handles one JSON message: a warning, a `logging` record, a task's timings, or the link to
         a job's page.
         """
-        told = json.loads(data)
-        if "times" in told and type(told) is dict:
-            self.times += told["times"]
+        message = json.loads(data)
+        if "times" in message and type(message) is dict:
+            self.times += message["times"]
             return
-        if "page" in told and type(told) is dict:
-            return self.note(f"job {told['job']}: {told['page']}") if self.is_wanted else None
+
+        if "page" in message and type(message) is dict:
+            if self.is_wanted:
+                self.note(f"job {message['job']}: {message['page']}")
+            return
+
         self.show("")
-        logs.issue(told) if type(told) is dict else user_warnings.issue(data)
+        if type(message) is dict:
+            logs.issue(message)
+        else:
+            user_warnings.issue(data)
 
     def show(self, line: str) -> None:
         if line == self.line:
@@ -67,12 +74,8 @@ class Progress:
         self.line = line
         if not is_notebook():
             # Truncate to the terminal's width, because a wrapped line could not be erased.
-            print(
-                f"\r\x1b[K{line[: shutil.get_terminal_size().columns - 1]}",
-                end="",
-                file=sys.stderr,
-                flush=True,
-            )
+            width = shutil.get_terminal_size().columns - 1
+            print(f"\r\x1b[K{line[:width]}", end="", file=sys.stderr, flush=True)
         elif self.display:
             self.display.update({"text/plain": line}, raw=True)
         else:

@@ -57,13 +57,15 @@ class StoredSequence(Sequence[T]):
             raise IndexError(f"{self!r} has no index {index}") from None
 
         if isinstance(n, range):
-            return [self[own] for own in n]
+            return [self[number] for number in n]
 
         part = bisect.bisect(self._starts, n) - 1
-        start, end = array(
-            "Q", read(self._parts[part] + ".index", WIDTH * (n - self._starts[part]), 2 * WIDTH)
-        )
-        return unpickled(decoded(read(self._parts[part], start, end - start))[1:])[0]
+        path = self._parts[part]
+        offsets = read(path + ".index", WIDTH * (n - self._starts[part]), 2 * WIDTH)
+        start, end = array("Q", offsets)
+
+        pair = decoded(read(path, start, end - start))
+        return unpickled(pair[1:])[0]
 
     def __iter__(self) -> Iterator[T]:
         for path in self._parts:
@@ -75,14 +77,11 @@ class StoredSequence(Sequence[T]):
     def __getstate__(self) -> State:
         import cloudpickle
 
-        return (
-            self._parts,
-            self._starts,
-            {
-                token: (cls.__qualname__, cloudpickle.dumps(cls))
-                for token, cls in self._classes.items()
-            },
-        )
+        packed = {
+            token: (cls.__qualname__, cloudpickle.dumps(cls))
+            for token, cls in self._classes.items()
+        }
+        return self._parts, self._starts, packed
 
     def __setstate__(self, state: State) -> None:
         self._parts, self._starts, packed = state
@@ -99,8 +98,8 @@ def class_of(name: str, data: bytes) -> type:
     A spawned process re-imports the script. It can pickle an instance for its parent only if the
     class is that script's own.
     """
-    own = getattr(sys.modules["__main__"], name, None)
-    found: type = own if isinstance(own, type) else pickle.loads(data)
+    in_main = getattr(sys.modules["__main__"], name, None)
+    found: type = in_main if isinstance(in_main, type) else pickle.loads(data)
     return found
 
 
@@ -110,7 +109,8 @@ def write_index(part: str) -> int:
     Returns the number of records.
     """
     with open(part, "rb") as file, open(part + ".index", "wb") as index:
-        for offsets in lists_of(accumulate(map(len, records_in(file)), initial=0), OFFSETS):
+        all_offsets = accumulate(map(len, records_in(file)), initial=0)
+        for offsets in lists_of(all_offsets, OFFSETS):
             index.write(array("Q", offsets))
         return index.tell() // WIDTH - 1
 

@@ -70,12 +70,12 @@ def program() -> str:
         sysconfig.get_path("scripts", "posix_user"),
         os.environ.get("PATH", ""),
     ]
-    found = os.environ.get("GRISTMILL_PROGRAM") or shutil.which(
-        "gristmill", path=os.pathsep.join(filter(None, folders))
-    )
+    search_path = os.pathsep.join(filter(None, folders))
+    found = os.environ.get("GRISTMILL_PROGRAM") or shutil.which("gristmill", path=search_path)
     if not found:
         raise JobError(
-            "the program gristmill is missing; install the wheel, or set GRISTMILL_PROGRAM to its path"
+            "the program gristmill is missing; "
+            "install the wheel, or set GRISTMILL_PROGRAM to its path"
         )
     return found
 
@@ -87,7 +87,7 @@ def discard(path: str) -> None:
 
 
 def current_folder() -> object:
-    """The working directory in serde's encoding of `OsString`, because the path may not be UTF-8."""
+    """The working directory in serde's encoding of `OsString`, because it may not be UTF-8."""
     return {"Unix": list(os.getcwdb())}
 
 
@@ -166,21 +166,21 @@ class Session:
         """A new path in the session's folder."""
         return os.path.join(self.folder, f"{purpose}-{next(self.numbers)}")
 
-    def prepare(self, given: object) -> None:
-        """Restarts the interpreters if `given` differs from the state that they started with, or if
+    def prepare(self, state: object) -> None:
+        """Restarts the interpreters if `state` differs from the one that they started with, or if
         a user module was reloaded.
         """
         is_reloaded = any(
             getattr(sys.modules.get(name), "__spec__", None) is not spec
             for name, spec in self.specs.items()
         )
-        if is_reloaded or given != self.prepared:
+        if is_reloaded or state != self.prepared:
             self.send("restart")
 
         if is_reloaded or len(sys.modules) != self.imported:
             self.imported = len(sys.modules)
             self.specs = {name: sys.modules[name].__spec__ for name, _ in own_modules()}
-        self.prepared = given
+        self.prepared = state
 
     def send(self, request: object) -> None:
         data = json.dumps(request).encode() + b"\n"
@@ -200,8 +200,9 @@ class Session:
         """
         while b"\n" not in self.unread:
             poll = select.poll()
-            for source in [self.answers.fileno(), *([listener.fileno()] if listener else [])]:
-                poll.register(source, select.POLLIN)
+            poll.register(self.answers.fileno(), select.POLLIN)
+            if listener:
+                poll.register(listener.fileno(), select.POLLIN)
 
             if self.answers.fileno() not in dict(poll.poll(milliseconds)):
                 return b""
@@ -210,7 +211,8 @@ class Session:
             if not more:
                 self.may_run = False
                 raise JobError(
-                    f"{program()} has ended with status {self.process.wait()}; it must be of this package's release"
+                    f"{program()} has ended with status {self.process.wait()}; "
+                    "it must be of this package's release"
                 )
             self.unread += more
 
@@ -224,9 +226,9 @@ class Session:
         """
 
         def run(*first: str, listener: socket.socket | None = None) -> Report:
-            return noted(
-                self.ask(request_to_run([*first, *arguments]), progress, listener, serve), progress
-            )
+            request = request_to_run([*first, *arguments])
+            report = self.ask(request, progress, listener, serve)
+            return noted(report, progress)
 
         if not serve:
             return run()
@@ -317,11 +319,14 @@ def session_for(arguments: Sequence[str]) -> Session:
     """Picks the session for a job with these arguments. The caller must hold `LOCK`."""
     # Bucket credentials come from environment variables, which may have changed since a session
     # started.
-    variables = dict(os.environ) if any("://" in argument for argument in arguments) else None
+    uses_buckets = any("://" in argument for argument in arguments)
+    variables = dict(os.environ) if uses_buckets else None
     for session in (shared(), *SPARES):
         if not session.is_lent and session.is_alive() and variables in (None, session.variables):
             return session
-    for session in [session for session in SPARES if not session.is_lent]:
+
+    idle = [session for session in SPARES if not session.is_lent]
+    for session in idle:
         SPARES.remove(session)
         session.close()
     SPARES.append(Session())

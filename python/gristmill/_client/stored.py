@@ -77,7 +77,8 @@ class Stored:
 
     def add(self, store: Cluster | None, folder: str) -> None:
         """Registers the folder that the pairs were written to."""
-        self.folders[store], self.sizes = folder, sizes_in(store, folder)
+        self.sizes = sizes_in(store, folder)
+        self.folders[store] = folder
 
     def on(self, store: Cluster | None) -> str:
         """Returns the folder in a cluster's store, or the local folder for None.
@@ -95,7 +96,8 @@ class Stored:
 
         if sizes_in(store, self.folders[store]) != self.sizes:
             raise InputNotFoundError(
-                f"files of a cached Dataset are gone from {self.folders[store]}: they were removed, or the program gristmill was killed"
+                f"files of a cached Dataset are gone from {self.folders[store]}: "
+                "they were removed, or the program gristmill was killed"
             )
         return self.folders[store]
 
@@ -136,12 +138,10 @@ def records_in(file: IO[bytes]) -> Iterator[bytes]:
 def sizes_in(store: Cluster | None, folder: str) -> dict[str, int]:
     if store:
         sizes = store.sizes(folder)
+    elif os.path.isdir(folder):
+        sizes = {entry.name: entry.stat().st_size for entry in os.scandir(folder)}
     else:
-        sizes = (
-            {entry.name: entry.stat().st_size for entry in os.scandir(folder)}
-            if os.path.isdir(folder)
-            else {}
-        )
+        sizes = {}
     return {name: size for name, size in sizes.items() if name.startswith("part-")}
 
 
@@ -151,7 +151,10 @@ def remove(folders: dict[Cluster | None, str], forks: int) -> None:
 
     In that case, the session deletes them when it ends.
     """
-    for store, folder in folders.items() if len(FORKS) == forks else ():
+    if len(FORKS) != forks:
+        return
+
+    for store, folder in folders.items():
         if store:
             store.garbage.append(folder)
         else:
@@ -160,7 +163,8 @@ def remove(folders: dict[Cluster | None, str], forks: int) -> None:
 
 def decoded(records: bytes) -> Any:
     items = records.replace(END, b"").replace(ESCAPE + b"\0", END).replace(ESCAPE + b"\1", ESCAPE)
-    return tags.loads(b"[" + (2 * records.count(END)).to_bytes(4, "little") + items, 2)
+    length = 2 * records.count(END)
+    return tags.loads(b"[" + length.to_bytes(4, "little") + items, 2)
 
 
 def encoded(values: list[Any], stored: Stored) -> bytes:
@@ -169,7 +173,8 @@ def encoded(values: list[Any], stored: Stored) -> bytes:
         items = [item for value in values for item in (None, value)]
         if not has_got_tags(items):
             try:
-                stored.is_plain, items = False, converted(items)
+                items = converted(items)
+                stored.is_plain = False
             except Wrong as error:
                 raise TypeError(str(error)) from error.__cause__
         values = items[1::2]
@@ -185,8 +190,8 @@ def of_values(values: Sequence[Any], parts: int) -> Stored:
 
     def records(start: int, end: int) -> Iterator[bytes]:
         return (
-            encoded(list(values[at : min(at + BATCH, end)]), stored)
-            for at in range(start, end, BATCH)
+            encoded(list(values[offset : min(offset + BATCH, end)]), stored)
+            for offset in range(start, end, BATCH)
         )
 
     with meeting_classes() as met:
@@ -205,27 +210,25 @@ def of_iterator(values: Iterator[Any], parts: int) -> Stored:
     with tempfile.TemporaryFile(dir=shared().folder) as file:
         # Iterate without holding the lock: the iterator may run jobs, or wait for threads that do.
         for value in values:
-            file.write(alone(value, stored))
+            file.write(encoded_one(value, stored))
             n += 1
 
         file.seek(0)
         records = records_in(file)
-        return filled(
-            stored,
-            [islice(records, end - start) for start, end in divided(n, parts)],
-            stored.is_plain,
-        )
+        slices: list[Iterator[bytes]] = [
+            islice(records, end - start) for start, end in divided(n, parts)
+        ]
+        return filled(stored, slices, stored.is_plain)
 
 
-def alone(value: Any, stored: Stored) -> bytes:
+def encoded_one(value: Any, stored: Stored) -> bytes:
     """Like `encoded` for one value, with a fast path for flat values of plain types."""
-    cells = (
-        (*value, *value.values())
-        if type(value) is dict
-        else value
-        if type(value) in (tuple, list)
-        else (value,)
-    )
+    if type(value) is dict:
+        cells = (*value, *value.values())
+    elif type(value) in (tuple, list):
+        cells = value
+    else:
+        cells = (value,)
     if UNCHANGED.issuperset(map(type, cells)):
         return b"N" + escaped(marshal.dumps(value, 2)) + END
 
@@ -247,16 +250,17 @@ def of_batches(batches: Iterator[pa.RecordBatch], parts: int) -> Stored:
             for stream in arrow.streams_of(batch)
         )
 
-    first = []
+    buffered = []
     size = 0
     for batch in batches:
-        first.append(batch)
-        if (size := size + batch.nbytes) > LARGE:
-            return filled(Stored({}), [records(chain(first, batches))])
+        buffered.append(batch)
+        size += batch.nbytes
+        if size > LARGE:
+            return filled(Stored({}), [records(chain(buffered, batches))])
 
-    table = pyarrow.Table.from_batches(first)
+    table = pyarrow.Table.from_batches(buffered)
     slices = (
-        table.slice(start, end - start).to_batches() or first
+        table.slice(start, end - start).to_batches() or buffered
         for start, end in divided(len(table), parts)
     )
     return filled(Stored({}), list(map(records, slices)))

@@ -18,7 +18,7 @@ from gristmill._client.session import Report, Session, report_in, shared
 from gristmill._client.stored import Stored
 
 # Milliseconds between polls for the next chunk.
-PERIOD = 5
+POLL_INTERVAL = 5
 
 
 class Stream(Stored):
@@ -81,7 +81,8 @@ class Stream(Stored):
         session = self.session
         while session.may_run:
             exists = os.path.exists(path)
-            if line := session.receive(None, 0 if exists else PERIOD):
+            line = session.receive(None, 0 if exists else POLL_INTERVAL)
+            if line:
                 self.message = session.handle(line, self.progress)
             elif exists:
                 break
@@ -89,17 +90,24 @@ class Stream(Stored):
         if os.path.exists(path):
             return path
 
-        self.report = self.report or self.checked(report_in(self.message), self.progress)
+        if not self.report:
+            self.report = self.checked(report_in(self.message), self.progress)
         return None
 
     def files(self) -> Iterator[str]:
         task = number = delivered = 0
         while path := self.wait_for(task, number):
-            if size := os.path.getsize(path):
+            size = os.path.getsize(path)
+            if size:
                 delivered += 1
                 yield path
             os.unlink(path)
-            task, number = (task, number + 1) if size else (task + 1, 0)
+
+            if size:
+                number += 1
+            else:
+                task += 1
+                number = 0
 
         if number or os.listdir(self.chunks):
             raise FileNotFoundError(f"records of a stream are gone from {self.chunks}")
