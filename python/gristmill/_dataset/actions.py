@@ -17,7 +17,7 @@ from gristmill._dataset.base import Base, T
 from gristmill._operators import batches, combine, each, ends, limits, ordering, sums
 from gristmill._operators.base import Operator
 from gristmill._plan import steps
-from gristmill._plan.captures import Given
+from gristmill._plan.captures import FunctionCapture
 from gristmill._plan.graph import UNKEYED, Flow
 from gristmill._plan.schema import without_rows
 
@@ -26,9 +26,9 @@ U = TypeVar("U")
 
 class Actions(Base[T]):
     def _results(
-        self, *sink: Operator, given: Given | None = None, take: int | None = None
+        self, *sink: Operator, capture: FunctionCapture | None = None, take: int | None = None
     ) -> Iterator[Any]:
-        return self._run(self._action(given), *sink, UNKEYED, take=take).values()
+        return self._run(self._action(capture), *sink, UNKEYED, take=take).values()
 
     @without_our_frames
     def __iter__(self) -> Iterator[T]:
@@ -112,16 +112,18 @@ class Actions(Base[T]):
             >>> gm.from_list([{1}, {2}, {1, 3}]).reduce(set.union)
             {1, 2, 3}
         """
-        result: U = self._reduce("reduce", f, Given(f, "reduce"))
+        result: U = self._reduce("reduce", f, FunctionCapture(f, "reduce"))
         return result
 
     def _reduce(
-        self, name: str, f: Callable[[Any, Any], Any], given: Given | None, *before: Operator
+        self,
+        name: str,
+        f: Callable[[Any, Any], Any],
+        capture: FunctionCapture | None,
+        *before: Operator,
     ) -> Any:
-        results = not_empty(
-            list(self._results(*before, combine.Summary(partial(combine.reduced, f)), given=given)),
-            name,
-        )
+        summary = combine.Summary(partial(combine.reduced, f))
+        results = not_empty(list(self._results(*before, summary, capture=capture)), name)
         with Calling():
             return functools.reduce(f, results)
 
@@ -132,13 +134,14 @@ class Actions(Base[T]):
             return self._reduce(name, choose, None)
 
         function, before = ranking(key)
-        return self._reduce(
+        _, record = self._reduce(
             name,
             partial(combine.by_first, choose),
-            Given(function, name),
+            FunctionCapture(function, name),
             *before,
             each.Keyed(function),
-        )[1]
+        )
+        return record
 
     @without_our_frames
     def min(self, key: Callable[[T], Any] | Names = None) -> T:
@@ -175,9 +178,8 @@ class Actions(Base[T]):
         return greatest
 
     def _sums(self, keyed: Operator) -> dict[Any, Any]:
-        totals = steps.by_key(
-            "sum_by_key", Flow(self._flow, (keyed, sums.Fold("+"))), sums.sum_group
-        )
+        folded = Flow(self._flow, (keyed, sums.Fold("+")))
+        totals = steps.by_key("sum_by_key", folded, sums.sum_group)
         return dict(self._run(self._action(), UNKEYED, flow=totals).values())
 
     @without_our_frames
@@ -218,23 +220,22 @@ class Actions(Base[T]):
             >>> gm.from_list([("ann", 5), ("bo", 2), ("cy", 7)]).top(2, key=lambda pair: pair[1])
             [('cy', 7), ('ann', 5)]
         """
-        function, before = (None, []) if key is None else ranking(key)
+        function = None
+        before: list[Operator] = []
+        if key is not None:
+            function, before = ranking(key)
+
         largest = partial(ordering.largest, at_least(0, n, "n"), function)
-        pairs = list(
-            self._results(
-                *before,
-                combine.Summary(largest),
-                each.Map(operator.itemgetter(1)),
-                given=optional(function, "top"),
-            )
-        )
+        sink = (*before, combine.Summary(largest), each.Map(operator.itemgetter(1)))
+        candidates = list(self._results(*sink, capture=optional(function, "top")))
         with Calling():
-            return [record for _, record in largest([], pairs)]
+            return [record for _, record in largest([], candidates)]
 
     def _batches(self, columns: Sequence[str] | None) -> Results:
         require_arrow()
         names = column_names(columns)
-        return Results(self._run(self._action(), ends.Store("stream", (), (), True, False)), names)
+        stored = self._run(self._action(), ends.Store("stream", (), (), True, False))
+        return Results(stored, names)
 
     @without_our_frames
     def schema(self) -> Any:
@@ -250,9 +251,8 @@ class Actions(Base[T]):
         """
         require_arrow()
         flow = without_rows(self._flow) or Flow(self._flow, (batches.Examples(),))
-        return Results(
-            self._run(self._action(), ends.Store("stream", (), (), True, False), flow=flow), ()
-        ).schema()
+        stored = self._run(self._action(), ends.Store("stream", (), (), True, False), flow=flow)
+        return Results(stored, ()).schema()
 
     @without_our_frames
     def to_arrow(self, columns: Sequence[str] | None = None) -> Any:
@@ -299,11 +299,11 @@ def ranking(key: Callable[[Any], Any] | Names) -> tuple[Callable[[Any], Any], li
     """Returns the key function for `key`, which may be a function or column names, and the
     operators that must run before it.
     """
-    return (
-        (key, [])
-        if callable(key)
-        else (operator.itemgetter(*key_names(key)), [each.Complete(key_names(key))])
-    )
+    if callable(key):
+        return key, []
+
+    names = key_names(key)
+    return operator.itemgetter(*names), [each.Complete(names)]
 
 
 def not_empty(results: U, action: str) -> U:

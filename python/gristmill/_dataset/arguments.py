@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Literal, Sequence, Union
 
 from gristmill._codec import arrow, tables
 from gristmill._codec.batches import FORMATS
-from gristmill._plan.captures import Given
+from gristmill._plan.captures import FunctionCapture
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -17,16 +17,16 @@ Names = Union[str, Sequence[str], None]
 Tabular = Literal["pyarrow", "pandas", "polars", "numpy"]
 
 
-def column_names(given: Sequence[str] | None) -> list[str]:
-    if isinstance(given, str):
-        raise TypeError(f"columns must be a list of names, not {given!r}")
-    return tables.distinct_names(() if given is None else given)
+def column_names(columns: Sequence[str] | None) -> list[str]:
+    if isinstance(columns, str):
+        raise TypeError(f"columns must be a list of names, not {columns!r}")
+    return tables.distinct_names(() if columns is None else columns)
 
 
-def at_least(least: int, given: int, name: str) -> int:
-    if operator.index(given) < least:
-        raise ValueError(f"{name} must be at least {least}, not {given}")
-    return operator.index(given)
+def at_least(minimum: int, value: int, name: str) -> int:
+    if operator.index(value) < minimum:
+        raise ValueError(f"{name} must be at least {minimum}, not {value}")
+    return operator.index(value)
 
 
 def known_format(format_: str) -> str:
@@ -35,25 +35,23 @@ def known_format(format_: str) -> str:
     return format_
 
 
-def names_in(given: Sequence[Any], method: str) -> list[str]:
+def names_in(arguments: Sequence[Any], method: str) -> list[str]:
     """Validates column names, given as separate arguments or as a single list."""
-    names = (
-        given[0]
-        if len(given) == 1 and isinstance(given[0], (list, tuple)) and method != "with_column"
-        else given
-    )
+    names = arguments
+    if len(arguments) == 1 and isinstance(arguments[0], (list, tuple)) and method != "with_column":
+        names = arguments[0]
     if not (names and all(isinstance(name, str) for name in names)):
         raise TypeError(f"{method} takes the names of columns, not {list(names)!r}")
     return column_names(names)
 
 
-def key_names(given: Names) -> list[str]:
-    names = [given] if isinstance(given, str) else given
+def key_names(key: Names) -> list[str]:
+    names = [key] if isinstance(key, str) else key
     if not (
         isinstance(names, (list, tuple)) and names and all(isinstance(name, str) for name in names)
     ):
         raise TypeError(
-            f"a key must be a function, the name of a column, or a list of names, not {given!r}"
+            f"a key must be a function, the name of a column, or a list of names, not {key!r}"
         )
     return column_names(names)
 
@@ -67,9 +65,9 @@ def storable(schema: Any) -> pa.Schema:
     return schema
 
 
-def chosen(seed: int | None) -> int:
+def seed_or_random(seed: int | None) -> int:
     return random.SystemRandom().getrandbits(64) if seed is None else seed
 
 
-def optional(function: Any, method: str) -> Given | None:
-    return None if function is None else Given(function, method)
+def optional(function: Any, method: str) -> FunctionCapture | None:
+    return None if function is None else FunctionCapture(function, method)

@@ -9,7 +9,7 @@ from gristmill._client.profile import Profile
 from gristmill._client.stored import Stored
 from gristmill._operators.base import Operator
 from gristmill._plan.actions import Action
-from gristmill._plan.captures import Given
+from gristmill._plan.captures import FunctionCapture
 from gristmill._plan.graph import Flow, flows_of
 
 T = TypeVar("T", covariant=True)
@@ -30,10 +30,10 @@ class Base(Generic[T]):
         """Where the last action has spent its time."""
         self._skipped: list[tuple[str, object]] = []
 
-    def _action(self, given: Given | None = None) -> Action:
-        return Action(
-            places.current(flow.made_within for flow in reversed(list(flows_of(self._flow)))), given
-        )
+    def _action(self, capture: FunctionCapture | None = None) -> Action:
+        newest_first = reversed(list(flows_of(self._flow)))
+        place = places.current(flow.made_within for flow in newest_first)
+        return Action(place, capture)
 
     def _run(
         self,

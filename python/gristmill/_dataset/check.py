@@ -10,7 +10,7 @@ import io
 import math
 import sys
 from dataclasses import dataclass, replace
-from typing import Any, Callable, Iterator, Mapping
+from typing import Any, Callable, Iterator, Mapping, Sequence
 
 from gristmill._client import places
 from gristmill._client.errors import CheckError, JobError, UsageError
@@ -48,38 +48,44 @@ class Function:
     before: Flow
     after: Flow
 
-    def of(self, data: Dataset[Any]) -> Records:
+    def run_on(self, data: Dataset[Any]) -> Records:
         return rebuilt(self.after, {self.before: data._flow}).collect()
 
     def whole(self, records: Records) -> Records:
-        return self.of(from_list(records, parts=1))
+        return self.run_on(from_list(records, parts=1))
 
     def in_splits(self, records: Records) -> Records:
         """Runs the function on several splits, each with a fresh copy of it.
 
         Each split is twice as long as the previous one.
         """
-        starts = (
-            range(len(records) + 1)
-            if len(records) <= FEW
-            else [2**n - 1 for n in range(len(records).bit_length() + 1)]
-        )
-        return [
-            made
-            for start, end in zip(starts, starts[1:])
-            for made in self.whole(records[start:end])
-        ]
+        starts: Sequence[int]
+        if len(records) <= FEW:
+            starts = range(len(records) + 1)
+        else:
+            starts = [2**n - 1 for n in range(len(records).bit_length() + 1)]
+
+        results = []
+        for start, end in zip(starts, starts[1:]):
+            results += self.whole(records[start:end])
+        return results
 
     def first_apart(self, pairs: Records) -> Records:
         """Runs the function with the first value of each key in one task, and the remaining values
         in another.
         """
-        firsts = {repr(key): n for n, (key, _) in reversed(list(enumerate(pairs)))}
-        own, others = (
-            [pair for n, pair in enumerate(pairs) if (firsts[repr(pair[0])] == n) == is_first]
-            for is_first in (True, False)
-        )
-        return self.of(from_list(own, parts=1).union(from_list(others, parts=1)))
+        seen = set()
+        firsts = []
+        others = []
+        for pair in pairs:
+            key, _ = pair
+            if repr(key) in seen:
+                others.append(pair)
+            else:
+                seen.add(repr(key))
+                firsts.append(pair)
+
+        return self.run_on(from_list(firsts, parts=1).union(from_list(others, parts=1)))
 
 
 @dataclass
@@ -101,21 +107,24 @@ AGAIN = Probe(
     Function.whole,
     "gives different results for the same input",
     ("of one run", "of another run"),
-    "A task may run more than once, so its output must not depend on chance, on the time or on earlier calls.",
+    "A task may run more than once, so its output must not depend on chance, "
+    "on the time or on earlier calls.",
 )
 SPLITS = Probe(
     PER_RECORD,
     Function.in_splits,
     "depends on other records",
     ("of one task", "of several tasks"),
-    'A large input is split among tasks and batches, at any record. If that may change the result, pass allow="splits".',
+    "A large input is split among tasks and batches, at any record. "
+    'If that may change the result, pass allow="splits".',
 )
 APART = Probe(
     BY_KEY,
     Function.first_apart,
     "is not associative",
     ("with all values of a key in one task", "with the first value of a key in another task"),
-    "Each task combines its own values, and their results are combined again. That must give the same as one task.",
+    "Each task combines its own values, and their results are combined again. "
+    "That must give the same as one task.",
 )
 
 
@@ -125,50 +134,52 @@ def check(last: Flow, limit: int, allows_splits: bool) -> None:
     place._checkpoint = None
 
     # Suppress output, because every run would repeat the functions' counters and printed text.
-    with place, contextlib.redirect_stdout(io.StringIO()), contextlib.redirect_stderr(
-        io.StringIO()
-    ):
+    no_stdout = contextlib.redirect_stdout(io.StringIO())
+    no_stderr = contextlib.redirect_stderr(io.StringIO())
+    with place, no_stdout, no_stderr:
         taken = samples(last, limit)
         if not any(map(len, taken.values())):
             raise UsageError("the input has no records to check the Dataset with", 2)
 
-        sample = rebuilt(
-            last, {flow: from_list(records, parts=1)._flow for flow, records in taken.items()}
-        )._flow
+        sources = {flow: from_list(records, parts=1)._flow for flow, records in taken.items()}
+        sample = rebuilt(last, sources)._flow
         inputs: list[tuple[Function, Records]] = []
 
         # Test determinism first. A random function would fail the other probes too, and state kept
         # in a module may affect only the first runs.
         for function in functions(sample):
             try:
-                own: Records = (
-                    first_batch(function.before, MAX_ROWS)
-                    if has_tables(function.after)
-                    else Dataset(function.before).collect()
-                )
-                compare(function, AGAIN, own, sample)
-                inputs.append((function, own))
+                if has_tables(function.after):
+                    records = first_batch(function.before, MAX_ROWS)
+                else:
+                    records = Dataset(function.before).collect()
+                compare(function, AGAIN, records, sample)
+                inputs.append((function, records))
             except JobError as error:
                 if error._caused_by != Unstorable.caused_by:
                     raise
 
-        for probe in [APART] if allows_splits else [APART, SPLITS]:
+        probes = [APART] if allows_splits else [APART, SPLITS]
+        for probe in probes:
             for function, records in inputs:
                 if function.method in probe.methods:
                     compare(function, probe, records, sample)
         is_empty = not Dataset(sample).count()
 
-    found = [
-        f"found no mistake in {counted(len(inputs), 'function')} over {counted(sum(map(len, taken.values())), 'record')}"
-    ]
-    if untested := len(list(functions(last))) - len(inputs):
-        found.append(
-            f"left out {counted(untested, 'function')}, because of input_file or of records that cannot be pickled"
+    tested = counted(len(inputs), "function")
+    sample_size = counted(sum(map(len, taken.values())), "record")
+    findings = [f"found no mistake in {tested} over {sample_size}"]
+
+    untested = len(list(functions(last))) - len(inputs)
+    if untested:
+        findings.append(
+            f"left out {counted(untested, 'function')}, because of input_file or of records that "
+            "cannot be pickled"
         )
 
     if is_empty:
-        found.append("the result is empty, so this shows little")
-    print(f"gristmill: {'; '.join(found)}", file=sys.stderr)
+        findings.append("the result is empty, so this shows little")
+    print(f"gristmill: {'; '.join(findings)}", file=sys.stderr)
 
 
 def samples(last: Flow, limit: int) -> dict[Flow, Records]:
@@ -179,19 +190,23 @@ def samples(last: Flow, limit: int) -> dict[Flow, Records]:
     needed = {last}
     as_tables: set[Flow] = set()
     taken: dict[Flow, Records] = {}
-    for flow in (flow for flow in reversed(list(flows_of(last))) if flow in needed):
+    for flow in reversed(list(flows_of(last))):
+        if flow not in needed:
+            continue
+
         if flow.parents() and not needs_file(flow):
             needed.update(flow.parents())
-            as_tables.update(flow.parents() if has_tables(flow) else ())
+            if has_tables(flow):
+                as_tables.update(flow.parents())
+        elif flow in as_tables:
+            taken[flow] = first_batch(flow, limit)
         else:
-            taken[flow] = (
-                first_batch(flow, limit) if flow in as_tables else Dataset(flow).take(limit)
-            )
+            taken[flow] = Dataset(flow).take(limit)
     return taken
 
 
 def needs_file(flow: Flow) -> bool:
-    names = References([flow.given.function]).names if flow.given else ()
+    names = References([flow.capture.function]).names if flow.capture else ()
     return (
         "input_file" in names
         or any(operator.needs_file for operator in flow.operators)
@@ -210,138 +225,148 @@ def has_tables(flow: Flow) -> bool:
 
 
 def first_batch(flow: Flow, size: int) -> Records:
-    """The first records of a flow as a typed batch, as a function over tables would receive them."""
+    """The first records of a flow as a typed batch, as a function over tables would get them."""
     found: Records = Dataset(Flow(flow, (Batches(size, True),))).take(1)
     return found[0] if found else []
 
 
 def functions(last: Flow) -> Iterator[Function]:
     for flow in flows_of(last):
-        first = (
-            flow.source.parents[0]
-            if isinstance(flow.source, Step) and flow.source.name in BY_KEY
-            else flow
-        )
-        method = first.given.method if first.given else ""
-        if (
-            first.given
-            and isinstance(first.source, Flow)
-            and method in (PER_RECORD if first is flow else BY_KEY)
-        ):
-            yield Function(first.given.name, method, first.source, flow)
+        first = flow
+        methods: tuple[str, ...] = PER_RECORD
+        if isinstance(flow.source, Step) and flow.source.name in BY_KEY:
+            first = flow.source.parents[0]
+            methods = BY_KEY
+
+        capture = first.capture
+        if capture and isinstance(first.source, Flow) and capture.method in methods:
+            yield Function(capture.name, capture.method, first.source, flow)
 
 
 def rebuilt(last: Flow, replaced: Mapping[Flow, Flow]) -> Dataset[Any]:
     """Copies a graph without its caches, substituting the flows in `replaced`."""
     copies = dict(replaced)
-    for flow in (flow for flow in flows_of(last) if flow not in replaced):
+    for flow in flows_of(last):
+        if flow in replaced:
+            continue
+
         parents = tuple(copies[parent] for parent in flow.parents())
-        source = (
-            replace(flow.source, parents=parents)
-            if isinstance(flow.source, Step)
-            else next(iter(parents), flow.source)
-        )
+        source = flow.source
+        if isinstance(source, Step):
+            source = replace(source, parents=parents)
+        elif parents:
+            source = parents[0]
         copies[flow] = replace(flow, source=source, is_cached=False)
     return Dataset(copies[last])
 
 
 def compare(function: Function, probe: Probe, records: Records, last: Flow) -> None:
-    def final(made: Records) -> Records:
-        return sorted(rebuilt(last, {function.after: from_list(made, parts=1)._flow}), key=repr)
+    def final(results: Records) -> Records:
+        source = from_list(results, parts=1)._flow
+        return sorted(rebuilt(last, {function.after: source}), key=repr)
 
-    def differences(some: Records) -> tuple[Records, Records] | None:
-        one = function.whole(some)
-        other = probe.run(function, some)
+    def differences(subset: Records) -> tuple[Records, Records] | None:
+        expected = function.whole(subset)
+        actual = probe.run(function, subset)
         if function.method in BY_KEY:
-            one, other = (sorted(pairs, key=lambda pair: repr(pair[0])) for pairs in (one, other))
+            expected = sorted(expected, key=lambda pair: repr(pair[0]))
+            actual = sorted(actual, key=lambda pair: repr(pair[0]))
 
         # Differing results are fine if the final results agree: a batch function may return partial
         # results that a later step adds up.
-        is_right = are_same(one, other) or (
-            probe is not AGAIN and are_same(final(one), final(other))
-        )
-        return None if is_right else (one, other)
+        if are_same(expected, actual):
+            return None
+        if probe is not AGAIN and are_same(final(expected), final(actual)):
+            return None
+        return expected, actual
 
-    two = differences(records)
-    if two is None:
+    mismatch = differences(records)
+    if mismatch is None:
         return
 
     size = len(records) // 2
-    at = 0
+    start = 0
     for _ in range(MAX_SHRINKS):
-        if at >= len(records):
+        if start >= len(records):
             size = size // 2
-            at = 0
+            start = 0
 
         if not size:
             break
 
-        fewer = without(records, at, size)
-        found = None
+        fewer = without(records, start, size)
+        smaller_mismatch = None
 
         # An exception on only the smaller input is a different problem, so ignore it.
         with contextlib.suppress(Exception):
-            found = differences(fewer) if len(fewer) else None
-        records, two, at = (fewer, found, at) if found else (records, two, at + size)
+            if len(fewer):
+                smaller_mismatch = differences(fewer)
+        if smaller_mismatch:
+            records = fewer
+            mismatch = smaller_mismatch
+        else:
+            start += size
 
-    sections = [
-        (f"its input, {counted(len(records), 'record')}", records),
-        *zip((f"result {title}" for title in probe.titles), two),
-    ]
-    raise CheckError(
-        "\n".join(
-            [f"{function.name} {probe.mistake}", *(section(*one) for one in sections), probe.advice]
-        ),
-        6,
-    )
+    lines = [f"{function.name} {probe.mistake}"]
+    lines.append(section(f"its input, {counted(len(records), 'record')}", records))
+    for title, result in zip(probe.titles, mismatch):
+        lines.append(section(f"result {title}", result))
+    lines.append(probe.advice)
+    raise CheckError("\n".join(lines), 6)
 
 
-def without(records: Records, at: int, size: int) -> Records:
-    kept = [n for n in range(len(records)) if not at <= n < at + size]
-    return (
-        records.take(kept) if kept and not isinstance(records, list) else [records[n] for n in kept]
-    )
+def without(records: Records, start: int, size: int) -> Records:
+    kept = [n for n in range(len(records)) if not start <= n < start + size]
+    if kept and not isinstance(records, list):
+        return records.take(kept)
+    return [records[n] for n in kept]
 
 
 def section(title: str, records: Records) -> str:
     records = formatted(records, "list")
-    more = [f"(and {len(records) - MAX_SHOWN} more)"] * (len(records) > MAX_SHOWN)
-    return "\n  ".join([f"{title}:", *([*map(shown, records[:MAX_SHOWN]), *more] or ["(nothing)"])])
+    lines = [shown(record) for record in records[:MAX_SHOWN]]
+    if len(records) > MAX_SHOWN:
+        lines.append(f"(and {len(records) - MAX_SHOWN} more)")
+    if not lines:
+        lines.append("(nothing)")
+    return "\n  ".join([f"{title}:", *lines])
 
 
 def counted(n: int, noun: str) -> str:
-    return f"{n:,} {noun}{'s' * (n != 1)}"
+    return f"{n:,} {noun}" if n == 1 else f"{n:,} {noun}s"
 
 
-def are_same(one: Any, other: Any, tolerance: float = TOLERANCES[8]) -> bool:
+def are_same(left: Any, right: Any, tolerance: float = TOLERANCES[8]) -> bool:
     """Compares values, ignoring the last digits of floats.
 
     NaN equals NaN. Arrays and plain objects are compared by content.
     """
-    if hasattr(one, "__array__") and not isinstance(one, type):
-        tolerance = TOLERANCES.get(one.__array__().itemsize, tolerance)
+    if hasattr(left, "__array__") and not isinstance(left, type):
+        tolerance = TOLERANCES.get(left.__array__().itemsize, tolerance)
 
-    one = content(one)
-    other = content(other)
-    if isinstance(one, float) and isinstance(other, float):
-        return math.isclose(one, other, rel_tol=tolerance, abs_tol=tolerance) or (
-            math.isnan(one) and math.isnan(other)
+    left = content(left)
+    right = content(right)
+    if isinstance(left, float) and isinstance(right, float):
+        if math.isnan(left) and math.isnan(right):
+            return True
+        return math.isclose(left, right, rel_tol=tolerance, abs_tol=tolerance)
+
+    if isinstance(left, dict) and isinstance(right, dict):
+        return left.keys() == right.keys() and all(
+            are_same(value, right[key], tolerance) for key, value in left.items()
         )
 
-    if isinstance(one, dict) and isinstance(other, dict):
-        return one.keys() == other.keys() and all(
-            are_same(value, other[key], tolerance) for key, value in one.items()
+    if isinstance(left, (list, tuple)) and isinstance(right, (list, tuple)):
+        return len(left) == len(right) and all(
+            are_same(a, b, tolerance) for a, b in zip(left, right)
         )
-
-    if isinstance(one, (list, tuple)) and isinstance(other, (list, tuple)):
-        return len(one) == len(other) and all(are_same(a, b, tolerance) for a, b in zip(one, other))
-    return bool(one is other or one == other)
+    return bool(left is right or left == right)
 
 
 def content(value: Any) -> Any:
-    if type(value) in (str, bytes, int, float, bool, type(None)) or isinstance(
-        value, (dict, list, tuple, set, frozenset, type)
-    ):
+    if type(value) in (str, bytes, int, float, bool, type(None)):
+        return value
+    if isinstance(value, (dict, list, tuple, set, frozenset, type)):
         return value
 
     if hasattr(value, "__array__"):
@@ -349,13 +374,11 @@ def content(value: Any) -> Any:
 
     try:
         # Compare the pickled state, because an object without `__eq__` equals only itself.
-        made = value.__reduce_ex__(2)
+        reduced = value.__reduce_ex__(2)
     except TypeError:
         # Functions and regex patterns do not support `__reduce_ex__`, so compare them directly.
         return value
 
-    return (
-        made
-        if isinstance(made, str)
-        else [list(part) if isinstance(part, Iterator) else part for part in made[1:]]
-    )
+    if isinstance(reduced, str):
+        return reduced
+    return [list(part) if isinstance(part, Iterator) else part for part in reduced[1:]]

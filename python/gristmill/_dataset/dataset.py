@@ -36,11 +36,11 @@ from gristmill._dataset.arguments import (
     Names,
     Tabular,
     at_least,
-    chosen,
     key_names,
     known_format,
     names_in,
     optional,
+    seed_or_random,
 )
 from gristmill._dataset.base import T
 from gristmill._dataset.iteration import Iteration
@@ -63,7 +63,7 @@ from gristmill._operators import (
 from gristmill._operators.base import Operator
 from gristmill._operators.chains import Call
 from gristmill._plan import explain, steps
-from gristmill._plan.captures import Given
+from gristmill._plan.captures import FunctionCapture
 from gristmill._plan.graph import PAIRED, VALUES, Files, Flow, Step
 
 if TYPE_CHECKING:
@@ -109,7 +109,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> numbers = gm.from_list(["1", "two"]).map(int, on_error="skip")
             >>> numbers.collect()
             [1]
-            >>> [one["record"] for one in numbers.skipped]
+            >>> [entry["record"] for entry in numbers.skipped]
             ['two']
         """
         return skipped_in(self._skipped)
@@ -161,22 +161,26 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         source: object = self._flow
         while isinstance(source, Flow):
             source = source.source
-        return f"<Dataset from {getattr(source, 'name', 'stored records')}; take(10) computes its first records>"
+        name = getattr(source, "name", "stored records")
+        return f"<Dataset from {name}; take(10) computes its first records>"
 
     def __reduce__(self) -> str:
         raise TypeError("it is a Dataset; collect it first, or join it")
 
     def _then(
-        self, operator_: Operator, given: Given | None = None, requires: tuple[str, ...] = ()
+        self,
+        operator_: Operator,
+        capture: FunctionCapture | None = None,
+        requires: tuple[str, ...] = (),
     ) -> Dataset[Any]:
-        return Dataset(Flow(self._flow, (operator_,), given, requires=requires))
+        return Dataset(Flow(self._flow, (operator_,), capture, requires=requires))
 
     def _apply(
         self, method: str, plain: type[each.Calling], f: Any, options: Options
     ) -> Dataset[Any]:
-        given = Given(f, method, True)
+        capture = FunctionCapture(f, method, True)
         paid = function_of(method, f, options)
-        return self._then(Call(paid) if paid else plain(f), given, required(options))
+        return self._then(Call(paid) if paid else plain(f), capture, required(options))
 
     @overload
     def map(
@@ -302,25 +306,31 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             **options: See `Options`.
 
         Examples:
-            >>> gm.from_list([1, 2, 3], parts=1).map_batches(lambda batch: [sum(batch)], size=2).collect()
+            >>> numbers = gm.from_list([1, 2, 3], parts=1)
+            >>> numbers.map_batches(lambda batch: [sum(batch)], size=2).collect()
             [3, 3]
             >>> sales = gm.from_list([{"items": 2, "price": 5}])
-            >>> sales.map_batches(lambda frame: frame.assign(total=frame["items"] * frame["price"]), format="pandas").collect()
+            >>> def with_total(frame):
+            ...     return frame.assign(total=frame["items"] * frame["price"])
+            >>> sales.map_batches(with_total, format="pandas").collect()
             [{'items': 2, 'price': 5, 'total': 10}]
         """
-        return self._in_batches(Given(f, "map_batches", True), size, format, options)
+        return self._in_batches(FunctionCapture(f, "map_batches", True), size, format, options)
 
     def _in_batches(
-        self, given: Given, size: int, format_: str, options: Options, column: str | None = None
+        self,
+        capture: FunctionCapture,
+        size: int,
+        format_: str,
+        options: Options,
+        column: str | None = None,
     ) -> Dataset[Any]:
-        paid = function_of("map_batches", given.function, options, known_format(format_), column)
-        sized = batches.Batches(
-            at_least(1, size, "size"), format_ != "list" or column is not None, format_ == "numpy"
-        )
-        call = Call(paid) if paid else batches.MapBatches(given.function, format_, column)
-        return Dataset(
-            Flow(self._flow, (sized, call, batches.Unpack()), given, requires=required(options))
-        )
+        paid = function_of("map_batches", capture.function, options, known_format(format_), column)
+        takes_tables = format_ != "list" or column is not None
+        sized = batches.Batches(at_least(1, size, "size"), takes_tables, format_ == "numpy")
+        call = Call(paid) if paid else batches.MapBatches(capture.function, format_, column)
+        operators = (sized, call, batches.Unpack())
+        return Dataset(Flow(self._flow, operators, capture, requires=required(options)))
 
     def with_column(
         self,
@@ -347,12 +357,15 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> sales = gm.from_list([{"items": 2, "price": 5}])
             >>> sales.with_column("total", lambda row: row["items"] * row["price"]).collect()
             [{'items': 2, 'price': 5, 'total': 10}]
-            >>> sales.with_column("price", lambda batch: batch["price"] * 1.5, format="numpy").collect()
+            >>> def raised_price(batch):
+            ...     return batch["price"] * 1.5
+            >>> sales.with_column("price", raised_price, format="numpy").collect()
             [{'items': 2, 'price': 7.5}]
         """
-        (name,), given = names_in([name], "with_column"), Given(f, "with_column", True)
+        (name,) = names_in([name], "with_column")
+        capture = FunctionCapture(f, "with_column", True)
         if format is not None:
-            return self._in_batches(given, 8192 if size is None else size, format, options, name)
+            return self._in_batches(capture, 8192 if size is None else size, format, options, name)
 
         if size is not None:
             raise TypeError(
@@ -360,9 +373,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             )
 
         paid = function_of("with_column", f, options, column=name)
-        return self._then(
-            Call(paid) if paid else columns.WithColumn(f, name), given, required(options)
-        )
+        call = Call(paid) if paid else columns.WithColumn(f, name)
+        return self._then(call, capture, required(options))
 
     def select(self, *names: str | Sequence[str]) -> Dataset[dict[str, Any]]:
         """The rows with only these columns, in this order. Directly after `read_parquet`, the other
@@ -372,20 +384,18 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             *names: The columns, or a list of them.
 
         Examples:
-            >>> gm.from_list([{"item": "rye", "sold": 9, "price": 5}]).select("sold", "item").collect()
+            >>> sales = gm.from_list([{"item": "rye", "sold": 9, "price": 5}])
+            >>> sales.select("sold", "item").collect()
             [{'sold': 9, 'item': 'rye'}]
         """
-        own = names_in(names, "select")
+        selected = names_in(names, "select")
         flow = self._flow
-        if (
-            isinstance(source := flow.source, Files)
-            and flow.is_table
-            and not (flow.is_cached or source.settings.get("columns"))
-        ):
-            return Dataset(
-                replace(flow, source=replace(source, settings={**source.settings, "columns": own}))
-            )
-        return self._then(columns.Select(own))
+        source = flow.source
+        if isinstance(source, Files) and flow.is_table:
+            if not flow.is_cached and not source.settings.get("columns"):
+                narrowed = replace(source, settings={**source.settings, "columns": selected})
+                return Dataset(replace(flow, source=narrowed))
+        return self._then(columns.Select(selected))
 
     def drop(self, *names: str | Sequence[str], strict: bool = True) -> Dataset[dict[str, Any]]:
         """The rows without these columns.
@@ -414,14 +424,9 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         if not isinstance(names, Mapping):
             raise TypeError(f"rename takes a dictionary such as {{'old': 'new'}}, not {names!r}")
 
-        return self._then(
-            columns.Rename(
-                dict(
-                    zip(names_in(list(names), "rename"), names_in(list(names.values()), "rename"))
-                ),
-                strict,
-            )
-        )
+        old_names = names_in(list(names), "rename")
+        new_names = names_in(list(names.values()), "rename")
+        return self._then(columns.Rename(dict(zip(old_names, new_names)), strict))
 
     def sample(self, fraction: float, seed: int | None = None) -> Dataset[T]:
         """A random share of the records.
@@ -436,7 +441,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         """
         if not 0 <= fraction <= 1:
             raise ValueError(f"fraction must be from 0 to 1, not {fraction}")
-        return self._then(each.Sample(fraction, chosen(seed)))
+        return self._then(each.Sample(fraction, seed_or_random(seed)))
 
     def shard(self, n: int, index: int) -> Dataset[T]:
         """One of `n` disjoint shards that together cover all records, as for distributed training.
@@ -490,9 +495,13 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         return Dataset(enough).repartition(1)._then(limits.Limit(n))
 
     def _by_key(
-        self, name: str, before: Operator, reduce: Callable[..., Any], given: Given | None = None
+        self,
+        name: str,
+        before: Operator,
+        reduce: Callable[..., Any],
+        capture: FunctionCapture | None = None,
     ) -> Dataset[Any]:
-        return Dataset(steps.by_key(name, Flow(self._flow, (before,), given), reduce))
+        return Dataset(steps.by_key(name, Flow(self._flow, (before,), capture), reduce))
 
     def group_by(self, key: Callable[[T], Any] | Names) -> Grouped:
         """The records in groups, for `Grouped.map_groups`.
@@ -502,11 +511,12 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
                 result of a function. `None` is a key too.
 
         Examples:
-            >>> gm.from_list(["rye", "oats", "hay"]).group_by(len).map_groups(lambda words: [" ".join(words)]).collect()
+            >>> by_length = gm.from_list(["rye", "oats", "hay"]).group_by(len)
+            >>> by_length.map_groups(lambda words: [" ".join(words)]).collect()
             ['rye hay', 'oats']
         """
         if callable(key):
-            return Grouped(Flow(self._flow, (each.Keyed(key),), Given(key, "group_by")))
+            return Grouped(Flow(self._flow, (each.Keyed(key),), FunctionCapture(key, "group_by")))
         return Grouped(Flow(self._flow, (by_columns(key, "groups"),)))
 
     def group_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, list[V]]]:
@@ -529,14 +539,15 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             f: Makes one value of two. It must be associative, which `check` tests.
 
         Examples:
-            >>> sorted(gm.from_list([("ann", 5), ("bo", 2), ("ann", 3)]).reduce_by_key(lambda a, b: a * b))
+            >>> factors = gm.from_list([("ann", 5), ("bo", 2), ("ann", 3)])
+            >>> sorted(factors.reduce_by_key(lambda a, b: a * b))
             [('ann', 15), ('bo', 2)]
         """
         return self._by_key(
             "reduce_by_key",
             combine.Combine(f),
             partial(groups.reduce_group, f),
-            Given(f, "reduce_by_key"),
+            FunctionCapture(f, "reduce_by_key"),
         )
 
     def aggregate_by_key(
@@ -552,19 +563,18 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
 
         Examples:
             >>> amounts = gm.from_list([("ann", 5), ("bo", 2), ("ann", 1)])
-            >>> sums = amounts.aggregate_by_key((0, 0), lambda own, n: (own[0] + n, own[1] + 1), lambda a, b: (a[0] + b[0], a[1] + b[1]))
-            >>> sorted(sums.map_values(lambda own: own[0] / own[1]))
+            >>> sums = amounts.aggregate_by_key(
+            ...     (0, 0),
+            ...     lambda total, n: (total[0] + n, total[1] + 1),
+            ...     lambda a, b: (a[0] + b[0], a[1] + b[1]),
+            ... )
+            >>> sorted(sums.map_values(lambda total: total[0] / total[1]))
             [('ann', 3.0), ('bo', 2.0)]
         """
-        added = Flow(self._flow, (combine.Aggregate(zero, add),), Given(add, "aggregate_by_key"))
-        return Dataset(
-            steps.by_key(
-                "aggregate_by_key",
-                added,
-                partial(groups.reduce_group, merge),
-                Given(merge, "aggregate_by_key"),
-            )
-        )
+        name = "aggregate_by_key"
+        added = Flow(self._flow, (combine.Aggregate(zero, add),), FunctionCapture(add, name))
+        reduce = partial(groups.reduce_group, merge)
+        return Dataset(steps.by_key(name, added, reduce, FunctionCapture(merge, name)))
 
     def top_by_key(
         self: Dataset[tuple[K, V]], n: int, key: Callable[[V], Any] | None = None
@@ -597,7 +607,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         Examples:
             >>> sorted(gm.from_list([("ann", 5), ("bo", 2), ("ann", 1)]).sum_by_key())
             [('ann', 6), ('bo', 2)]
-            >>> gm.from_list([("ann", (5, 1)), ("ann", (1, 1))]).sum_by_key().map_values(lambda sums: sums[0] / sums[1]).collect()
+            >>> totals = gm.from_list([("ann", (5, 1)), ("ann", (1, 1))]).sum_by_key()
+            >>> totals.map_values(lambda sums: sums[0] / sums[1]).collect()
             [('ann', 3.0)]
         """
         return self._by_key("sum_by_key", sums.Fold("+"), sums.sum_group)
@@ -611,7 +622,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     ) -> Dataset[Any]:
         if key is None:
             return self._by_key(name, sums.Fold(sign), partial(groups.reduce_group, choose))
-        ranked = self._then(each.KeyedValues(key), Given(key, name))
+        ranked = self._then(each.KeyedValues(key), FunctionCapture(key, name))
         choose = partial(combine.by_first, choose)
         chosen = ranked._by_key(name, combine.Combine(choose), partial(groups.reduce_group, choose))
         return chosen._then(each.MapValues(operator.itemgetter(1)))
@@ -676,22 +687,21 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         Examples:
             >>> sorted(gm.from_list([3, 1, 3]).distinct())
             [1, 3]
-            >>> gm.from_list([{"id": 1, "text": "first"}, {"id": 1, "text": "second"}]).distinct("id").collect()
+            >>> rows = gm.from_list([{"id": 1, "text": "first"}, {"id": 1, "text": "second"}])
+            >>> rows.distinct("id").collect()
             [{'id': 1, 'text': 'first'}]
         """
-        if not (key is None or callable(key)):
-            keyed_ = Flow(self._flow, (by_columns(key),))
-        else:
+        if key is None or callable(key):
             keyed = self._then(each.Keyed(key or keys.frozen), optional(key, "distinct"))
             if not self._flow.is_table:
-                return keyed._by_key("distinct", combine.First(), groups.first_of_group)._then(
-                    VALUES
-                )
-            keyed_ = keyed._then(each.Unseen())._flow
+                firsts = keyed._by_key("distinct", combine.First(), groups.first_of_group)
+                return firsts._then(VALUES)
+            pairs = keyed._then(each.Unseen())._flow
+        else:
+            pairs = Flow(self._flow, (by_columns(key),))
 
-        return Dataset(
-            Flow(Step("distinct", (keyed_,), descends=False, keeps_first=True), (VALUES,))
-        )
+        step = Step("distinct", (pairs,), descends=False, keeps_first=True)
+        return Dataset(Flow(step, (VALUES,)))
 
     def sort_by(
         self, key: Callable[[T], Any] | Names = None, *, reverse: bool | Sequence[bool] = False
@@ -710,24 +720,23 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> gm.from_list([{"sold": 9}, {"sold": 12}]).sort_by("sold", reverse=True).collect()
             [{'sold': 12}, {'sold': 9}]
         """
-        if isinstance(reverse, (list, tuple)) and not (
-            isinstance(key, (list, tuple)) and len(key) == len(reverse)
-        ):
+        descends: bool | list[bool]
+        if not isinstance(reverse, (list, tuple)):
+            descends = bool(reverse)
+        elif isinstance(key, (list, tuple)) and len(key) == len(reverse):
+            descends = list(map(bool, reverse))
+        else:
             raise ValueError(
                 f"reverse={reverse!r} needs a list with a column for each direction, not {key!r}"
             )
 
-        descends = list(map(bool, reverse)) if isinstance(reverse, (list, tuple)) else bool(reverse)
         if key is None or callable(key):
-            return Dataset(
-                steps.ordered(
-                    Flow(
-                        self._flow, (each.SortKeyed(key or combine.same),), optional(key, "sort_by")
-                    ),
-                    descends,
-                )
+            keyed = Flow(
+                self._flow, (each.SortKeyed(key or combine.same),), optional(key, "sort_by")
             )
-        return Dataset(steps.ordered(Flow(self._flow, (by_columns(key, "order"),)), descends))
+        else:
+            keyed = Flow(self._flow, (by_columns(key, "order"),))
+        return Dataset(steps.ordered(keyed, descends))
 
     def shuffle(self, seed: int | None = None) -> Dataset[T]:
         """All records in a random order, which is the same in each action. For another order in
@@ -741,9 +750,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> mixed == list(range(100)), sorted(mixed) == list(range(100))
             (False, True)
         """
-        number = int.from_bytes(
-            hashlib.blake2b(str(chosen(seed)).encode(), digest_size=8).digest(), "little"
-        )
+        digest = hashlib.blake2b(str(seed_or_random(seed)).encode(), digest_size=8).digest()
+        number = int.from_bytes(digest, "little")
         keyed = Flow(self._flow, (ends.Store({"shuffle": number}),))
         return Dataset(Flow(Step("shuffle", (keyed,), descends=False), (VALUES,)))
 
@@ -755,7 +763,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             n: The number of parts.
 
         Examples:
-            >>> gm.from_list(range(6), parts=1).repartition(2).map_batches(lambda batch: [batch]).collect()
+            >>> halves = gm.from_list(range(6), parts=1).repartition(2)
+            >>> halves.map_batches(lambda batch: [batch]).collect()
             [[0, 1, 2], [3, 4, 5]]
         """
         return Dataset(steps.in_parts(self._flow, at_least(1, n, "the number of parts")))
@@ -783,12 +792,11 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     def _join(self, other: Dataset[Any], how: str, on: Names, options: JoinOptions) -> Dataset[Any]:
         name = "join" if how == "inner" else f"{how}_join"
         if on is None and not options:
-            return Dataset(
-                Flow(Step(name, (self._pairs, dataset(other)._pairs), groups.Join(how), how))
-            )
-        return Dataset(
-            steps.joined(name, (self._flow, dataset(other)._flow), by_name(how, on, options))
-        )
+            step = Step(name, (self._pairs, dataset(other)._pairs), groups.Join(how), how)
+            return Dataset(Flow(step))
+
+        sides = (self._flow, dataset(other)._flow)
+        return Dataset(steps.joined(name, sides, by_name(how, on, options)))
 
     @overload
     def join(
@@ -815,7 +823,9 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             **options: See `JoinOptions`.
 
         Examples:
-            >>> users = gm.from_list([{"user": "ann", "city": "Oslo"}, {"user": "bo", "city": "Lima"}])
+            >>> users = gm.from_list(
+            ...     [{"user": "ann", "city": "Oslo"}, {"user": "bo", "city": "Lima"}]
+            ... )
             >>> gm.from_list([{"user": "ann", "amount": 5}]).join(users, on="user").collect()
             [{'user': 'ann', 'amount': 5, 'city': 'Oslo'}]
             >>> cities = gm.from_list([("ann", "Oslo"), ("bo", "Lima")])
@@ -844,7 +854,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             **options: See `JoinOptions`.
 
         Examples:
-            >>> sorted(gm.from_list([("ann", "Oslo"), ("bo", "Lima")]).left_join(gm.from_list([("ann", 5), ("cy", 7)])))
+            >>> cities = gm.from_list([("ann", "Oslo"), ("bo", "Lima")])
+            >>> sorted(cities.left_join(gm.from_list([("ann", 5), ("cy", 7)])))
             [('ann', ('Oslo', 5)), ('bo', ('Lima', None))]
         """
         return self._join(other, "left", on, options)
@@ -869,7 +880,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             **options: See `JoinOptions`.
 
         Examples:
-            >>> sorted(gm.from_list([("ann", "Oslo"), ("bo", "Lima")]).right_join(gm.from_list([("ann", 5), ("cy", 7)])))
+            >>> cities = gm.from_list([("ann", "Oslo"), ("bo", "Lima")])
+            >>> sorted(cities.right_join(gm.from_list([("ann", 5), ("cy", 7)])))
             [('ann', ('Oslo', 5)), ('cy', (None, 7))]
         """
         return self._join(other, "right", on, options)
@@ -894,7 +906,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             **options: See `JoinOptions`.
 
         Examples:
-            >>> sorted(gm.from_list([("ann", "Oslo"), ("bo", "Lima")]).full_join(gm.from_list([("ann", 5), ("cy", 7)])))
+            >>> cities = gm.from_list([("ann", "Oslo"), ("bo", "Lima")])
+            >>> sorted(cities.full_join(gm.from_list([("ann", 5), ("cy", 7)])))
             [('ann', ('Oslo', 5)), ('bo', ('Lima', None)), ('cy', (None, 7))]
         """
         return self._join(other, "full", on, options)
@@ -919,7 +932,8 @@ class Grouped:
     """The rows of a Dataset, grouped by key. `Dataset.group_by` creates one.
 
     Examples:
-        >>> gm.from_list([{"city": "Oslo"}, {"city": "Oslo"}]).group_by("city").map_groups(lambda rows: [len(rows)]).collect()
+        >>> by_city = gm.from_list([{"city": "Oslo"}, {"city": "Oslo"}]).group_by("city")
+        >>> by_city.map_groups(lambda rows: [len(rows)]).collect()
         [2]
     """
 
@@ -943,50 +957,50 @@ class Grouped:
             **options: See `Options`.
 
         Examples:
-            >>> sales = gm.from_list([{"city": "Oslo", "sold": 9}, {"city": "Lima", "sold": 2}, {"city": "Oslo", "sold": 3}])
-            >>> sales.group_by("city").map_groups(lambda frame: frame.assign(share=frame.sold / frame.sold.sum()), format="pandas").show()
+            >>> sales = gm.from_list([
+            ...     {"city": "Oslo", "sold": 9},
+            ...     {"city": "Lima", "sold": 2},
+            ...     {"city": "Oslo", "sold": 3},
+            ... ])
+            >>> def with_share(frame):
+            ...     return frame.assign(share=frame.sold / frame.sold.sum())
+            >>> sales.group_by("city").map_groups(with_share, format="pandas").show()
             city  sold  share
             ----  ----  -----
             Lima  2     1.0
             Oslo  9     0.75
             Oslo  3     0.25
         """
-        given = Given(f, "map_groups", True)
+        capture = FunctionCapture(f, "map_groups", True)
         paid = function_of("map_groups", f, options, known_format(format))
         call = Call(paid) if paid else batches.MapGroups(f, format)
         operators = batches.Marked(), batches.Groups(format), call, batches.Unpack()
         return Dataset(
-            Flow(self._step, operators, given, requires=required(options), is_table=True)
+            Flow(self._step, operators, capture, requires=required(options), is_table=True)
         )
 
 
-def by_columns(given: Names, end: str = "keys") -> Operator:
-    return ends.ByColumns({end: key_names(given)}, (), key_names(given))
+def by_columns(key: Names, end: str = "keys") -> Operator:
+    return ends.ByColumns({end: key_names(key)}, (), key_names(key))
 
 
 def files(kind: str, paths: Paths, format_: str | None, **settings: Any) -> Dataset[Any]:
-    return Dataset(
-        Flow(
-            Files(kind, listed(paths), os.getcwd(), format_, settings),
-            (each.Read(kind == "parquet", kind == "json" and not settings.get("columns")),),
-            is_table=kind == "parquet",
-        )
-    )
+    source = Files(kind, listed(paths), os.getcwd(), format_, settings)
+    is_parquet = kind == "parquet"
+    is_json = kind == "json" and not settings.get("columns")
+    return Dataset(Flow(source, (each.Read(is_parquet, is_json),), is_table=is_parquet))
 
 
 def skipped_in(lists: Sequence[tuple[str, object]]) -> Dataset[dict[str, Any]]:
     if not lists:
         with LOCK:
             return Dataset(Flow(of_values([], 1), (VALUES,)))
-    return Dataset(
-        Flow(
-            Files("json", [path for path, _ in lists], os.getcwd(), "json", owner=lists),
-            (skipped.Skipped(),),
-        )
-    )
+
+    source = Files("json", [path for path, _ in lists], os.getcwd(), "json", owner=lists)
+    return Dataset(Flow(source, (skipped.Skipped(),)))
 
 
-def dataset(given: Any) -> Dataset[Any]:
-    if not isinstance(given, Dataset):
-        raise TypeError(f"expected a Dataset, not {type(given).__name__}; from_list makes one")
-    return given
+def dataset(value: Any) -> Dataset[Any]:
+    if not isinstance(value, Dataset):
+        raise TypeError(f"expected a Dataset, not {type(value).__name__}; from_list makes one")
+    return value

@@ -24,7 +24,8 @@ class Iteration(Base[T]):
         self, action: Action, sink: Operator, read: Callable[[Stored], Iterator[Any]]
     ) -> Generator[Any, None, None]:
         action.streams = True
-        with contextlib.closing(without_our_frames(self._run)(action, sink)) as stored:
+        stored = without_our_frames(self._run)(action, sink)
+        with contextlib.closing(stored):
             yield from read(stored)
         self._report(action)
 
@@ -64,7 +65,8 @@ class Iteration(Base[T]):
                 ones may then have more columns or wider types.
 
         Examples:
-            >>> [batch["n"].tolist() for batch in gm.from_list([{"n": 1}, {"n": 2}, {"n": 3}]).iter_batches(2, format="numpy")]
+            >>> rows = gm.from_list([{"n": 1}, {"n": 2}, {"n": 3}])
+            >>> [batch["n"].tolist() for batch in rows.iter_batches(2, format="numpy")]
             [[1, 2], [3]]
         """
 
@@ -78,19 +80,14 @@ class Iteration(Base[T]):
             return Results(stored, ()).batches(size, format, drop_last, stream)
 
         size = at_least(1, size, "size")
+        sink: Operator = UNKEYED
         if known_format(format) != "list":
             require_arrow()
+            sink = ends.Store("stream", (), (), True, False, format == "numpy")
 
-        sink = (
-            UNKEYED
-            if format == "list"
-            else ends.Store("stream", (), (), True, False, format == "numpy")
-        )
-        return (
-            self._streamed(self._action(), sink, read)
-            if stream
-            else read(self._run(self._action(), sink))
-        )
+        if stream:
+            return self._streamed(self._action(), sink, read)
+        return read(self._run(self._action(), sink))
 
     @without_our_frames
     def to_sequence(self) -> Sequence[T]:

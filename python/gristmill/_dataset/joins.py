@@ -13,7 +13,8 @@ class JoinOptions(TypedDict, total=False):
     keyword arguments.
 
     Examples:
-        >>> orders, users = gm.from_list([{"id": 1, "buyer": 7}]), gm.from_list([{"id": 7, "name": "ann"}])
+        >>> orders = gm.from_list([{"id": 1, "buyer": 7}])
+        >>> users = gm.from_list([{"id": 7, "name": "ann"}])
         >>> orders.join(users, left_on="buyer", right_on="id", suffix="_of_user").collect()
         [{'id': 1, 'buyer': 7, 'id_of_user': 7, 'name': 'ann'}]
     """
@@ -34,11 +35,10 @@ class JoinOptions(TypedDict, total=False):
 
 def by_name(how: str, on: Names, options: JoinOptions) -> JoinRows:
     for name in options.keys() - JoinOptions.__annotations__:
-        advice = (
-            "use left_join, right_join or full_join"
-            if name == "how"
-            else f"it has on, {', '.join(JoinOptions.__annotations__)}"
-        )
+        if name == "how":
+            advice = "use left_join, right_join or full_join"
+        else:
+            advice = f"it has on, {', '.join(JoinOptions.__annotations__)}"
         raise TypeError(f"a join has no option {name!r}; {advice}")
 
     if not (on is None) == ("left_on" in options) == ("right_on" in options):

@@ -20,11 +20,8 @@ def loads_attribute(frame: FrameType) -> bool:
     # Before Python 3.10, `f_lasti` may point to an EXTENDED_ARG prefix instead of the instruction
     # itself.
     instructions = (dis.opname[code] for code in frame.f_code.co_code[frame.f_lasti :: 2])
-    return next(name for name in instructions if name != "EXTENDED_ARG") in (
-        "LOAD_ATTR",
-        "LOAD_METHOD",
-        "LOAD_SUPER_ATTR",
-    )
+    instruction = next(name for name in instructions if name != "EXTENDED_ARG")
+    return instruction in ("LOAD_ATTR", "LOAD_METHOD", "LOAD_SUPER_ATTR")
 
 
 class Keys:
@@ -34,7 +31,8 @@ class Keys:
     def __get__(self, instance: object, owner: type) -> Any:
         if instance is not None and not loads_attribute(sys._getframe(1)):
             raise AttributeError(
-                "getattr does not find `keys`, so that dict() takes a Dataset for pairs; write `.keys`"
+                "getattr does not find `keys`, so that dict() takes a Dataset for pairs; "
+                "write `.keys`"
             )
         return self.method.__get__(instance, owner)
 

@@ -29,7 +29,8 @@ class Options(TypedDict, total=False):
     Examples:
         >>> async def length(text):
         ...     return len(text)
-        >>> gm.from_list(["rye", None, "oats"]).map(length, concurrency=50, retries=2, timeout=10, on_error="skip").collect()
+        >>> texts = gm.from_list(["rye", None, "oats"])
+        >>> texts.map(length, concurrency=50, retries=2, timeout=10, on_error="skip").collect()
         [3, 4]
     """
 
@@ -85,13 +86,16 @@ def is_built(function: Any, options: Options) -> bool:
     has_arguments = "args" in options or "kwargs" in options
     if has_arguments and not is_class:
         raise TypeError(
-            "args and kwargs are for a class with a method __call__; for a function, use functools.partial"
+            "args and kwargs are for a class with a method __call__; "
+            "for a function, use functools.partial"
         )
 
+    if not is_class:
+        return False
+
     try:
-        return is_class and bool(
-            inspect.signature(function).bind(*options.get("args", ()), **options.get("kwargs", {}))
-        )
+        inspect.signature(function).bind(*options.get("args", ()), **options.get("kwargs", {}))
+        return True
     except (TypeError, ValueError) as error:
         if has_arguments and isinstance(error, TypeError):
             raise TypeError(
@@ -100,21 +104,17 @@ def is_built(function: Any, options: Options) -> bool:
         return has_arguments
 
 
-def checked(options: Mapping[str, Any]) -> None:
+def check_options(options: Mapping[str, Any]) -> None:
     for name, value in options.items():
         if name not in Options.__annotations__:
             raise TypeError(
                 f"there is no option {name!r}, but {', '.join(Options.__annotations__)}"
             )
 
-        if (
-            name in BOUNDS
-            and value is not None
-            and not BOUNDS[name][0] <= operator.index(value) <= BOUNDS[name][1]
-        ):
-            raise ValueError(
-                f"{name} must be from {BOUNDS[name][0]} to {BOUNDS[name][1]}, not {value}"
-            )
+        if name in BOUNDS and value is not None:
+            minimum, maximum = BOUNDS[name]
+            if not minimum <= operator.index(value) <= maximum:
+                raise ValueError(f"{name} must be from {minimum} to {maximum}, not {value}")
 
     if options.get("timeout") is not None and not 0 < options["timeout"] <= MAX_TIMEOUT:
         raise ValueError(
@@ -144,24 +144,25 @@ def function_of(
 
     Returns None for a plain function without options.
     """
-    checked(options)
-    arguments = (
-        (tuple(options.get("args", ())), dict(options.get("kwargs", {})))
-        if is_built(function, options)
-        else None
-    )
+    check_options(options)
+    arguments = None
+    if is_built(function, options):
+        arguments = (tuple(options.get("args", ())), dict(options.get("kwargs", {})))
     if options.get("keep") and not arguments:
         raise TypeError(
-            "keep is for a class with a method __call__, whose instances then stay for later actions"
+            "keep is for a class with a method __call__, "
+            "whose instances then stay for later actions"
         )
 
     awaits = is_async(function.__call__ if arguments else function)
     if not (options or arguments or awaits):
         return None
 
-    given = options.get("concurrency")
     interpreters = options.get("interpreters")
-    concurrency = given or (max(CONCURRENCY, interpreters or 1) if awaits else None)
+    concurrency = options.get("concurrency") or None
+    is_bounded = bool(concurrency)
+    if awaits and not concurrency:
+        concurrency = max(CONCURRENCY, interpreters or 1)
     if concurrency and concurrency < (interpreters or 1):
         raise ValueError(
             f"concurrency={concurrency} leaves some of interpreters={interpreters} without a call"
@@ -169,14 +170,19 @@ def function_of(
 
     if concurrency and not awaits and concurrency > MAX_THREADS * (interpreters or 1):
         raise ValueError(
-            f"an interpreter has at most {MAX_THREADS} threads; make the function async, or add interpreters=..."
+            f"an interpreter has at most {MAX_THREADS} threads; "
+            "make the function async, or add interpreters=..."
         )
 
     return Function(
-        *(method, function, format_, arguments, awaits),
+        method,
+        function,
+        format_,
+        arguments,
+        awaits,
         needs_actors=bool(arguments or concurrency or interpreters or options.get("timeout")),
         concurrency=concurrency,
-        is_bounded=bool(given),
+        is_bounded=is_bounded,
         interpreters=interpreters or (1 if concurrency else None),
         retries=options.get("retries") or 0,
         timeout=options.get("timeout"),

@@ -35,63 +35,73 @@ DIRECTIVES = {
 }
 
 
-def filters_of(given: Filters) -> list[list[Any]]:
-    if given is None:
+def filters_of(filters: Filters) -> list[list[Any]]:
+    if filters is None:
         return []
 
     if (
-        not isinstance(given, (list, tuple))
-        or not given
-        or not all(isinstance(one, (list, tuple)) and one for one in given)
+        not isinstance(filters, (list, tuple))
+        or not filters
+        or not all(isinstance(item, (list, tuple)) and item for item in filters)
     ):
         raise TypeError(
-            f"filters must be a list such as [('day', '>=', 7)], or a list of such lists, not {given!r}"
+            "filters must be a list such as [('day', '>=', 7)], or a list of such lists, "
+            f"not {filters!r}"
         )
 
-    lists: Any = [given] if isinstance(given[0][0], str) else given
-    filters = [list(map(condition, conditions)) for conditions in lists]
-    if len(json.dumps(filters, separators=(",", ":"))) > MAX_BYTES:
+    lists: Any = [filters] if isinstance(filters[0][0], str) else filters
+    encoded = [list(map(condition, conditions)) for conditions in lists]
+    if len(json.dumps(encoded, separators=(",", ":"))) > MAX_BYTES:
         raise ValueError(
             f"the values of filters may take {MAX_BYTES >> 10} KiB; use filter or join for more"
         )
-    return filters
+    return encoded
 
 
-def condition(given: Any) -> tuple[str, str, list[Any]]:
+def condition(filter_: Any) -> tuple[str, str, list[Any]]:
     if not (
-        isinstance(given, (list, tuple))
-        and len(given) == 3
-        and isinstance(given[0], str)
-        and given[1] in OPERATORS
+        isinstance(filter_, (list, tuple))
+        and len(filter_) == 3
+        and isinstance(filter_[0], str)
+        and filter_[1] in OPERATORS
     ):
         raise ValueError(
-            f"a filter must be (column, operator, value) with one of {', '.join(OPERATORS)}, not {given!r}"
+            f"a filter must be (column, operator, value) with one of {', '.join(OPERATORS)}, "
+            f"not {filter_!r}"
         )
 
-    column, operator, value = given
-    if operator.endswith("in") and (
-        isinstance(value, (str, bytes)) or not hasattr(value, "__iter__")
-    ):
+    column, operator, value = filter_
+    if not operator.endswith("in"):
+        if value is None:
+            raise ValueError(
+                "no comparison with None is true; "
+                f"to find missing values, write ({column!r}, 'in', [None])"
+            )
+        return column, operator, [literal(value)]
+
+    if isinstance(value, (str, bytes)) or not hasattr(value, "__iter__"):
         raise TypeError(
             f"the filter {operator!r} of {column!r} needs a collection of values, not {value!r}"
         )
-
-    if not operator.endswith("in") and value is None:
-        raise ValueError(
-            f"no comparison with None is true; to find missing values, write ({column!r}, 'in', [None])"
-        )
-    return column, operator, list(map(literal, value if operator.endswith("in") else [value]))
+    return column, operator, list(map(literal, value))
 
 
 def literal(value: Any) -> Any:
     if type(value) in (type(None), bool, str) or (type(value) is int and abs(value) < 2**63):
         return value
-    if type(value) in (int, float, bytes):
-        return type(value).__name__[0], value.hex() if type(value) is bytes else repr(value)
-    if found := tagged(value):
-        return found[0].decode(), found[1].hex() if type(found[1]) is bytes else str(found[1])
+    if type(value) is bytes:
+        return "b", value.hex()
+    if type(value) in (int, float):
+        return type(value).__name__[0], repr(value)
 
-    if isinstance(plain := simpler(value), (list, tuple, dict)):
+    found = tagged(value)
+    if found:
+        tag = found[0].decode()
+        content = found[1]
+        return tag, content.hex() if type(content) is bytes else str(content)
+
+    plain = simpler(value)
+    if isinstance(plain, (list, tuple, dict)):
         raise TypeError(
             f"a filter cannot compare with {value!r}; to test for one of several values, use 'in'"
         )
@@ -115,27 +125,31 @@ def spellings_of(types: Types, decimal: str, thousands: str | None) -> dict[str,
         )
 
     return {
-        name: {**spelling(name, given), "decimal": decimal, "thousands": thousands}
-        for name, given in (types or {}).items()
+        name: {**spelling(name, type_), "decimal": decimal, "thousands": thousands}
+        for name, type_ in (types or {}).items()
     }
 
 
-def spelling(name: str, given: Any) -> dict[str, Any]:
-    kind, format_ = given if isinstance(given, tuple) and len(given) == 2 else (given, None)
+def spelling(name: str, type_: Any) -> dict[str, Any]:
+    kind = type_
+    format_ = None
+    if isinstance(type_, tuple) and len(type_) == 2:
+        kind, format_ = type_
     if kind not in (KINDS if format_ is None else (date, time, datetime)):
         kinds = ", ".join(kind.__name__ for kind in KINDS)
         raise TypeError(
-            f"the type of {name!r} must be one of {kinds}, or a pair such as (date, '%d.%m.%Y'), not {given!r}"
+            f"the type of {name!r} must be one of {kinds}, or a pair such as (date, '%d.%m.%Y'), "
+            f"not {type_!r}"
         )
 
-    def translated(found: re.Match[str]) -> str:
-        if found[0] not in DIRECTIVES and not (found[1] and found[1] in LETTERS):
+    def translated(directive: re.Match[str]) -> str:
+        if directive[0] not in DIRECTIVES and not (directive[1] and directive[1] in LETTERS):
             raise ValueError(
-                f"the format of {name!r} has {found[0]!r}, which is no directive of strptime: {format_!r}"
+                f"the format of {name!r} has {directive[0]!r}, which is no directive of strptime: "
+                f"{format_!r}"
             )
-        return DIRECTIVES.get(found[0], found[0])
+        return DIRECTIVES.get(directive[0], directive[0])
 
-    return {
-        "kind": kind.__name__.lower(),
-        "format": format_ and re.sub(r"\.%f|%(.?)", translated, format_),
-    }
+    if format_:
+        format_ = re.sub(r"\.%f|%(.?)", translated, format_)
+    return {"kind": kind.__name__.lower(), "format": format_}

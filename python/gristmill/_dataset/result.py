@@ -63,11 +63,9 @@ class Detached(Result):
         vars(self).update(job=job, _place=place)
 
     def __getattribute__(self, name: str) -> Any:
-        return (
-            getattr(self._ended, name)
-            if name != "job" and name in Result.__annotations__
-            else super().__getattribute__(name)
-        )
+        if name != "job" and name in Result.__annotations__:
+            return getattr(self._ended, name)
+        return super().__getattribute__(name)
 
     def __repr__(self) -> str:
         return f"Result(job={self.job!r})"
@@ -103,14 +101,16 @@ def result_at(place: places.Place, job: str) -> Result:
     with Progress(place._shows_progress) as progress:
         report = place._cluster.follow(job, progress)
 
-    (profile := Profile())._add({**report, "times": progress.times})
+    profile = Profile()
+    profile._add({**report, "times": progress.times})
+
     flags = dict(flag.partition("=")[::2] for flag in report["arguments"])
-    output = written(
-        report["output"],
-        flags.get("--output-format"),
-        "--partition-by" in flags or "--split-by-key" in flags,
-    )
-    skipped = [(f"{report['output']}/{report['bad_list']}", None)] if report["bad_records"] else []
+    is_partitioned = "--partition-by" in flags or "--split-by-key" in flags
+    output = written(report["output"], flags.get("--output-format"), is_partitioned)
+
+    skipped = []
+    if report["bad_records"]:
+        skipped.append((f"{report['output']}/{report['bad_list']}", None))
     return Result(
         output, report["counters"], report["bad_records"], profile, skipped, report["job"]
     )
@@ -120,9 +120,6 @@ def written(folder: Path, output_format: object, is_partitioned: bool = False) -
     """Returns a Dataset that reads a job's output."""
     from gristmill._dataset.dataset import files
 
-    kind, format_ = {
-        "jsonl": ("json", "json"),
-        "csv": ("csv", "csv:,"),
-        "parquet": ("parquet", None),
-    }.get(str(output_format), ("text", "lines"))
+    readers = {"jsonl": ("json", "json"), "csv": ("csv", "csv:,"), "parquet": ("parquet", None)}
+    kind, format_ = readers.get(str(output_format), ("text", "lines"))
     return files(kind, os.path.join(os.fsdecode(folder), ""), format_, is_output=not is_partitioned)

@@ -58,7 +58,8 @@ def read_files(paths: Paths) -> Dataset[dict[str, Any]]:
         paths: As for `read_text`, but only names that begin with a dot are left out.
 
     Examples:
-        >>> gm.read_files("examples/books").map(lambda file: (file["path"], len(file["bytes"]))).first()
+        >>> books = gm.read_files("examples/books")
+        >>> books.map(lambda file: (file["path"], len(file["bytes"]))).first()
         ('examples/books/the-bakers.txt', 563)
     """
     # The program recognises this kind of input by the name "raw-files" (`Hidden::of_input`).
@@ -94,7 +95,7 @@ def read_skipped(output: Path) -> Dataset[dict[str, Any]]:
 
     Examples:
         >>> result = gm.from_list(["1", "two"]).map(int, on_error="skip").write_json("numbers")
-        >>> [one["record"] for one in gm.read_skipped("numbers")]
+        >>> [entry["record"] for entry in gm.read_skipped("numbers")]
         ['two']
     """
     return skipped_in([(f"{listed(output)[0].rstrip('/')}/_bad/", None)])
@@ -182,12 +183,10 @@ def read_csv(
             f"null_values must be the texts of cells, as in ['NA', '-999'], not {null_values!r}"
         )
 
-    own = (
-        "csv"
-        if separator is None
-        else "csv:" + separator.replace("\\", "\\\\").replace("\t", "\\t")
-    )
-    format_ = ",".join(filter(None, (own, options)))
+    base_format = "csv"
+    if separator is not None:
+        base_format += ":" + separator.replace("\\", "\\\\").replace("\t", "\\t")
+    format_ = ",".join(filter(None, (base_format, options)))
     spellings = spellings_of(types, decimal, thousands)
     return files(
         "csv",
@@ -247,17 +246,17 @@ def read_dataset(
 
     places.refuse_nesting()
     if not isinstance(dataset, pyarrow.dataset.Dataset):
-        advice = (
-            "call its to_pyarrow_dataset()"
-            if hasattr(dataset, "to_pyarrow_dataset")
-            else "pyarrow.dataset.dataset(...) makes one"
-        )
+        if hasattr(dataset, "to_pyarrow_dataset"):
+            advice = "call its to_pyarrow_dataset()"
+        else:
+            advice = "pyarrow.dataset.dataset(...) makes one"
         raise TypeError(f"expected a dataset of pyarrow, not {type(dataset).__name__}; {advice}")
 
     filter_ = None if filters is None else pyarrow.parquet.filters_to_expression(filters)
     if isinstance(columns, dict):
         raise TypeError(
-            "columns must be a list of names; to compute or rename a column, use with_column or rename"
+            "columns must be a list of names; "
+            "to compute or rename a column, use with_column or rename"
         )
 
     names = column_names(columns) or None
@@ -266,7 +265,8 @@ def read_dataset(
     for name in set(names or ()) - set(dataset.schema.names):
         if name in fragments.POSITIONS:
             raise ValueError(
-                f"the column {name!r} numbers the pieces of one scan, but each task makes a scan of its own"
+                f"the column {name!r} numbers the pieces of one scan, "
+                "but each task makes a scan of its own"
             )
 
     leaves = fragments.leaves_of(dataset)
@@ -278,21 +278,24 @@ def read_dataset(
     dataset.get_fragments()
     # Prune fragments by the filter only if a leaf has the full schema. A leaf of a union may lack
     # the filter's columns.
-    found = [
+    leaf_fragments = [
         list(leaf.get_fragments(filter_ if leaf.schema == dataset.schema else None))
         for leaf in leaves
     ]
     scan = fragments.Scan(
-        fragments.file_systems_of(found), dataset.schema, scanner.projected_schema, filter_, names
+        fragments.file_systems_of(leaf_fragments),
+        dataset.schema,
+        scanner.projected_schema,
+        filter_,
+        names,
     )
-    pieces = fragments.pieces_of(found)
-    listed_ = stored.of_iterator(
-        fragments.records_of(pieces, scan), min(len(pieces), fragments.MAX_TASKS)
-    )
+    pieces = fragments.pieces_of(leaf_fragments)
+    tasks = min(len(pieces), fragments.MAX_TASKS)
+    stored_pieces = stored.of_iterator(fragments.records_of(pieces, scan), tasks)
 
     # Wrap the flow in another one. Its source is a `Stored`, so `cache` would wrongly assume that
     # its records are already stored.
-    return Dataset(Flow(Flow(listed_, (scan,), is_table=True, hides_files=True)))
+    return Dataset(Flow(Flow(stored_pieces, (scan,), is_table=True, hides_files=True)))
 
 
 def from_list(records: Iterable[T], *, parts: int = 8) -> Dataset[T]:
@@ -313,19 +316,23 @@ def from_list(records: Iterable[T], *, parts: int = 8) -> Dataset[T]:
     chain: list[Operator] = [VALUES]
     if isinstance(records, range):
         n = len(records)
-        parts = max(1, min(max(parts, min(n // RANGE, MAX_RANGES)), n))
-        values: list[Any] = [
-            records[n * part // parts : n * (part + 1) // parts] for part in range(parts)
-        ]
-        values = [(one.start, one.stop, one.step) for one in values]
+        parts = max(parts, min(n // RANGE, MAX_RANGES))
+        parts = max(1, min(parts, n))
+        slices = [records[n * part // parts : n * (part + 1) // parts] for part in range(parts)]
+        values: list[Any] = [(numbers.start, numbers.stop, numbers.step) for numbers in slices]
         chain = [VALUES, each.Ranges()]
     elif isinstance(records, Dataset):
         values = records.collect()
     else:
-        records = settled(records) if is_table(records) else records
-        if batches := is_table(records) and libraries.batches_of(records, True):
+        if is_table(records):
+            records = settled(records)
+
+        batches = libraries.batches_of(records, True) if is_table(records) else None
+        if batches:
             return Dataset(Flow(stored.of_batches(batches, parts), (VALUES,), is_table=True))
-        if not hasattr(rows := records_of(records), "__len__"):
+
+        rows = records_of(records)
+        if not hasattr(rows, "__len__"):
             return Dataset(Flow(stored.of_iterator(iter(rows), parts), (VALUES,)))
         values = list(rows)
 
@@ -362,49 +369,50 @@ def run(
     place = places.current()
     path = places.absolute(file)
 
-    def own_paths(paths: Paths) -> list[str]:
-        return [one if place._cluster else located(one) for one in listed(paths)]
+    def resolve(paths: Paths) -> list[str]:
+        if place._cluster:
+            return listed(paths)
+        return [located(name) for name in listed(paths)]
 
     texts = {name: str(value) for name, value in (params or {}).items()}
     variables = env or {}
-    named = (
-        [f"{name}={one}" for name, paths in inputs.items() for one in own_paths(paths)]
-        if isinstance(inputs, Mapping)
-        else []
-    )
-    unnamed = [] if isinstance(inputs, Mapping) else own_paths(inputs)
+    named = []
+    unnamed = []
+    if isinstance(inputs, Mapping):
+        for name, paths in inputs.items():
+            named += [f"{name}={resolved}" for resolved in resolve(paths)]
+    else:
+        unnamed = resolve(inputs)
+
     pairs = {
-        flag: [f"{name}={value}" for name, value in given.items()]
-        for flag, given in (("param", texts), ("env", variables))
+        "param": [f"{name}={value}" for name, value in texts.items()],
+        "env": [f"{name}={value}" for name, value in variables.items()],
     }
     has_checkpoint = bool(place._checkpoint or flags.get("checkpoint"))
     serve = attached.of_file(path, texts, variables, has_checkpoint) if place._is_attached else None
     with LOCK, stored.meeting_classes() as met:
-        folder = (
-            (place._cluster or shared()).path("result") if output is None else own_paths(output)[0]
-        )
-        kept = place._checkpoint and place._checkpoint.next_numbered()
-        if place._checkpoint and not kept:
+        if output is None:
+            folder = (place._cluster or shared()).path("result")
+        else:
+            folder = resolve(output)[0]
+
+        checkpoint = place._checkpoint
+        checkpoint_folder = checkpoint.next_numbered() if checkpoint else None
+        if checkpoint and not checkpoint_folder:
             job = checkpoints.Identity(
                 checkpoints.digest(os.path.basename(path)),
                 checkpoints.digest(path, named, unnamed, pairs, flags),
             )
-            kept = place._checkpoint.calls(path) if place._cluster else place._checkpoint.tasks(job)
+            checkpoint_folder = checkpoint.calls(path) if place._cluster else checkpoint.tasks(job)
 
-        own = places.flags(checkpoint=kept) + places.flags(
+        arguments = places.flags(checkpoint=checkpoint_folder)
+        arguments += places.flags(
             input=named, output=folder, pairs=output is None, **pairs, **flags
         )
-        report = place._run(
-            [
-                *own,
-                *places.flags(detach=place._detaches and output is not None),
-                "--",
-                path,
-                *unnamed,
-            ],
-            serve,
-        )
-        checkpoints.completed.update([kept] if kept else [])
+        arguments += places.flags(detach=place._detaches and output is not None)
+        report = place._run([*arguments, "--", path, *unnamed], serve)
+        if checkpoint_folder:
+            checkpoints.completed.add(checkpoint_folder)
 
     if output is not None and place._detaches:
         return Detached(place, report["job"])

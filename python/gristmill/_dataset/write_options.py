@@ -22,8 +22,11 @@ class WriteOptions(TypedDict, total=False):
 
     Examples:
         >>> for day in (1, 2):
-        ...     result = gm.from_list([{"day": day, "sold": 5}]).write_parquet("sales", partition_by="day", append=True)
-        >>> gm.from_list([{"day": 2, "sold": 7}]).write_parquet("sales", partition_by="day", replace_partitions=True).output.collect()
+        ...     sales = gm.from_list([{"day": day, "sold": 5}])
+        ...     result = sales.write_parquet("sales", partition_by="day", append=True)
+        >>> corrected = gm.from_list([{"day": 2, "sold": 7}])
+        >>> result = corrected.write_parquet("sales", partition_by="day", replace_partitions=True)
+        >>> result.output.collect()
         [{'sold': 5, 'day': 1}, {'sold': 7, 'day': 2}]
     """
 
@@ -58,23 +61,26 @@ def flags_of(options: WriteOptions, format_: str | None, is_partitioned: bool) -
     known = [
         name for name in WriteOptions.__annotations__ if format_ or not name.startswith("max_file")
     ]
-    if unknown := [name for name in options if name not in known]:
+    unknown = [name for name in options if name not in known]
+    if unknown:
         raise TypeError(
             f"this writer has no option {unknown[0]!r}; its options are {', '.join(known)}"
         )
 
-    given: dict[str, Any] = dict(options)
-    if len(modes := [name for name in MODES if given.get(name)]) > 1:
+    flags: dict[str, Any] = dict(options)
+    only_new = flags.pop("only_new", False)
+    modes = [name for name in MODES if flags.get(name)]
+    if len(modes) > 1:
         raise ValueError(f"choose either {modes[0]} or {modes[1]}")
-    if given.get("replace_partitions") and not is_partitioned:
+    if flags.get("replace_partitions") and not is_partitioned:
         raise ValueError("replace_partitions needs partition_by")
-    if given.pop("only_new", False) is not False and not given.get("append"):
+    if only_new is not False and not flags.get("append"):
         raise ValueError("only_new needs append=True")
 
     for name in ("max_file_rows", "max_file_size"):
-        if not isinstance(given.get(name), (str, type(None))):
-            given[name] = at_least(1, given[name], name)
-    return given
+        if not isinstance(flags.get(name), (str, type(None))):
+            flags[name] = at_least(1, flags[name], name)
+    return flags
 
 
 def sources_read_once(flow: Flow, only_new: object) -> list[Files]:
@@ -86,7 +92,8 @@ def sources_read_once(flow: Flow, only_new: object) -> list[Files]:
     if only_new is True:
         if len(all_files) > 1 or has_other_source(flow):
             raise ValueError(
-                "the job has several sources; name those that grow, as in only_new=events, and do not cache them"
+                "the job has several sources; "
+                "name those that grow, as in only_new=events, and do not cache them"
             )
         chosen = all_files
     else:
@@ -97,13 +104,15 @@ def sources_read_once(flow: Flow, only_new: object) -> list[Files]:
             )
         if any(has_other_source(dataset._flow) for dataset in datasets):
             raise ValueError(
-                "the Dataset of only_new has several sources; pass the one that grows, as it is before any join or cache"
+                "the Dataset of only_new has several sources; "
+                "pass the one that grows, as it is before any join or cache"
             )
         chosen = [files for dataset in datasets for files in files_of(dataset._flow)]
 
     if not chosen or any(files not in all_files for files in chosen):
         raise ValueError(
-            "only_new needs files that this job reads, by read_parquet or a similar function, and without a cache between"
+            "only_new needs files that this job reads, by read_parquet or a similar function, "
+            "and without a cache between"
         )
 
     if any(files in chosen for earlier in jobs_before(flow, True) for files in files_of(earlier)):

@@ -23,9 +23,10 @@ from gristmill._dataset.options import Options, function_of, required
 from gristmill._dataset.result import Detached, Result, written
 from gristmill._dataset.write_options import WriteOptions, flags_of, sources_read_once
 from gristmill._operators import batches, each, ends
+from gristmill._operators.base import Operator
 from gristmill._operators.chains import Call
 from gristmill._plan import steps
-from gristmill._plan.captures import Given
+from gristmill._plan.captures import FunctionCapture
 from gristmill._plan.graph import UNKEYED, Flow
 
 if TYPE_CHECKING:
@@ -51,39 +52,45 @@ class Writers(Base[T]):
         folder = listed(path)[0]
         flags.update(flags_of(options, format_, bool(partition_by)))
         action.only_new = sources_read_once(self._flow, options.get("only_new", False))
-        by = column_names([partition_by] if isinstance(partition_by, str) else partition_by)
+        partition_columns = column_names(
+            [partition_by] if isinstance(partition_by, str) else partition_by
+        )
         flow = self._flow
         keeps_rows = format_ != "parquet" or schema is not None
 
         # Sort by the partition columns first. Otherwise every task would write a file into every
         # folder.
-        if by and format_:
+        if partition_columns and format_:
             keyed = ends.ByColumns(
-                {"groups": by}, names or getattr(schema, "names", ()), by, False, keeps_rows
+                {"groups": partition_columns},
+                names or getattr(schema, "names", ()),
+                partition_columns,
+                False,
+                keeps_rows,
             )
             flow = steps.ordered(Flow(flow, (keyed,)))
-            flags["partition_by"] = by
-        elif by:
-            keyed_lines = Flow(flow, (each.AsFolders(*by), each.SortKeyed(operator.itemgetter(0))))
+            flags["partition_by"] = partition_columns
+        elif partition_columns:
+            keyed_lines = Flow(
+                flow, (each.AsFolders(*partition_columns), each.SortKeyed(operator.itemgetter(0)))
+            )
             flow = steps.ordered(keyed_lines)
             flags["split_by_key"] = True
 
-        flow = (
-            flow
-            if parts is None
-            else steps.in_parts(flow, at_least(1, parts, "the number of parts"), keeps_rows)
-        )
+        if parts is not None:
+            flow = steps.in_parts(flow, at_least(1, parts, "the number of parts"), keeps_rows)
         if schema is not None:
             flow = Flow(flow, (batches.Cast(storable(schema), names),))
             names = []
 
-        route = {"table": {"columns": names, "compress": flags["compress"]}}
-        sink = (
-            ends.AsRows(route, names, (), True, format_ != "parquet") if format_ else each.AsLines()
-        )
-        own = folder if action.place._cluster else located(folder)
+        sink: Operator
+        if format_:
+            route = {"table": {"columns": names, "compress": flags["compress"]}}
+            sink = ends.AsRows(route, names, (), True, format_ != "parquet")
+        else:
+            sink = each.AsLines()
         output = places.flags(
-            output=own,
+            output=folder if action.place._cluster else located(folder),
             output_format=format_,
             empty_column=names or getattr(schema, "names", None),
             **flags,
@@ -93,7 +100,7 @@ class Writers(Base[T]):
             return Detached(action.place, action.job)
 
         return Result(
-            written(folder, format_, bool(by)),
+            written(folder, format_, bool(partition_columns)),
             self.counters,
             self.bad_records,
             self.profile,
@@ -111,12 +118,14 @@ class Writers(Base[T]):
         compress: Codec | None = None,
         **options: Unpack[WriteOptions],
     ) -> Result:
-        r"""Writes a line for each record to a new folder. A pair is written as its key, a tab and its value.
+        r"""Writes a line for each record to a new folder. A pair is written as its key, a tab
+        and its value.
 
         Args:
             path: As for `write_parquet`.
             parts: The number of files. By default each task writes one.
-            partition_by: A name. The records must then be pairs, and the values of each key go to a folder `NAME=key`.
+            partition_by: A name. The records must then be pairs, and the values of each key go to a
+                folder `NAME=key`.
             compress: The codec of the files.
             **options: See `WriteOptions`, for an output that exists.
 
@@ -126,7 +135,8 @@ class Writers(Base[T]):
         """
         if not isinstance(partition_by, (str, type(None))):
             raise TypeError(
-                f"partition_by of write_text must be one name for the keys of pairs, not {partition_by!r}"
+                "partition_by of write_text must be one name for the keys of pairs, "
+                f"not {partition_by!r}"
             )
         return self._write(path, None, None, parts, partition_by, None, options, compress=compress)
 
@@ -154,7 +164,8 @@ class Writers(Base[T]):
             **options: See `WriteOptions`, for an output that exists and for the size of files.
 
         Examples:
-            >>> gm.from_list([("ann", 5)]).write_json("amounts", ["user", "amount"], compress="gzip").output.collect()
+            >>> amounts = gm.from_list([("ann", 5)])
+            >>> amounts.write_json("amounts", ["user", "amount"], compress="gzip").output.collect()
             [{'user': 'ann', 'amount': 5}]
         """
         return self._write(
@@ -188,7 +199,8 @@ class Writers(Base[T]):
             **options: See `WriteOptions`, for an output that exists and for the size of files.
 
         Examples:
-            >>> result = gm.from_list([("ann", 5), ("bo", 2)]).write_csv("amounts", ["user", "amount"], parts=1)
+            >>> amounts = gm.from_list([("ann", 5), ("bo", 2)])
+            >>> result = amounts.write_csv("amounts", ["user", "amount"], parts=1)
             >>> print(open("amounts/part-00000.csv").read(), end="")
             user,amount
             ann,5
@@ -235,7 +247,8 @@ class Writers(Base[T]):
             **options: See `WriteOptions`, for an output that exists and for the size of files.
 
         Examples:
-            >>> sales = gm.from_list([{"item": "rye", "year": 2025}, {"item": "oats", "year": 2026}])
+            >>> rows = [{"item": "rye", "year": 2025}, {"item": "oats", "year": 2026}]
+            >>> sales = gm.from_list(rows)
             >>> result = sales.write_parquet("sales", partition_by="year")
             >>> gm.read_parquet("sales/year=2026").collect()
             [{'item': 'oats', 'year': 2026}]
@@ -279,7 +292,7 @@ class Writers(Base[T]):
         try:
             cast = [] if schema is None else [batches.Cast(storable(schema), [])]
             write = Write(sink, at_least(1, size, "size"), known_format(format))
-            action = self._action(Given(sink.write, "write_to", True))
+            action = self._action(FunctionCapture(sink.write, "write_to", True))
             action.feeds_sink = True
             receipts = list(self._run(action, *cast, write, UNKEYED).values())
         except BaseException:
@@ -306,11 +319,8 @@ class Writers(Base[T]):
         """
         # Always pass at least one option. A cluster starts no backup attempts for a function with
         # options, so side effects are not duplicated.
-        given = Given(f, "foreach", True)
+        capture = FunctionCapture(f, "foreach", True)
         function = function_of("foreach", f, options or Options(retries=0))
         assert function, "it has options"
-        self._run(
-            self._action(),
-            UNKEYED,
-            flow=Flow(self._flow, (Call(function),), given, requires=required(options)),
-        )
+        flow = Flow(self._flow, (Call(function),), capture, requires=required(options))
+        self._run(self._action(), UNKEYED, flow=flow)

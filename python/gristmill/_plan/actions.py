@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 from typing import Any, Iterable
 
 from gristmill._client import attached, checkpoints
+from gristmill._client.cluster import Cluster
 from gristmill._client.errors import DataError, JobError, TaskError
 from gristmill._client.paths import located
 from gristmill._client.places import Place, flags, refuse_nesting
@@ -25,7 +26,7 @@ from gristmill._client.stored import Stored, meeting_classes
 from gristmill._client.stream import Stream
 from gristmill._operators import ends, limits
 from gristmill._operators.base import Operator
-from gristmill._plan.captures import Given, References
+from gristmill._plan.captures import FunctionCapture, References
 from gristmill._plan.graph import STORED, VALUES, Files, Flow, Step, jobs_before
 from gristmill._plan.needs import Needs, needs_of
 from gristmill._plan.planner import Planner
@@ -41,7 +42,7 @@ SKIPPED = 1000
 class Action:
     place: Place
     # The function passed to the action itself, as in `reduce(f)`.
-    given: Given | None = None
+    capture: FunctionCapture | None = None
     # The reports of all jobs that contributed to the last result, keyed by `id`. Only reports with
     # counters or skipped records are kept.
     reports: dict[int, Report] = field(default_factory=dict)
@@ -54,7 +55,7 @@ class Action:
     # Whether jobs with a limit run their tasks sequentially.
     is_serial: bool = False
     # Reports that are not printed yet, because a second job still has to replay their events.
-    untold: list[Report] = field(default_factory=list)
+    unprinted: list[Report] = field(default_factory=list)
     profile: Profile = field(default_factory=Profile)
     # The id of its last job on a cluster.
     job: str | None = None
@@ -73,7 +74,7 @@ class Action:
         return sum(report["bad_records"] for report in self.reports.values())
 
     def skipped(self) -> list[tuple[str, object]]:
-        """The files that list bad records, each with the object that keeps it from being deleted."""
+        """The files that list bad records, each with the object that prevents its deletion."""
         return [report["list"] for report in self.reports.values() if report["bad_records"]]
 
     def run(
@@ -111,45 +112,43 @@ class Action:
             while waiting:
                 flow = waiting.pop()
                 if not flow.is_cached:
-                    self.has_shared |= flow.take is None
+                    if flow.take is None:
+                        self.has_shared = True
                     borrowed.append((flow, dict(vars(flow))))
-                flow.replace_by(
-                    self.run_job(flow, (STORED,), None, None)
-                    if flow.take is None
-                    else self.first(flow, (STORED,), flow.take)
-                )
+                if flow.take is None:
+                    flow.replace_by(self.run_job(flow, (STORED,), None, None))
+                else:
+                    flow.replace_by(self.run_limited(flow, (STORED,), flow.take))
 
-            return (
-                self.run_job(last, sink, output, None, self.streams)
-                if take is None
-                else self.first(last, sink, take)
-            )
+            if take is None:
+                return self.run_job(last, sink, output, None, self.streams)
+            return self.run_limited(last, sink, take)
         finally:
             for flow, before in borrowed:
                 vars(flow).update(before)
 
-    def first(self, flow: Flow, sink: tuple[Operator, ...], take: int) -> Stored:
+    def run_limited(self, flow: Flow, sink: tuple[Operator, ...], take: int) -> Stored:
         """Runs a job that needs only its first `take` records.
 
         Later records cause no failures, counter updates or skips.
         """
-        is_here = not (
+        is_locally_parallel = not (
             self.place._cluster or self.place._is_attached or "--threads=1" in self.place._flags
         )
 
         # Unreadable records and crashes are seen only by the program, which reports them for every
         # task that it starts, even beyond the limit. So run tasks one at a time if bad records may
         # be skipped.
-        self.is_serial |= is_here and any(
-            word.startswith("--skip-bad-records=") for word in self.place._flags
-        )
+        if is_locally_parallel and skips_bad_records(self.place):
+            self.is_serial = True
         try:
             stored = self.run_job(flow, sink, None, take)
         except (DataError, TaskError) as error:
-            if self.is_serial or not is_here or error._caused_by or error.__cause__:
+            if self.is_serial or not is_locally_parallel or error._caused_by or error.__cause__:
                 raise
             print(
-                f"gristmill: repeats the job with one thread, because its error may lie beyond {take} records: {error}",
+                "gristmill: repeats the job with one thread, "
+                f"because its error may lie beyond {take} records: {error}",
                 file=sys.stderr,
             )
             self.is_serial = True
@@ -159,14 +158,9 @@ class Action:
             return stored
 
         parts = Flow(stored, (VALUES, ends.Store("rows")))
-        return self.run_job(
-            Flow(
-                Step("repartition", (parts,), parts=1), (VALUES, limits.Replay(), limits.Head(take))
-            ),
-            sink[-1:],
-            None,
-            take,
-        )
+        merged = Step("repartition", (parts,), parts=1)
+        replayed = Flow(merged, (VALUES, limits.Replay(), limits.Head(take)))
+        return self.run_job(replayed, sink[-1:], None, take)
 
     def run_job(
         self,
@@ -187,24 +181,7 @@ class Action:
         )
         stream = Stream(planner.inputs) if can_stream else None
         with meeting_classes() as met:
-            for name, source in planner.inputs.items():
-                if isinstance(source, Files):
-                    paths = (
-                        source.paths
-                        if cluster
-                        else [located(path, source.folder) for path in source.paths]
-                    )
-                else:
-                    paths = [source.on(cluster) + "/"]
-                    met.update(source.classes)
-                    self.reports.update(source.reports)
-
-                arguments = [
-                    *arguments,
-                    *(f"--input={name}={path}" for path in paths),
-                    *flags(only_new=source in self.only_new and name),
-                ]
-
+            arguments = [*arguments, *self.add_inputs(planner, cluster, met)]
             detaches = bool(output) and self.place._detaches
             if cluster and detaches:
                 cluster.keep(
@@ -217,29 +194,49 @@ class Action:
             )
 
         self.job = report.get("job")
-        for given in planner.repeated:
-            why = "a sample reads its records" if self.shares else "its records cannot be stored"
-            advice = (
-                "call cache() on that Dataset"
-                if self.shares
-                else "let it return values that can be pickled, and call input_file in it"
-            )
+        if self.shares:
+            reason = "a sample reads its records"
+            advice = "call cache() on that Dataset"
+        else:
+            reason = "its records cannot be stored"
+            advice = "let it return values that can be pickled, and call input_file in it"
+
+        for capture in planner.repeated:
             user_warnings.warn(
-                f"{given.name} runs twice for each record, because its Dataset is used twice and {why}; to run it once, {advice}"
+                f"{capture.name} runs twice for each record, "
+                f"because its Dataset is used twice and {reason}; to run it once, {advice}"
             )
 
         if stream:
             stream.complete = functools.partial(self.complete, saving, arguments, folder)
             return stream
 
-        self.complete(
-            saving,
-            arguments,
-            folder,
-            stored := Stored(met, self.reports),
-            None if detaches else report,
-        )
+        stored = Stored(met, self.reports)
+        self.complete(saving, arguments, folder, stored, None if detaches else report)
         return stored
+
+    def add_inputs(
+        self, planner: Planner, cluster: Cluster | None, needed: dict[str, type]
+    ) -> list[str]:
+        """Returns the flags for a job's inputs.
+
+        Adds the classes of stored inputs to `needed`, and their reports to this action.
+        """
+        arguments = []
+        for name, source in planner.inputs.items():
+            if isinstance(source, Stored):
+                paths = [source.on(cluster) + "/"]
+                needed.update(source.classes)
+                self.reports.update(source.reports)
+            elif cluster:
+                paths = source.paths
+            else:
+                paths = [located(path, source.folder) for path in source.paths]
+
+            arguments += [f"--input={name}={path}" for path in paths]
+            if source in self.only_new:
+                arguments += flags(only_new=name)
+        return arguments
 
     def complete(
         self,
@@ -265,19 +262,20 @@ class Action:
         self.profile._add(report)
         stored.origin = saving.identity if saving else ""
         stored.has_events = bool(report["counters"].pop(limits.HAS_EVENTS, 0))
-        self.untold.append(report)
+        self.unprinted.append(report)
         if report["counters"] or report["bad_records"]:
-            written = next(word for word in arguments if word.startswith("--output="))[
-                len("--output=") :
-            ]
-            written = (written if cluster or "://" in written else os.path.abspath(written)).rstrip(
-                "/"
-            )
-            kept = (f"{written}/{report['bad_list']}", stored) if report["bad_records"] else None
+            flag = next(word for word in arguments if word.startswith("--output="))
+            output = flag[len("--output=") :]
+            if not (cluster or "://" in output):
+                output = os.path.abspath(output)
+
+            bad_list = None
+            if report["bad_records"]:
+                bad_list = (f"{output.rstrip('/')}/{report['bad_list']}", stored)
             report = {
                 "counters": report["counters"],
                 "bad_records": report["bad_records"],
-                "list": kept,
+                "list": bad_list,
             }
             self.reports[id(report)] = report
 
@@ -285,8 +283,8 @@ class Action:
             stored.add(cluster, folder)
 
         if not stored.has_events:
-            tell(self.untold, bool(folder))
-            self.untold = []
+            print_summary(self.unprinted, bool(folder))
+            self.unprinted = []
 
     def run_plan(
         self,
@@ -299,20 +297,20 @@ class Action:
     ) -> tuple[Report, Saving | None]:
         place = self.place
         paid = planner.paid()
-        for given in planner.functions:
-            given.check()
+        for capture in planner.functions:
+            capture.check()
 
-        references = References(
-            given.function for given in [*planner.functions, *filter(None, [self.given])]
-        )
+        captures = list(planner.functions)
+        if self.capture:
+            captures.append(self.capture)
+        references = References(capture.function for capture in captures)
         seeds = references.seeds()
         needs = needs_of(planner, place._cluster) if place._cluster else Needs()
-        kept = place._checkpoint
-        saving = (
-            saving_of(planner, kept, seeds, bool(references.generators), place._is_attached)
-            if kept
-            else None
-        )
+
+        saving = None
+        if place._checkpoint:
+            draws = bool(references.generators)
+            saving = saving_of(planner, place._checkpoint, seeds, draws, place._is_attached)
         keys = saving.keys if saving else {}
         fields = dict(
             chains=planner.chains,
@@ -322,28 +320,28 @@ class Action:
             most_tasks=needs.tasks,
             instances=planner.instances,
         )
-        here = None if place._cluster else saving
+        local_saving = None if place._cluster else saving
         shows_tasks = bool(seeds) or planner.shows_tasks(shows_parts)
-        is_strict = any(one.skips for one in planner.operators()) and not any(
-            word.startswith("--skip-bad-records=") for word in place._flags
-        )
+        may_skip = any(operator.skips for operator in planner.operators())
+        is_strict = may_skip and not skips_bad_records(place)
+        tasks = local_saving.tasks if local_saving else {"fingerprints": {}, "dependencies": {}}
         description = {
             **planner.description(),
             # A local checkpoint also saves whole tasks, so give each file its own task. Do not do
             # so if the result depends on task boundaries, or if individual calls are saved.
-            "joins_files": self.joins_files and (not here or bool(paid) or shows_tasks),
+            "joins_files": self.joins_files and (not local_saving or bool(paid) or shows_tasks),
             "shows_tasks": shows_tasks,
             "is_strict": is_strict,
             "feeds_sink": self.feeds_sink,
             "take": take,
-            "samples": bool(seeds) or any(one.draws for one in planner.operators()),
-            "calls": here and here.calls,
+            "samples": bool(seeds) or any(operator.draws for operator in planner.operators()),
+            "calls": local_saving.calls if local_saving else None,
             "has_journal": bool(saving and saving.is_numbered),
-            **(here.tasks if here else {"fingerprints": {}, "dependencies": {}}),
+            **tasks,
         }
-        own = flags(
+        plan_flags = flags(
             plan=json.dumps(description, separators=(",", ":")),
-            checkpoint=saving and saving.folder,
+            checkpoint=saving.folder if saving else None,
             skip_bad_records=SKIPPED if is_strict else None,
             # A backup attempt would repeat calls that may cost money.
             no_backups=bool(place._cluster and paid),
@@ -351,20 +349,18 @@ class Action:
             step_require=needs.capabilities,
             step_concurrency=needs.concurrency,
         )
+        is_serial = self.is_serial and take is not None
         try:
-            return self.ship(
-                fields,
-                references,
-                needed,
-                [*own, *arguments],
-                self.is_serial and take is not None,
-                stream,
-            ), saving
+            report = self.ship(
+                fields, references, needed, [*plan_flags, *arguments], is_serial, stream
+            )
+            return report, saving
         finally:
             # With `in_process`, the functions may have changed their own captured variables. Record
             # the new values, to avoid a false warning.
-            for given in planner.functions if place._is_attached else ():
-                given.remember()
+            if place._is_attached:
+                for capture in planner.functions:
+                    capture.remember()
 
     def ship(
         self,
@@ -384,18 +380,18 @@ class Action:
         place = self.place
         path = session_for([] if self.place._cluster else arguments).path("job") + ".plan"
         with contextlib.ExitStack() as cleanups:
-            (stream.cleanups if stream else cleanups).callback(discard, path)
+            if stream:
+                stream.cleanups.callback(discard, path)
+            else:
+                cleanups.callback(discard, path)
             if place._is_attached:
                 open(path, "wb").close()
-                return place._run(
-                    [*arguments, path], attached.of_plan(plan.Plan(**fields, here={}))
-                )
+                serve = attached.of_plan(plan.Plan(**fields, here={}))
+                return place._run([*arguments, path], serve)
 
-            process = (
-                None
-                if place._cluster
-                else (os.getcwd(), list(map(os.path.abspath, sys.path)), dict(os.environ))
-            )
+            process = None
+            if not place._cluster:
+                process = (os.getcwd(), list(map(os.path.abspath, sys.path)), dict(os.environ))
 
             # Command-line arguments may hold secrets, so a cluster gets them only if the functions
             # mention `argv`.
@@ -411,14 +407,13 @@ class Action:
                 logs.levels(),
             )
             has_shares = any(word.startswith("--step-concurrency=") for word in arguments)
-            large = shipping.write(
-                path, plan.version_for(fields["chains"], has_shares), caller, fields, needed
-            )
+            version = plan.version_for(fields["chains"], has_shares)
+            large = shipping.write(path, version, caller, fields, needed)
             if not place._cluster:
                 # Use no sandbox: this is the caller's own code, which already runs without one.
-                own = flags(sandbox="off", attempts=1, timeout=0, resident=True)
+                local_flags = flags(sandbox="off", attempts=1, timeout=0, resident=True)
                 return place._run(
-                    [*own, *arguments, path],
+                    [*local_flags, *arguments, path],
                     state=(process, caller.settings),
                     is_serial=is_serial,
                     stream=stream,
@@ -427,12 +422,13 @@ class Action:
             modules = shared().path("modules")
             cleanups.callback(shutil.rmtree, modules, ignore_errors=True)
             shipping.link_modules(modules)
-            state = hashlib.sha1(
-                shipping.pickled((place._cluster.folder, caller.settings))
-            ).hexdigest()
-            return place._run(
-                [*flags(file=large, modules=modules, warm=state), *arguments, path], stream=stream
-            )
+            state = shipping.pickled((place._cluster.folder, caller.settings))
+            cluster_flags = flags(file=large, modules=modules, warm=hashlib.sha1(state).hexdigest())
+            return place._run([*cluster_flags, *arguments, path], stream=stream)
+
+
+def skips_bad_records(place: Place) -> bool:
+    return any(flag.startswith("--skip-bad-records=") for flag in place._flags)
 
 
 def sums_of(reports: Iterable[Report]) -> dict[str, int]:
@@ -442,19 +438,21 @@ def sums_of(reports: Iterable[Report]) -> dict[str, int]:
     return dict(sorted(sums.items()))
 
 
-def tell(reports: list[Report], has_no_result: bool) -> None:
+def print_summary(reports: list[Report], has_no_result: bool) -> None:
     """Prints the number of skipped records.
 
     Also prints the counters if the action returns no `Result`.
     """
-    if skipped := sum(report["bad_records"] for report in reports):
+    skipped = sum(report["bad_records"] for report in reports)
+    if skipped:
+        noun = "records" if skipped > 1 else "record"
+        owner = "Dataset" if has_no_result else "Result"
         print(
-            f"gristmill: skipped {skipped} bad record{'s' * (skipped > 1)}; .skipped of the {'Dataset' if has_no_result else 'Result'} has them",
+            f"gristmill: skipped {skipped} bad {noun}; .skipped of the {owner} has them",
             file=sys.stderr,
         )
 
-    if (counters := sums_of(reports)) and has_no_result:
-        print(
-            "gristmill: " + ", ".join(f"{name} {n}" for name, n in counters.items()),
-            file=sys.stderr,
-        )
+    counters = sums_of(reports)
+    if counters and has_no_result:
+        text = ", ".join(f"{name} {n}" for name, n in counters.items())
+        print(f"gristmill: {text}", file=sys.stderr)

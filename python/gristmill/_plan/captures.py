@@ -23,7 +23,10 @@ from gristmill._task import profile
 
 # Maximum items of a collection, or attributes of an object, that are searched for functions.
 MAX_ITEMS = 50
-AWAIT = "its result would never be awaited; give the async function itself to map, filter, flat_map, map_values or map_batches"
+AWAIT = (
+    "its result would never be awaited; give the async function itself to map, filter, flat_map, "
+    "map_values or map_batches"
+)
 # The names of calls such as `random.seed`, `set_seed` and `seed_everything`.
 SEEDS = re.compile(r"(\w+_)?seed|seed_\w+")
 
@@ -87,24 +90,19 @@ class References:
         elif isinstance(value, property):
             parts = (value.fget,)
         elif isinstance(value, types.ModuleType):
-            self.generators.update({value.__name__}.intersection(generators.SHARED))
+            if value.__name__ in generators.SHARED:
+                self.generators.add(value.__name__)
         elif isinstance(value, COLLECTIONS):
-            parts = (
-                ()
-                if len(value) > MAX_ITEMS
-                else value.values()
-                if isinstance(value, dict)
-                else value
-            )
+            if len(value) <= MAX_ITEMS:
+                parts = value.values() if isinstance(value, dict) else value
         elif name := generators.name_of(value):
             self.generators.add(name)
         elif not is_installed((value if isinstance(value, type) else type(value)).__module__):
             attributes = list(getattr(value, "__dict__", {}).values())
-            parts = (
-                (*value.__bases__, *attributes)
-                if isinstance(value, type)
-                else (type(value), *attributes[:MAX_ITEMS])
-            )
+            if isinstance(value, type):
+                parts = (*value.__bases__, *attributes)
+            else:
+                parts = (type(value), *attributes[:MAX_ITEMS])
         elif callable(value):
             parts = (getattr(value, "__wrapped__", None),)
         self.waiting += [(part, is_named) for part in parts]
@@ -133,9 +131,11 @@ class References:
                 *(namespace[name] for name in names),
                 *map(sys.modules.get, operands(code, "IMPORT_NAME")),
             ]
-            self.names |= (own := {name for inner in all_code(code) for name in inner.co_names})
-            values += self.attributes(values, own)
-        self.waiting += [(value, is_named) for value in (*values, *(function.__defaults__ or ()))]
+            used_names = {name for inner in all_code(code) for name in inner.co_names}
+            self.names |= used_names
+            values += self.attributes(values, used_names)
+        values += function.__defaults__ or ()
+        self.waiting += [(value, is_named) for value in values]
 
     def attributes(self, values: list[Any], names: set[str]) -> Iterator[Any]:
         """Returns the modules in `values`, and the submodules reachable through `names`.
@@ -150,8 +150,9 @@ class References:
             for name in names.intersection(vars(module)):
                 value = vars(module)[name]
                 if isinstance(value, types.ModuleType):
-                    waiting += {value} - modules
-                    modules.add(value)
+                    if value not in modules:
+                        waiting.append(value)
+                        modules.add(value)
                 elif is_users:
                     self.read[module.__name__, name] = module
                     self.waiting.append((value, True))
@@ -162,15 +163,15 @@ class References:
 
         Variables that they assign, such as a loaded model, are excluded.
         """
-        keys = [
-            key for key in self.read if key not in self.assigned and not key[1].startswith("__")
-        ]
         has_code = (types.FunctionType, types.ModuleType)
-        return {
-            key: checksum(self.read[key], key[1])
-            for key in keys
-            if type(vars(self.read[key]).get(key[1])) not in has_code
-        }
+        checksums = {}
+        for key, module in self.read.items():
+            _, name = key
+            if key in self.assigned or name.startswith("__"):
+                continue
+            if type(vars(module).get(name)) not in has_code:
+                checksums[key] = checksum(module, name)
+        return checksums
 
     def seeds(self) -> dict[str, int]:
         """Draws a seed from each global random generator that the functions use, if the user's
@@ -188,10 +189,10 @@ def may_have_seeded() -> bool:
 
     It searches the code on the call stack, and a notebook's cells, for a call such as `seed`.
     """
+    names: set[str] = set()
     cells = getattr(sys.modules.get("__main__"), "In", None)
-    names = (
-        set(re.findall(r"(\w+)\(", " ".join(map(str, cells)))) if isinstance(cells, list) else set()
-    )
+    if isinstance(cells, list):
+        names.update(re.findall(r"(\w+)\(", " ".join(map(str, cells))))
     frame: types.FrameType | None = sys._getframe()
     while frame:
         if not is_installed(frame.f_globals.get("__name__")):
@@ -200,7 +201,7 @@ def may_have_seeded() -> bool:
     return any(map(SEEDS.fullmatch, names))
 
 
-class Given:
+class FunctionCapture:
     """A function passed to a Dataset method, with the values that its captured variables had at
     that moment.
     """
@@ -212,13 +213,17 @@ class Given:
             raise TypeError(f"{method} cannot take an async function: {AWAIT}")
 
         self.method = method
-        self.label = f"{method} {function.__name__ if isinstance(function, type) else profile.name_of(function)}"
+        if isinstance(function, type):
+            self.label = f"{method} {function.__name__}"
+        else:
+            self.label = f"{method} {profile.name_of(function)}"
         frame = sys._getframe()
         while frame.f_back and frame.f_globals.get("__name__", "").startswith("gristmill."):
             frame = frame.f_back
 
         self.function = function
-        self.name = f"the function of {method} ({os.path.basename(frame.f_code.co_filename)}, line {frame.f_lineno})"
+        file = os.path.basename(frame.f_code.co_filename)
+        self.name = f"the function of {method} ({file}, line {frame.f_lineno})"
         self.remember()
 
     def remember(self) -> None:
@@ -233,10 +238,13 @@ class Given:
         """
         for name, read, before, outlined in self.values:
             if identity(read()) is not before or outline(read()) != outlined:
-                return warn(
-                    f"{name} has changed since {self.name} captured it, and the function gets its latest value; to keep the value "
-                    f"of that moment, as in a loop, write lambda record, {name}={name}: ..., with a copy if you change it in place"
+                warn(
+                    f"{name} has changed since {self.name} captured it, "
+                    "and the function gets its latest value; to keep the value of that moment, "
+                    f"as in a loop, write lambda record, {name}={name}: ..., "
+                    "with a copy if you change it in place"
                 )
+                return
 
 
 def identity(value: Any) -> Any:

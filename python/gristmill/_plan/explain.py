@@ -1,4 +1,4 @@
-"""Describes the jobs of a Dataset: their steps, and the functions that run together in each task."""
+"""Describes the jobs of a Dataset: their steps, and the functions that run together in a task."""
 
 from __future__ import annotations
 
@@ -18,56 +18,71 @@ def explained(last: Flow) -> str:
         for flow, _ in earlier:
             jobs.append(list(lines(flow)))
             flow.replace_by(Stored({}))
-        jobs += [] if earlier and earlier[-1][0] is last else [list(lines(last))]
+        if not earlier or earlier[-1][0] is not last:
+            jobs.append(list(lines(last)))
     finally:
         for flow, before in earlier:
             vars(flow).update(before)
 
-    return "\n".join(
-        line for n, job in enumerate(jobs, 1) for line in [*[f"job {n}:"][: len(jobs) - 1], *job]
-    )
+    output = []
+    for n, job in enumerate(jobs, 1):
+        if len(jobs) > 1:
+            output.append(f"job {n}:")
+        output += job
+    return "\n".join(output)
 
 
 def lines(last: Flow) -> Iterator[str]:
     planner = Planner(last, (STORED,), True)
     labels = {
-        id(flow.operators[-1]): flow.given.label
+        id(flow.operators[-1]): flow.capture.label
         for flow in flows_of(last)
-        if flow.given and flow.operators
+        if flow.capture and flow.operators
     }
 
     def described(first: str, chain: Sequence[Operator]) -> str:
         words = [first]
         notes = ""
-        for one in chain:
-            notes = in_actors(one.paid) if one.paid and one.paid.needs_actors else notes
-            if label := labels.get(id(one), one.label):
-                words = [*words, label + notes]
+        for operator in chain:
+            if operator.paid and operator.paid.needs_actors:
+                notes = in_actors(operator.paid)
+
+            label = labels.get(id(operator), operator.label)
+            if label:
+                words.append(label + notes)
                 notes = ""
         return "  " + " -> ".join(words)
 
-    for n, told in enumerate(planner.described):
-        words = planner.capabilities_of(planner.paid(n))
-        yield f"step {told['name']}" + f", on workers with {', '.join(words)}" * bool(words)
-        for source, name in enumerate(source["name"] for source in told["sources"]):
-            origin = planner.inputs.get(name)
-            read = (
-                f"read_{origin.name.rpartition('-')[2]} {', '.join(origin.paths)}"
-                if isinstance(origin, Files)
-                else "stored records"
-            )
-            yield described(read if origin else f"step {name}", planner.chains[f"{n}/{source}"])
+    for n, step in enumerate(planner.described):
+        title = f"step {step['name']}"
+        capabilities = planner.capabilities_of(planner.paid(n))
+        if capabilities:
+            title += f", on workers with {', '.join(capabilities)}"
+        yield title
 
-        if told["reduces"]:
-            yield described(
-                f"shuffle -> {told['name'].partition('-')[2]}", planner.chains[f"{n}/reduce"]
-            )
+        for number, source in enumerate(step["sources"]):
+            origin = planner.inputs.get(source["name"])
+            if isinstance(origin, Files):
+                read = f"read_{origin.name.rpartition('-')[2]} {', '.join(origin.paths)}"
+            elif origin:
+                read = "stored records"
+            else:
+                read = f"step {source['name']}"
+            yield described(read, planner.chains[f"{n}/{number}"])
+
+        if step["reduces"]:
+            kind = step["name"].partition("-")[2]
+            yield described(f"shuffle -> {kind}", planner.chains[f"{n}/reduce"])
 
 
-def in_actors(called: Function) -> str:
-    count = {None: "interpreters", 1: "1 interpreter"}.get(
-        called.interpreters, f"{called.interpreters} interpreters"
-    )
-    return f" in {count} of its own" + (
-        f", {called.concurrency} calls at once" if called.concurrency else ""
-    )
+def in_actors(function: Function) -> str:
+    if function.interpreters is None:
+        text = " in interpreters of its own"
+    elif function.interpreters == 1:
+        text = " in 1 interpreter of its own"
+    else:
+        text = f" in {function.interpreters} interpreters of its own"
+
+    if function.concurrency:
+        text += f", {function.concurrency} calls at once"
+    return text

@@ -12,7 +12,7 @@ from gristmill._client import places
 from gristmill._client.stored import Stored
 from gristmill._operators import each, ends
 from gristmill._operators.base import Operator
-from gristmill._plan.captures import Given
+from gristmill._plan.captures import FunctionCapture
 
 # Steps and stored datasets hold pairs. Any other record is stored as a value with the key None.
 UNKEYED = each.Unkeyed()
@@ -68,7 +68,7 @@ class Flow:
     source: Files | Stored | Step | Flow
     operators: tuple[Operator, ...] = ()
     # The user's function that the operators call.
-    given: Given | None = None
+    capture: FunctionCapture | None = None
     # Whether the next action that needs the records stores them.
     is_cached: bool = False
     # If set, the flow runs as its own job, which may stop after this many records.
@@ -84,18 +84,21 @@ class Flow:
     hides_files: bool = False
 
     def __post_init__(self) -> None:
-        if self.parents() and not (isinstance(self.source, Step) and self.source.reduce):
-            are_kept = all(one.takes_views or one.is_beginning or one.end for one in self.operators)
-            self.is_table = (
-                any(parent.is_table for parent in self.parents())
-                if are_kept
-                else self.operators[0].takes_tables
-            )
+        if not self.parents() or (isinstance(self.source, Step) and self.source.reduce):
+            return
+
+        if all(
+            operator.takes_views or operator.is_beginning or operator.end
+            for operator in self.operators
+        ):
+            self.is_table = any(parent.is_table for parent in self.parents())
+        else:
+            self.is_table = self.operators[0].takes_tables
 
     def parents(self) -> tuple[Flow, ...]:
-        return (
-            (self.source,) if isinstance(self.source, Flow) else getattr(self.source, "parents", ())
-        )
+        if isinstance(self.source, Flow):
+            return (self.source,)
+        return getattr(self.source, "parents", ())
 
     def replace_by(self, stored: Stored) -> None:
         """Makes the flow read `stored`.
@@ -107,7 +110,7 @@ class Flow:
         )
         self.source = stored
         self.operators = (VALUES,)
-        self.given = None
+        self.capture = None
         self.is_cached = False
         self.take = None
         self.requires = ()
@@ -126,7 +129,8 @@ def flows_of(last: Flow) -> Iterator[Flow]:
             yield flow
         elif flow not in seen:
             seen.add(flow)
-            stack += [(flow, True), *((parent, False) for parent in reversed(flow.parents()))]
+            stack.append((flow, True))
+            stack += [(parent, False) for parent in reversed(flow.parents())]
 
 
 def sampled_from(flows: list[Flow]) -> set[Flow]:
@@ -136,11 +140,9 @@ def sampled_from(flows: list[Flow]) -> set[Flow]:
     """
     found: set[Flow] = set()
     for flow in reversed(flows):
-        if (
-            isinstance(flow.source, Flow)
-            and not flow.source.is_cached
-            and (flow in found or any(one.draws and not one.end for one in flow.operators))
-        ):
+        if not isinstance(flow.source, Flow) or flow.source.is_cached:
+            continue
+        if flow in found or any(operator.draws and not operator.end for operator in flow.operators):
             found.add(flow.source)
     return found
 
@@ -154,16 +156,13 @@ def jobs_before(last: Flow, shares: bool) -> list[Flow]:
     jobs = []
     readers: dict[Flow, set[Flow | None]] = {last: {None}}
     for flow in reversed(flows):
-        own = readers.pop(flow)
-        is_computed = flow.given or isinstance(flow.source, Step)
-        if (
-            flow.is_cached
-            or flow.take is not None
-            or (shares and len(own) > 1 and is_computed and flow not in sampled)
-        ):
+        reading_jobs = readers.pop(flow)
+        is_computed = flow.capture or isinstance(flow.source, Step)
+        is_shared = shares and len(reading_jobs) > 1 and is_computed and flow not in sampled
+        if flow.is_cached or flow.take is not None or is_shared:
             jobs.append(flow)
-            own = {flow}
+            reading_jobs = {flow}
 
         for parent in flow.parents():
-            readers.setdefault(parent, set()).update(own)
+            readers.setdefault(parent, set()).update(reading_jobs)
     return jobs[::-1]

@@ -35,32 +35,31 @@ def units_of(functions: Iterable[Function]) -> int:
     """
     return min(
         (
-            one.concurrency // (one.interpreters or 1)
-            for one in functions
-            if one.is_bounded and one.concurrency
+            function.concurrency // (function.interpreters or 1)
+            for function in functions
+            if function.is_bounded and function.concurrency
         ),
         default=0,
     )
 
 
 def needs_of(planner: Planner, cluster: Cluster) -> Needs:
-    steps = {told["name"]: planner.paid(number) for number, told in enumerate(planner.described)}
-    capabilities = [
-        f"{name}={word}"
-        for name, functions in steps.items()
-        for word in planner.capabilities_of(functions)
-    ]
-    concurrency = [
-        f"{name}={units}" for name, functions in steps.items() if (units := units_of(functions))
-    ]
+    steps = {step["name"]: planner.paid(number) for number, step in enumerate(planner.described)}
+    capabilities = []
+    concurrency = []
+    for name, functions in steps.items():
+        capabilities += [f"{name}={word}" for word in planner.capabilities_of(functions)]
+        units = units_of(functions)
+        if units:
+            concurrency.append(f"{name}={units}")
     has_level = bool(capabilities or concurrency) and cluster.has_level(NEEDS_LEVEL)
     if capabilities and has_level is False:
         raise ClusterError(
-            "this cluster cannot give a function its own workers; upgrade it, or pass pool or require to gm.connect"
+            "this cluster cannot give a function its own workers; "
+            "upgrade it, or pass pool or require to gm.connect"
         )
 
     if concurrency and not has_level:
-        return Needs(
-            capabilities, [], min(units_of(planner.paid()), max(cluster.slots(), MIN_SLOTS))
-        )
+        slots = max(cluster.slots(), MIN_SLOTS)
+        return Needs(capabilities, [], min(units_of(planner.paid()), slots))
     return Needs(capabilities, concurrency)

@@ -18,7 +18,7 @@ from gristmill._client.stored import Stored
 from gristmill._operators.base import Operator
 from gristmill._operators.joins import JoinRows
 from gristmill._operators.views import Open, with_narrow_map, with_views
-from gristmill._plan.captures import Given
+from gristmill._plan.captures import FunctionCapture
 from gristmill._plan.graph import (
     PAIRED,
     STORED,
@@ -48,7 +48,7 @@ class Source(NamedTuple):
     # The operators that the records have yet to pass through, and the last user function among
     # those operators.
     chain: tuple[Operator, ...] = ()
-    given: Given | None = None
+    capture: FunctionCapture | None = None
     # Whether the origin is a shuffle that nothing else reads.
     is_alone: bool = False
     # The capabilities that the functions of the chain require.
@@ -71,8 +71,10 @@ def draws(chain: Sequence[Operator]) -> bool:
 
 def route_of(chain: Sequence[Operator]) -> dict[str, object]:
     """Builds the JSON of `Route` in code/src/python/plan/route.rs for a chain."""
-    route: dict[str, object] = {"end": chain[-1].end} if chain and chain[-1].end else {}
-    if any(one.paid and not one.paid.needs_actors for one in chain):
+    route: dict[str, object] = {}
+    if chain and chain[-1].end:
+        route["end"] = chain[-1].end
+    if any(operator.paid and not operator.paid.needs_actors for operator in chain):
         route["may_need_actors"] = True
     if len(chain) < 2 or not (chain[0].is_beginning and chain[1].takes_tables):
         return route
@@ -111,20 +113,23 @@ class Planner:
         flows = list(flows_of(last))
         readers = Counter(parent for flow in flows for parent in flow.parents())
         sampled = sampled_from(flows)
-        self.functions = [flow.given for flow in flows if flow.given]
+        self.functions = [flow.capture for flow in flows if flow.capture]
 
         # The capabilities that each function requires, by `id` of the function.
-        self.requires = {
-            id(one.paid): flow.requires for flow in flows for one in flow.operators if one.paid
-        }
+        self.requires: dict[int, tuple[str, ...]] = {}
+        for flow in flows:
+            for operator in flow.operators:
+                if operator.paid:
+                    self.requires[id(operator.paid)] = flow.requires
 
         # The flows that feed a shuffle or a union.
-        self.shuffled = {
-            parent for flow in flows if isinstance(flow.source, Step) for parent in flow.parents()
-        }
+        self.shuffled: set[Flow] = set()
+        for flow in flows:
+            if isinstance(flow.source, Step):
+                self.shuffled.update(flow.parents())
 
         # The functions that run more than once for a record.
-        self.repeated: list[Given] = []
+        self.repeated: list[FunctionCapture] = []
         # Whether records are stored only because several flows read them.
         self.has_shared = False
         self.inputs: dict[str, Files | Stored] = {}
@@ -139,41 +144,54 @@ class Planner:
         # directions, sorts that keep only the first record of each key, sorts that mark keys,
         # concatenations with their part counts, and joins on column names.
         self.sorts: dict[int, bool | list[bool]] = {}
-        self.firsts: list[int] = []
-        self.groups: list[int] = []
+        self.distinct_steps: list[int] = []
+        self.grouping_steps: list[int] = []
         self.parts: dict[int, int] = {}
         self.joins: dict[int, JoinRows] = {}
 
         # The branches of each flow. Only a union has several.
         self.sources: dict[Flow, list[Source]] = {}
         # The unions whose only reader is another union. Such nested unions are flattened into one.
-        self.inner = {
-            parent
-            for flow in flows
-            if is_union(flow)
-            for parent in flow.parents()
-            if is_union(parent) and readers[parent] == 1
-        }
-        for flow in (flow for flow in flows if flow not in self.inner):
+        self.inner_unions: set[Flow] = set()
+        for union in filter(is_union, flows):
+            for parent in union.parents():
+                if is_union(parent) and readers[parent] == 1:
+                    self.inner_unions.add(parent)
+
+        for flow in flows:
+            if flow in self.inner_unions:
+                continue
+
             sources = self.sources_of(flow)
-            self.sources[flow] = (
-                self.shared(sources, shares and flow not in sampled)
-                if readers[flow] > 1
-                else sources
+            if readers[flow] > 1:
+                sources = self.shared(sources, shares and flow not in sampled)
+            self.sources[flow] = sources
+
+        self.add_sink(self.sources[last], sink)
+        self.finish_chains(narrows)
+        if len(self.described) > MAX_STEPS:
+            raise UsageError(
+                f"a job may have {MAX_STEPS} steps, not {len(self.described)}; "
+                "divide it, as in data = data.cache()",
+                2,
             )
 
-        if len(self.sources[last]) > 1 and sink[-1] in (UNKEYED, STORED):
-            self.concatenated(followed(self.sources[last], sink))
-        else:
-            name, chain = self.read(self.single(self.sources[last]))
-            if chain:
-                self.add_step("map", [(name, (*chain, *sink))])
-            else:
-                self.fuse(name, sink)
+    def add_sink(self, sources: list[Source], sink: tuple[Operator, ...]) -> None:
+        if len(sources) > 1 and sink[-1] in (UNKEYED, STORED):
+            self.concatenated(followed(sources, sink))
+            return
 
-        for name in (f"{number}/reduce" for number in self.joins):
+        name, chain = self.read(self.single(sources))
+        if chain:
+            self.add_step("map", [(name, (*chain, *sink))])
+        else:
+            self.fuse(name, sink)
+
+    def finish_chains(self, narrows: bool) -> None:
+        for number in self.joins:
             # A join on column names emits rows. Wrap them as the values of pairs only if they are
             # stored.
+            name = f"{number}/reduce"
             join, *fused = self.chains[name]
             self.chains[name] = (join, *(fused[1:] or [STORED]))
 
@@ -181,11 +199,6 @@ class Planner:
             name: tuple(with_views(with_narrow_map(chain) if narrows else chain))
             for name, chain in self.chains.items()
         }
-        if len(self.described) > MAX_STEPS:
-            raise UsageError(
-                f"a job may have {MAX_STEPS} steps, not {len(self.described)}; divide it, as in data = data.cache()",
-                2,
-            )
 
     def sources_of(self, flow: Flow) -> list[Source]:
         step = flow.source
@@ -199,8 +212,8 @@ class Planner:
             sources = self.released(self.branches(flow))
             while len(sources) > MAX_SOURCES:
                 sources = [
-                    self.single(sources[at : at + MAX_SOURCES])
-                    for at in range(0, len(sources), MAX_SOURCES)
+                    self.single(sources[start : start + MAX_SOURCES])
+                    for start in range(0, len(sources), MAX_SOURCES)
                 ]
 
         if draws(flow.operators):
@@ -212,19 +225,19 @@ class Planner:
             self.stored(source) if len(source.chain) >= MAX_OPERATORS else source
             for source in sources
         ]
-        if not flow.given:
-            return followed(
-                self.released(sources) if flow in self.shuffled else sources, flow.operators
-            )
+        if not flow.capture:
+            if flow in self.shuffled:
+                sources = self.released(sources)
+            return followed(sources, flow.operators)
 
         # All functions of a step run on the same workers, so start a new step if this function
         # requires different capabilities.
         sources = [
-            self.stored(source) if source.given and source.requires != flow.requires else source
+            self.stored(source) if source.capture and source.requires != flow.requires else source
             for source in sources
         ]
         return [
-            source._replace(given=flow.given, requires=flow.requires)
+            source._replace(capture=flow.capture, requires=flow.requires)
             for source in followed(sources, flow.operators)
         ]
 
@@ -237,7 +250,8 @@ class Planner:
     def branches(self, union: Flow) -> Iterator[Source]:
         waiting = list(union.parents()[::-1])
         while waiting:
-            if (flow := waiting.pop()) in self.inner:
+            flow = waiting.pop()
+            if flow in self.inner_unions:
                 waiting += flow.parents()[::-1]
             else:
                 yield from self.sources[flow]
@@ -251,26 +265,24 @@ class Planner:
             # Only joins read this flow, and they take a step's pairs unchanged.
             return [Source(self.written(self.of_pairs(sources)))]
 
-        givens = [source.given for source in sources if source.given]
-        if givens and may_store:
+        captures = [source.capture for source in sources if source.capture]
+        if captures and may_store:
             self.has_shared = True
             return [
-                self.stored(source) if source.given else source._replace(is_alone=False)
+                self.stored(source) if source.capture else source._replace(is_alone=False)
                 for source in sources
             ]
 
-        self.repeated += givens
+        self.repeated += captures
         return [source._replace(is_alone=False) for source in sources]
 
     def stored(self, source: Source) -> Source:
         return Source(self.written(*followed([source], (STORED,))), (VALUES,))
 
     def single(self, sources: list[Source]) -> Source:
-        return (
-            sources[0]
-            if len(sources) == 1
-            else Source(self.concatenated(followed(sources, (STORED,))), (VALUES,))
-        )
+        if len(sources) == 1:
+            return sources[0]
+        return Source(self.concatenated(followed(sources, (STORED,))), (VALUES,))
 
     def of_pairs(self, sources: list[Source]) -> Source:
         """Like `single`, for branches whose records are pairs."""
@@ -308,7 +320,8 @@ class Planner:
         self.chains[f"{self.numbers[name]}/reduce"] += chain
 
     def add_input(self, origin: Files | Stored) -> str:
-        name = f"{origin.name if isinstance(origin, Files) else 'cached'}-{len(self.inputs) + 1}"
+        kind = origin.name if isinstance(origin, Files) else "cached"
+        name = f"{kind}-{len(self.inputs) + 1}"
         self.inputs[name] = origin
         self.reads.append({"is_stored": True} if isinstance(origin, Stored) else origin.settings)
         return name
@@ -320,22 +333,25 @@ class Planner:
         """
         found: dict[str, tuple[Operator, ...]] = {}
         for name, chain in map(self.read, sources):
-            found.update(
-                {self.add_step("map", [(name, chain or (PAIRED,))]): ()}
-                if name in found
-                else {name: chain}
-            )
+            if name in found:
+                extra_step = self.add_step("map", [(name, chain or (PAIRED,))])
+                found[extra_step] = ()
+            else:
+                found[name] = chain
         return list(found.items())
 
     def add_shuffle(self, step: Step) -> str:
         sources = [self.released(self.sources[parent]) for parent in step.parents]
-        own = sources[0] if step.parts else [self.of_pairs(branches) for branches in sources]
+        if step.parts:
+            inputs = sources[0]
+        else:
+            inputs = [self.of_pairs(branches) for branches in sources]
         # The program sorts or repartitions without an interpreter, so its input must be the stored
         # result of a step.
-        is_native = step.descends is not None or (step.parts and len(own) == 1)
-        return self.add_step(
-            step.name, [(self.written(own[0]), ())] if is_native else self.distinct(own), step
-        )
+        is_native = step.descends is not None or (step.parts and len(inputs) == 1)
+        if is_native:
+            return self.add_step(step.name, [(self.written(inputs[0]), ())], step)
+        return self.add_step(step.name, self.distinct(inputs), step)
 
     def add_step(
         self, kind: str, sources: list[tuple[str, tuple[Operator, ...]]], step: Step | None = None
@@ -345,15 +361,20 @@ class Planner:
         number = len(self.described)
         name = f"{number + 1}-{kind}"
         self.numbers[name] = number
-        self.chains.update(
-            (f"{number}/{source}", chain) for source, (_, chain) in enumerate(sources)
-        )
+        for index, (_, chain) in enumerate(sources):
+            self.chains[f"{number}/{index}"] = chain
         self.chains[f"{number}/reduce"] = (step.reduce,) if step.reduce else ()
-        self.sorts.update({} if step.descends is None else {number: step.descends})
-        self.firsts += [number] * step.keeps_first
-        self.groups += [number] * step.marks_keys
-        self.joins.update({number: step.reduce} if isinstance(step.reduce, JoinRows) else {})
-        self.parts.update({number: step.parts} if step.parts else {})
+
+        if step.descends is not None:
+            self.sorts[number] = step.descends
+        if step.keeps_first:
+            self.distinct_steps.append(number)
+        if step.marks_keys:
+            self.grouping_steps.append(number)
+        if isinstance(step.reduce, JoinRows):
+            self.joins[number] = step.reduce
+        if step.parts:
+            self.parts[number] = step.parts
         described = [{"name": source, "maps": bool(chain)} for source, chain in sources]
         join = None if step.how == "full" else step.how
         self.described.append(
@@ -372,58 +393,57 @@ class Planner:
 
     def paid(self, step: int | None = None) -> list[Function]:
         """The functions with options in the whole job, or only in the step with this number."""
-        chains = (
-            chain
-            for name, chain in self.chains.items()
-            if step is None or name.startswith(f"{step}/")
-        )
-        return list(
-            {
-                id(operator.paid): operator.paid
-                for chain in chains
-                for operator in chain
-                if operator.paid
-            }.values()
-        )
+        functions = {}
+        for name, chain in self.chains.items():
+            if step is not None and not name.startswith(f"{step}/"):
+                continue
+            for operator in chain:
+                if operator.paid:
+                    functions[id(operator.paid)] = operator.paid
+        return list(functions.values())
 
     def capabilities_of(self, functions: Iterable[Function]) -> list[str]:
-        return sorted({word for one in functions for word in self.requires.get(id(one), ())})
+        words: set[str] = set()
+        for function in functions:
+            words.update(self.requires.get(id(function), ()))
+        return sorted(words)
 
     @functools.cached_property
     def instances(self) -> dict[int, str]:
         """For each function with `keep`, by its number: a digest of its class and arguments."""
         from gristmill._plan.shipping import pickled
 
-        kept = ((n, one) for n, one in enumerate(self.paid()) if one.is_kept)
-        return {
-            n: fingerprints.of_values(
-                one.call, one.arguments, one.concurrency, one.interpreters, pickled=pickled
-            )
-            for n, one in kept
-        }
+        digests = {}
+        for n, function in enumerate(self.paid()):
+            if function.is_kept:
+                digests[n] = fingerprints.of_values(
+                    function.call,
+                    function.arguments,
+                    function.concurrency,
+                    function.interpreters,
+                    pickled=pickled,
+                )
+        return digests
 
     def actors(self) -> Iterator[dict[str, object]]:
         """Yields the JSON of `Limits` in code/src/python/plan/mod.rs for each function with
         options.
         """
-        for n, one in enumerate(self.paid()):
-            kept = (
-                {"class": one.call.__qualname__, "digest": self.instances[n]}
-                if one.is_kept
-                else None
-            )
+        for n, function in enumerate(self.paid()):
+            kept = None
+            if function.is_kept:
+                kept = {"class": function.call.__qualname__, "digest": self.instances[n]}
 
             # A function with a `concurrency` gets no helpers, because the limit would not apply to
             # their calls.
-            spreads = one.needs_actors and not one.concurrency
-            names = [
-                name
-                for name, chain in self.chains.items()
-                if spreads and any(operator.paid is one for operator in chain)
-            ]
+            names = []
+            if function.needs_actors and not function.concurrency:
+                for name, chain in self.chains.items():
+                    if any(operator.paid is function for operator in chain):
+                        names.append(name)
             yield {
-                "interpreters": one.interpreters,
-                "is_concurrent": one.is_concurrent,
+                "interpreters": function.interpreters,
+                "is_concurrent": function.is_concurrent,
                 "kept": kept,
                 "spreads_in": names,
             }
@@ -433,15 +453,15 @@ class Planner:
 
         `shows_parts` means that its division into parts matters.
         """
-        of_files = [
+        file_steps = [
             step
             for step in self.described
-            if any(isinstance(self.inputs.get(one["name"]), Files) for one in step["sources"])
+            if any(isinstance(self.inputs.get(source["name"]), Files) for source in step["sources"])
         ]
 
         # A map-only step writes one part per task.
         has_parts = shows_parts and any(
-            len(step["sources"]) > 1 or not step["reduces"] for step in of_files
+            len(step["sources"]) > 1 or not step["reduces"] for step in file_steps
         )
         return has_parts or any(operator.shows_tasks for operator in self.operators())
 
@@ -453,15 +473,14 @@ class Planner:
             {"name": name, "format": getattr(source, "format", None)}
             for name, source in self.inputs.items()
         ]
+        routes = {name: route_of(chain) for name, chain in self.chains.items()}
         return {
             "graph": {"inputs": inputs, "steps": self.described},
             "reads": self.reads,
-            "routes": {
-                name: route for name, chain in self.chains.items() if (route := route_of(chain))
-            },
+            "routes": {name: route for name, route in routes.items() if route},
             "sorts": self.sorts,
-            "firsts": self.firsts,
-            "groups": self.groups,
+            "firsts": self.distinct_steps,
+            "groups": self.grouping_steps,
             "joins": {number: join.description() for number, join in self.joins.items()},
             "parts": self.parts,
             "actors": list(self.actors()),

@@ -11,7 +11,7 @@ from gristmill._calls.function import Function
 from gristmill._checkpoint import fingerprints, versions
 from gristmill._client.checkpoints import Checkpoint, Identity, completed_jobs, digest
 from gristmill._client.stored import Stored
-from gristmill._operators.base import Each
+from gristmill._operators.base import Each, Operator
 from gristmill._plan.planner import Planner
 from gristmill._worker import plan, released
 
@@ -31,8 +31,8 @@ class Saving(NamedTuple):
 
 def identity_of(function: Function) -> tuple[object, ...]:
     """The fields of a function that determine the results of its calls."""
-    own = function.method, function.call, function.format, function.arguments, function.version
-    return own if function.column is None else (*own, function.column)
+    fields = function.method, function.call, function.format, function.arguments, function.version
+    return fields if function.column is None else (*fields, function.column)
 
 
 def versioned_key(function: Function, seeds: Mapping[str, int]) -> str:
@@ -48,6 +48,18 @@ def versioned_key(function: Function, seeds: Mapping[str, int]) -> str:
     )
 
 
+def code_of(operator: Operator) -> object:
+    """An operator's part in the fingerprint of its task."""
+    function = operator.paid
+    if not function:
+        return operator
+
+    # Of a function's options, include only those that decide which records are skipped.
+    if operator.skips:
+        return identity_of(function), (function.retries, function.timeout)
+    return identity_of(function), operator.skips
+
+
 def functions_of(
     planner: Planner, is_numbered: bool
 ) -> Iterator[tuple[str, fingerprints.Function]]:
@@ -57,53 +69,48 @@ def functions_of(
     numbers = {id(function): n for n, function in enumerate(planner.paid(), 1)}
     for n, step in enumerate(planner.described):
         maps = [f"{n}/{number}" for number in range(len(step["sources"]))]
-        for key, source in (
-            *zip(maps, (source["name"] for source in step["sources"])),
-            (f"{n}/reduce", ""),
-        ):
+        sources = [source["name"] for source in step["sources"]]
+        for key, source in [*zip(maps, sources), (f"{n}/reduce", "")]:
             chain = planner.chains[key]
             input_ = planner.inputs.get(source)
-            earlier = (
-                maps if not source else [] if input_ else [f"{planner.numbers[source]}/reduce"]
-            )
+            if not source:
+                earlier = maps
+            elif input_:
+                earlier = []
+            else:
+                earlier = [f"{planner.numbers[source]}/reduce"]
+
             classes = sorted(input_.classes.items()) if isinstance(input_, Stored) else ()
             is_opaque = isinstance(input_, Stored) and not input_.is_plain
 
-            # Of a function's options, include only those that decide which records are skipped.
-            inner = [one for one in chain if not one.is_external]
-            code = [
-                (identity_of(one.paid), one.skips and (one.paid.retries, one.paid.timeout))
-                if one.paid
-                else one
-                for one in inner
-            ]
+            code = [code_of(operator) for operator in chain if not operator.is_external]
             name = f"the functions {'before' if source else 'of'} step {step['name']}"
             yield (
                 key,
                 fingerprints.Function(name, (plan.VERSION, code, classes), earlier, is_opaque),
             )
-            for at, one in enumerate(chain):
-                if one.paid and is_numbered:
-                    name = f"function {numbers[id(one.paid)]} with interpreters of its own"
-                    yield f"{key}/{at}", fingerprints.Function(name, released.identity_of(one.paid))
-                elif one.paid:
+
+            for position, operator in enumerate(chain):
+                operator_key = f"{key}/{position}"
+                has_functions = isinstance(operator, Each) and operator.functions
+                if operator.paid and is_numbered:
+                    name = f"function {numbers[id(operator.paid)]} with interpreters of its own"
+                    identity = released.identity_of(operator.paid)
+                    yield operator_key, fingerprints.Function(name, identity)
+                elif operator.paid:
+                    identity = identity_of(operator.paid)
+                    yield operator_key, fingerprints.Function("a function with options", identity)
+                elif has_functions:
+                    identity = (operator, classes)
                     yield (
-                        f"{key}/{at}",
-                        fingerprints.Function("a function with options", identity_of(one.paid)),
-                    )
-                elif isinstance(one, Each) and one.functions:
-                    yield (
-                        f"{key}/{at}",
-                        fingerprints.Function("a function", (one, classes), earlier, is_opaque),
+                        operator_key,
+                        fingerprints.Function("a function", identity, earlier, is_opaque),
                     )
 
                 # Later operators depend on this function, because its records may be instances of
                 # its classes.
-                earlier = (
-                    [*earlier, f"{key}/{at}"]
-                    if isinstance(one, Each) and one.functions
-                    else earlier
-                )
+                if has_functions:
+                    earlier = [*earlier, operator_key]
 
 
 def saving_of(
@@ -125,50 +132,54 @@ def saving_of(
     main = fingerprints.Main(
         script.get("__file__"), script if is_attached else None, pickled=shipping.pickled
     )
-    common = {
-        **({"the release": released.VERSION} if numbered else {}),
-        **{f"the seed of {name}": seed for name, seed in seeds.items()},
-    }
+    common: dict[str, object] = {}
+    if numbered:
+        common["the release"] = released.VERSION
+    for name, seed in seeds.items():
+        common[f"the seed of {name}"] = seed
     found = fingerprints.of_functions(dict(functions_of(planner, bool(numbered))), common, main)
     inputs = [
-        one.origin if isinstance(one, Stored) else (one.paths, one.settings)
-        for one in planner.inputs.values()
+        source.origin if isinstance(source, Stored) else (source.paths, source.settings)
+        for source in planner.inputs.values()
     ]
     identity = digest({name: found["fingerprints"][name] for name in planner.chains}, inputs)
-    if before := completed_jobs[identity] * draws:
+    repeats = completed_jobs[identity]
+    if draws and repeats:
         found["fingerprints"] = {
-            name: digest(own, before) for name, own in found["fingerprints"].items()
+            name: digest(fingerprint, repeats)
+            for name, fingerprint in found["fingerprints"].items()
         }
 
     keys: dict[str, dict[int, str]] = {name: {} for name in planner.chains}
     for name, chain in planner.chains.items():
-        for at, one in enumerate(chain):
-            if key := found["fingerprints"].pop(f"{name}/{at}", None):
-                keys[name][at] = (
-                    versioned_key(one.paid, seeds)
-                    if one.paid and one.paid.version is not None
-                    else key
-                )
+        for position, operator in enumerate(chain):
+            key = found["fingerprints"].pop(f"{name}/{position}", None)
+            if not key:
+                continue
+            if operator.paid and operator.paid.version is not None:
+                key = versioned_key(operator.paid, seeds)
+            keys[name][position] = key
 
     found["dependencies"] = {
-        name: own
-        for name, own in found["dependencies"].items()
+        name: dependency
+        for name, dependency in found["dependencies"].items()
         if not name.startswith("a function")
     }
     job = Identity(
-        digest([type(one).__name__ for one in planner.chains["0/0"]]),
+        digest([type(operator).__name__ for operator in planner.chains["0/0"]]),
         digest(found["fingerprints"], inputs),
     )
-    for name in (
-        name for name, chain in planner.chains.items() if any(one.is_external for one in chain)
-    ):
-        del found["fingerprints"][name]
+    for name, chain in planner.chains.items():
+        if any(operator.is_external for operator in chain):
+            del found["fingerprints"][name]
 
-    functions = [
-        *(one.call for one in planner.paid()),
-        *(given.function for given in planner.functions),
-        "",
-    ]
-    calls = checkpoint.calls(getattr(functions[0], "__name__", type(functions[0]).__name__))
-    folder = numbered or (calls if checkpoint.cluster else checkpoint.tasks(job))
-    return Saving(folder, None if numbered else calls, keys, found, identity, bool(numbered))
+    functions = [function.call for function in planner.paid()]
+    functions += [capture.function for capture in planner.functions]
+    main_function = functions[0] if functions else ""
+    calls = checkpoint.calls(getattr(main_function, "__name__", type(main_function).__name__))
+
+    if numbered:
+        return Saving(numbered, None, keys, found, identity, True)
+
+    folder = calls if checkpoint.cluster else checkpoint.tasks(job)
+    return Saving(folder, calls, keys, found, identity, False)

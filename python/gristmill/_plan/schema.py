@@ -24,30 +24,22 @@ def without_rows(last: Flow) -> Flow | None:
     """Returns a flow with the same columns but no rows, or None unless all its columns come from
     Parquet files.
     """
-    made: dict[Flow, Flow] = {}
+    copies: dict[Flow, Flow] = {}
     for flow in flows_of(last):
         source = flow.source
-        parents = tuple(made[parent] for parent in flow.parents())
+        parents = tuple(copies[parent] for parent in flow.parents())
         if isinstance(source, Files) and flow.is_table:
-            made[flow] = Flow(
-                replace(source, settings={**source.settings, "has_no_rows": True}),
-                flow.operators,
-                is_table=True,
-            )
+            no_rows = replace(source, settings={**source.settings, "has_no_rows": True})
+            copies[flow] = Flow(no_rows, flow.operators, is_table=True)
         elif not (parents and all(map(only_chooses, flow.operators))):
             return None
         elif isinstance(source, Step) and source.reduce and not isinstance(source.reduce, JoinRows):
             return None
         elif len(parents) > 1 and isinstance(source, Step):
-            made[flow] = Flow(replace(source, parents=parents), flow.operators)
+            copies[flow] = Flow(replace(source, parents=parents), flow.operators)
         else:
-            made[flow] = (
-                Flow(parents[0], kept)
-                if (
-                    kept := tuple(
-                        one for one in flow.operators if isinstance(one, (Projection, Side))
-                    )
-                )
-                else parents[0]
+            kept = tuple(
+                operator for operator in flow.operators if isinstance(operator, (Projection, Side))
             )
-    return made[last]
+            copies[flow] = Flow(parents[0], kept) if kept else parents[0]
+    return copies[last]

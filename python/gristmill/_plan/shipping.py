@@ -57,11 +57,11 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc, unused-ignore]
             # Pickle would store this `lru_cache` function by name, but other interpreters cannot
             # import it. Rebuild it in two steps, first empty and then filled, because it may be
             # recursive.
-            settings = (
-                value.cache_parameters()
-                if hasattr(value, "cache_parameters")
-                else {"maxsize": value.cache_info().maxsize}
-            )
+            settings: Any
+            if hasattr(value, "cache_parameters"):
+                settings = value.cache_parameters()
+            else:
+                settings = {"maxsize": value.cache_info().maxsize}
             return names.empty_cache, (settings,), value.__wrapped__, None, None, names.fill_cache
 
         if (
@@ -151,11 +151,14 @@ class PlanPickler(Pickler):
 
             # Number the files, so that equal but distinct objects stay distinct.
             name = f"value-{hashlib.sha1(file.getbuffer()).hexdigest()}"
-            name += f"-{sum(other.startswith(name) for other, _ in self.large.values())}"
-            if not os.path.exists(os.path.join(self.folder, name)):
+            number = sum(other.startswith(name) for other, _ in self.large.values())
+            name += f"-{number}"
+
+            path = os.path.join(self.folder, name)
+            if not os.path.exists(path):
                 with open(os.path.join(self.folder, "unfinished"), "wb") as out:
                     out.write(file.getbuffer())
-                os.rename(out.name, os.path.join(self.folder, name))
+                os.rename(out.name, path)
             self.large[id(value)] = name, value
         return self.large[id(value)][0] or None
 
@@ -187,7 +190,8 @@ def write(
         except (TypeError, pickle.PicklingError) as error:
             advice = "create it within the function, or in a module that the function imports"
             raise TypeError(
-                f"a function refers to a value that cannot be sent to other interpreters: {error}; {advice}"
+                f"a function refers to a value that cannot be sent to other interpreters: {error}; "
+                f"{advice}"
             ) from error
 
     files = {name for name, _ in pickler.large.values() if name}
@@ -213,5 +217,9 @@ def link_modules(folder: str) -> None:
     tops = {name.partition(".")[0] for name, _ in own_modules()} | {"cloudpickle"}
     for module in filter(None, map(sys.modules.get, tops)):
         path = next(iter(getattr(module, "__path__", ())), None) or module.__file__
-        if path and not os.path.lexists(link := os.path.join(folder, os.path.basename(path))):
+        if not path:
+            continue
+
+        link = os.path.join(folder, os.path.basename(path))
+        if not os.path.lexists(link):
             os.symlink(path, link)

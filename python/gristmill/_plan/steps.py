@@ -5,12 +5,14 @@ from __future__ import annotations
 from typing import Any, Callable
 
 from gristmill._operators import each, ends, groups, joins
-from gristmill._plan.captures import Given
+from gristmill._plan.captures import FunctionCapture
 from gristmill._plan.graph import VALUES, Flow, Step
 
 
-def by_key(name: str, pairs: Flow, reduce: Callable[..., Any], given: Given | None = None) -> Flow:
-    return Flow(Step(name, (pairs,), groups.Reduce(reduce)), (), given)
+def by_key(
+    name: str, pairs: Flow, reduce: Callable[..., Any], capture: FunctionCapture | None = None
+) -> Flow:
+    return Flow(Step(name, (pairs,), groups.Reduce(reduce)), (), capture)
 
 
 def ordered(pairs: Flow, descends: bool | list[bool] = False) -> Flow:
@@ -19,14 +21,8 @@ def ordered(pairs: Flow, descends: bool | list[bool] = False) -> Flow:
 
 
 def in_parts(flow: Flow, parts: int, keeps_rows: bool = True) -> Flow:
-    return Flow(
-        Step(
-            "repartition",
-            (Flow(flow, (ends.Store("rows", (), (), True, keeps_rows),)),),
-            parts=parts,
-        ),
-        (VALUES,),
-    )
+    stored = Flow(flow, (ends.Store("rows", (), (), True, keeps_rows),))
+    return Flow(Step("repartition", (stored,), parts=parts), (VALUES,))
 
 
 def joined(name: str, sides: tuple[Flow, Flow], join: joins.JoinRows) -> Flow:
