@@ -26,16 +26,16 @@ impl Columns {
         Self { has_rows: !fields.all.is_empty(), fields, ..Self::default() }
     }
 
-    /// The columns of a batch. `all` yields each column's name, an example value and its declared type.
+    /// The columns of a batch. `entries` yields each column's name, an example value and its declared type.
     pub(crate) fn of_batch<'v>(
-        all: impl Iterator<Item = (&'v [u8], Value<'v>, Option<Declared>)>,
+        entries: impl Iterator<Item = (&'v [u8], Value<'v>, Option<Declared>)>,
         has_rows: bool,
     ) -> Self {
         let mut columns = Self { has_rows, ..Self::default() };
-        for (name, example, declared) in all {
+        for (name, example, declared) in entries {
             columns.fields.add(&Value::Struct(vec![(name.into(), example)]), true);
             columns.declared.resize(columns.fields.all.len(), None);
-            for n in columns.fields.find(name, 0) {
+            if let Some(n) = columns.fields.find(name, 0) {
                 columns.declared[n].clone_from(&declared);
             }
         }
@@ -43,8 +43,8 @@ impl Columns {
     }
 
     #[cfg(feature = "parquet")]
-    pub(crate) fn with_metadata(self, all: impl IntoIterator<Item = (String, String)>) -> Self {
-        Self { metadata: all.into_iter().map(|(key, value)| (key, Some(value))).collect(), ..self }
+    pub(crate) fn with_metadata(self, entries: impl IntoIterator<Item = (String, String)>) -> Self {
+        Self { metadata: entries.into_iter().map(|(key, value)| (key, Some(value))).collect(), ..self }
     }
 
     /// The metadata entries on which all schemas agree.
@@ -66,52 +66,67 @@ impl Columns {
     /// Adds the columns of later rows.
     pub(crate) fn merge(&mut self, later: &Self) {
         for (key, value) in &later.metadata {
-            self.metadata
-                .entry(key.clone())
-                .or_insert_with(|| value.clone())
-                .take_if(|own| Some(&*own) != value.as_ref());
+            let agreed = self.metadata.entry(key.clone()).or_insert_with(|| value.clone());
+            if agreed != value {
+                *agreed = None;
+            }
         }
 
         if !self.has_rows && (later.has_rows || self.fields.all.is_empty()) {
-            *self = Self { metadata: std::mem::take(&mut self.metadata), ..later.clone() };
+            let metadata = std::mem::take(&mut self.metadata);
+            *self = Self { metadata, ..later.clone() };
             return;
         }
-
         if !later.has_rows {
             return;
         }
 
-        let had_values = Vec::from_iter(self.fields.all.iter().map(|(_, of)| *of != Type::Null));
+        let had_values: Vec<_> = self.fields.all.iter().map(|(_, ty)| *ty != Type::Null).collect();
         self.fields.add(&later.fields.example(), true);
-        let merged = |(n, (name, _)): (usize, &(Vec<u8>, Type))| {
-            let at = later.fields.find(name, n);
-            let own = self.declared(n);
-            let other = at.and_then(|at| later.declared(at));
-            let has_values =
-                (had_values.get(n) == Some(&true), at.is_some_and(|at| later.fields.all[at].1 != Type::Null));
-            own.zip(other).and_then(|(own, other)| own.agreed(other)).or_else(|| match has_values {
+
+        let mut declared = Vec::with_capacity(self.fields.all.len());
+        for (n, (name, _)) in self.fields.all.iter().enumerate() {
+            let later_index = later.fields.find(name, n);
+            let earlier_type = self.declared(n);
+            let later_type = later_index.and_then(|index| later.declared(index));
+            if let Some(earlier_type) = earlier_type
+                && let Some(later_type) = later_type
+                && let Some(agreed) = earlier_type.agreed(later_type)
+            {
+                declared.push(Some(agreed));
+                continue;
+            }
+
+            let earlier_has_values = had_values.get(n) == Some(&true);
+            let later_has_values = later_index.is_some_and(|index| later.fields.all[index].1 != Type::Null);
+            let chosen = match (earlier_has_values, later_has_values) {
                 (true, true) => None,
-                (true, false) => own.map(Declared::nullable),
-                (false, true) => other.map(Declared::nullable),
-                (false, false) => own.or(other).map(Declared::nullable),
-            })
-        };
-        self.declared = self.fields.all.iter().enumerate().map(merged).collect();
+                (true, false) => earlier_type,
+                (false, true) => later_type,
+                (false, false) => earlier_type.or(later_type),
+            };
+            declared.push(chosen.map(Declared::nullable));
+        }
+        self.declared = declared;
     }
 
     /// Splits the columns into those listed in `names` and the rest.
     pub(crate) fn split(&self, names: &[String]) -> [Self; 2] {
         [true, false].map(|is_named| {
-            let all = self.fields.all.iter().enumerate();
-            let kept = all.filter(|(_, (name, _))| names.iter().any(|other| other.as_bytes() == name) == is_named);
-            let kept = kept.map(|(n, (name, of))| (&name[..], of.example(), self.declared(n).cloned()));
+            let kept = self
+                .fields
+                .all
+                .iter()
+                .enumerate()
+                .filter(|(_, (name, _))| names.iter().any(|other| other.as_bytes() == name) == is_named)
+                .map(|(n, (name, ty))| (&name[..], ty.example(), self.declared(n).cloned()));
             Self { metadata: self.metadata.clone(), ..Self::of_batch(kept, self.has_rows) }
         })
     }
 
     /// Whether the values of all columns survive a round trip through Parquet unchanged.
     pub(crate) fn are_read_back(&self) -> bool {
-        self.fields.all.iter().enumerate().all(|(n, (_, of))| self.declared(n).is_some() || of.is_read_back())
+        self.fields.all.iter().enumerate().all(|(n, (_, ty))| self.declared(n).is_some() || ty.is_read_back())
     }
 
     /// Serialises the columns as a `Value`. For columns inferred from plain rows, this is just an example row.
@@ -120,15 +135,22 @@ impl Columns {
             return self.fields.example();
         }
 
-        let declared =
-            |one: &Option<Declared>| one.as_ref().map_or(Value::Null, |one| Value::Bytes(one.encode().into()));
-        let declared = Value::List(self.declared.iter().map(declared).collect());
-        let text = |text: &String| text.clone().into_bytes().into();
-        let entry = |(key, value): (_, &Option<_>)| {
-            (text(key), value.as_ref().map_or(Value::Null, |own| Value::Text(text(own))))
+        let encode = |declared: &Option<Declared>| match declared {
+            Some(declared) => Value::Bytes(declared.encode().into()),
+            None => Value::Null,
         };
-        let metadata = Value::Struct(self.metadata.iter().map(entry).collect());
-        Value::Tuple(vec![self.fields.example(), declared, Value::Bool(self.has_rows), metadata])
+        let declared = Value::List(self.declared.iter().map(encode).collect());
+
+        let mut metadata = Vec::with_capacity(self.metadata.len());
+        for (key, value) in &self.metadata {
+            let value = match value {
+                Some(text) => Value::Text(text.clone().into_bytes().into()),
+                None => Value::Null,
+            };
+            metadata.push((key.clone().into_bytes().into(), value));
+        }
+
+        Value::Tuple(vec![self.fields.example(), declared, Value::Bool(self.has_rows), Value::Struct(metadata)])
     }
 
     /// Reverses [`Columns::to_value`].
@@ -143,11 +165,13 @@ impl Columns {
         // Values stored by earlier releases lack the metadata.
         let [example, Value::List(declared), Value::Bool(has_rows), metadata @ ..] = &items[..] else { return None };
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let entry = |(key, value): &(super::Text<'_>, _)| {
-            (text(key), if let Value::Text(own) = value { Some(text(own)) } else { None })
+        let entry = |(key, value): &(super::Text<'_>, Value<'_>)| match value {
+            Value::Text(value) => (text(key), Some(text(value))),
+            _ => (text(key), None),
         };
-        let decoded = |one: &Value<'_>| {
-            if let Value::Bytes(bytes) = one { Declared::decode(bytes).map(Some) } else { Some(None) }
+        let decoded = |value: &Value<'_>| match value {
+            Value::Bytes(bytes) => Declared::decode(bytes).map(Some),
+            _ => Some(None),
         };
 
         Some(Self {

@@ -12,17 +12,26 @@ pub fn table(rows: &[Vec<String>]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.width()).max();
     let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0)).collect();
-    let line = |row: &Vec<String>| {
-        let cells = row.iter().zip(&widths).map(|(cell, width)| cell.clone() + &" ".repeat(width - cell.width()));
-        Vec::from_iter(cells).join("  ").trim_end().to_string() + "\n"
-    };
-    rows.iter().map(line).collect()
+
+    let mut text = String::new();
+    for row in rows {
+        let mut line = String::new();
+        for (cell, width) in row.iter().zip(&widths) {
+            line.push_str(cell);
+            line.push_str(&" ".repeat(width - cell.width()));
+            line.push_str("  ");
+        }
+        text.push_str(line.trim_end());
+        text.push('\n');
+    }
+    text
 }
 
 /// Formats text as one line: escapes control characters, and truncates it to `WIDTH`.
 fn cell(text: &[u8]) -> String {
     let escaped = |c: char| if c.is_control() { c.escape_debug().collect() } else { vec![c] };
-    let mut shown = Vec::from_iter(String::from_utf8_lossy(text).chars().flat_map(escaped).take(WIDTH + 1));
+    let text = String::from_utf8_lossy(text);
+    let mut shown: Vec<_> = text.chars().flat_map(escaped).take(WIDTH + 1).collect();
     if shown.len() > WIDTH {
         shown.splice(WIDTH - 1.., ['…']);
     }
@@ -47,15 +56,21 @@ pub(crate) fn records(records: &[Value<'_>]) -> String {
         let mut row = Vec::new();
         for (name, value) in columns(record) {
             let column = names.iter().position(|known| *known == name).unwrap_or(names.len());
-            names.extend((column == names.len()).then_some(name));
+            if column == names.len() {
+                names.push(name);
+            }
             row.resize(names.len(), String::new());
+
             let mut text = Vec::new();
-            row[column] = value.plain(&mut text).map_or_else(|why| cell(why.as_bytes()), |()| cell(&text));
+            row[column] = match value.plain(&mut text) {
+                Ok(()) => cell(&text),
+                Err(reason) => cell(reason.as_bytes()),
+            };
         }
         rows.push(row);
     }
 
-    let header = Vec::from_iter(names.iter().map(|name| cell(name)));
+    let header: Vec<_> = names.iter().map(|name| cell(name)).collect();
     let widest = |n: usize| rows.iter().chain([&header]).filter_map(|row| row.get(n)).map(|cell| cell.width()).max();
     let rule = (0..header.len()).map(|n| "-".repeat(widest(n).unwrap_or(0))).collect();
     table(&[vec![header, rule], rows].concat())

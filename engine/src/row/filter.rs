@@ -68,10 +68,12 @@ impl Condition {
         let has_null = values.contains(&Value::Null);
         let has_nan = values.iter().any(is_nan);
         values.retain(|value| *value != Value::Null && !is_nan(value));
-        if let Some(odd) = values.iter().find(|value| !is_alike(value, &values[0]) || compare(value, value).is_none()) {
-            let one = Type::of(&values[0]).name();
-            let other = Type::of(odd).name();
-            return Err(format!("the filter of column {column} cannot compare {one} with {other}"));
+
+        let is_incomparable = |value: &&Value<'_>| !is_alike(value, &values[0]) || compare(value, value).is_none();
+        if let Some(other) = values.iter().find(is_incomparable) {
+            let first_type = Type::of(&values[0]).name();
+            let other_type = Type::of(other).name();
+            return Err(format!("the filter of column {column} cannot compare {first_type} with {other_type}"));
         }
 
         values.sort_by(|a, b| compare(a, b).unwrap_or(Ordering::Equal));
@@ -93,9 +95,9 @@ impl Condition {
                     );
                 };
                 let order = compare(cell, first).ok_or_else(|| {
-                    let own = Type::of(cell).name();
-                    let other = Type::of(first).name();
-                    format!("column {} has {own}, but its filter has {other}", self.column)
+                    let cell_type = Type::of(cell).name();
+                    let filter_type = Type::of(first).name();
+                    format!("column {} has {cell_type}, but its filter has {filter_type}", self.column)
                 })?;
 
                 match self.operator {
@@ -124,16 +126,16 @@ impl Condition {
         self.values.get(self.values.partition_point(|value| compare(value, bound) == Some(Ordering::Less)))
     }
 
-    /// Whether the condition might hold for a column whose cells lie between `least` and `most`, or are null or NaN. A
+    /// Whether the condition might hold for a column whose cells lie between `min` and `max`, or are null or NaN. A
     /// null or NaN bound is treated as unknown.
     #[cfg_attr(not(feature = "parquet"), expect(dead_code, reason = "only Parquet has statistics"))]
-    pub(crate) fn may_hold(&self, least: &Value<'_>, most: &Value<'_>) -> bool {
+    pub(crate) fn may_hold(&self, min: &Value<'_>, max: &Value<'_>) -> bool {
         let holds = |bound: &Value<'_>| *bound == Value::Null || is_nan(bound) || self.holds(bound) != Ok(false);
         match self.operator {
-            Operator::Less | Operator::AtMost => holds(least),
-            Operator::Greater | Operator::AtLeast => holds(most),
+            Operator::Less | Operator::AtMost => holds(min),
+            Operator::Greater | Operator::AtLeast => holds(max),
             Operator::Equal | Operator::In if !self.has_null && !self.has_nan => {
-                self.first_from(least).is_some_and(|value| compare(value, most) != Some(Ordering::Greater))
+                self.first_from(min).is_some_and(|value| compare(value, max) != Some(Ordering::Greater))
             }
             _ => true,
         }
@@ -149,10 +151,6 @@ fn is_alike(a: &Value<'_>, b: &Value<'_>) -> bool {
 /// Compares two values. Returns `None` for NaN and for incomparable types. Folder names hold dates as text, so text in
 /// the form of a date can be compared with dates.
 fn compare(a: &Value<'_>, b: &Value<'_>) -> Option<Ordering> {
-    let text = |value: &Value<'_>| {
-        let mut text = Vec::new();
-        value.plain(&mut text).ok().and_then(|()| String::from_utf8(text).ok())
-    };
     Some(match (a, b) {
         (Value::Int(a), Value::Int(b))
         | (Value::DateTime(a), Value::DateTime(b))
@@ -169,11 +167,15 @@ fn compare(a: &Value<'_>, b: &Value<'_>) -> Option<Ordering> {
         (Value::Decimal(digits), Value::Int(n)) => compare_digits(digits, &n.to_string()),
         (Value::Decimal(digits), Value::Float(x)) => digits.parse::<f64>().ok()?.partial_cmp(x)?,
         (Value::Date(days), Value::DateTime(nanos)) => start_of(*days).cmp(nanos),
-        (Value::Text(own), Value::Date(_)) => {
-            let date = text(b)?;
-            let is_same_form = |(a, b): (&u8, u8)| if b == b'-' { *a == b } else { a.is_ascii_digit() };
-            (own.len() == date.len() && own.iter().zip(date.bytes()).all(is_same_form))
-                .then(|| (**own).cmp(date.as_bytes()))?
+        (Value::Text(text), Value::Date(_)) => {
+            let mut date = Vec::new();
+            b.plain(&mut date).ok()?;
+
+            let is_same_form = |(a, b): (&u8, &u8)| if *b == b'-' { a == b } else { a.is_ascii_digit() };
+            if text.len() != date.len() || !text.iter().zip(&date).all(is_same_form) {
+                return None;
+            }
+            (**text).cmp(&date[..])
         }
         (Value::Float(_), Value::Int(_))
         | (Value::Int(_) | Value::Float(_), Value::Decimal(_))
@@ -191,13 +193,20 @@ fn compare_digits(a: &str, b: &str) -> Ordering {
         let (whole, fraction) = magnitude.split_once('.').unwrap_or((magnitude, ""));
         let whole = whole.trim_start_matches('0');
         let fraction = fraction.trim_end_matches('0');
-        let sign = if magnitude.len() < digits.len() { -1 } else { 1 };
-        (if whole.is_empty() && fraction.is_empty() { 0 } else { sign }, (whole.len(), whole, fraction))
+        let sign = if whole.is_empty() && fraction.is_empty() {
+            0
+        } else if magnitude.len() < digits.len() {
+            -1
+        } else {
+            1
+        };
+        (sign, (whole.len(), whole, fraction))
     }
 
-    let (sign, a) = parts(a);
-    let (other, b) = parts(b);
-    sign.cmp(&other).then(if sign < 0 { b.cmp(&a) } else { a.cmp(&b) })
+    let (a_sign, a) = parts(a);
+    let (b_sign, b) = parts(b);
+    let by_magnitude = if a_sign < 0 { b.cmp(&a) } else { a.cmp(&b) };
+    a_sign.cmp(&b_sign).then(by_magnitude)
 }
 
 impl Scan {
@@ -208,9 +217,9 @@ impl Scan {
 
     /// Whether the partition values in `folders` alone fail the filter, so that no row of the file can pass.
     pub(crate) fn excludes(&self, folders: &[(String, Value<'_>, bool)]) -> bool {
-        let fails = |one: &Condition| {
-            folders.iter().any(|(name, value, _)| *name == one.column && one.holds(value) == Ok(false))
+        let fails = |condition: &Condition| {
+            folders.iter().any(|(name, value, _)| *name == condition.column && condition.holds(value) == Ok(false))
         };
-        !self.filter.is_empty() && self.filter.iter().all(|all| all.iter().any(fails))
+        !self.filter.is_empty() && self.filter.iter().all(|conditions| conditions.iter().any(fails))
     }
 }

@@ -89,7 +89,7 @@ impl<'v> Value<'v> {
 
     /// The field of a struct with this name.
     pub fn field(&self, name: &str) -> Option<&Self> {
-        self.fields().iter().rev().find(|(own, _)| **own == *name.as_bytes()).map(|(_, value)| value)
+        self.fields().iter().rev().find(|(field, _)| **field == *name.as_bytes()).map(|(_, value)| value)
     }
 }
 
@@ -175,9 +175,12 @@ pub(crate) struct Group {
 impl Group {
     /// Appends the `next` slice if it belongs to the same row group. Returns whether it was appended.
     pub(crate) fn absorb(&mut self, next: &Self) -> bool {
-        let is_same = self.number == next.number;
-        self.rows += if is_same { next.rows } else { 0 };
-        is_same
+        if self.number != next.number {
+            return false;
+        }
+
+        self.rows += next.rows;
+        true
     }
 
     /// The slice of `rows` rows that follows the first `skipped` rows.

@@ -12,7 +12,10 @@ impl Value<'_> {
         let mut text = serde_json::Deserializer::from_slice(record);
         let value = Depth(1).deserialize(&mut text)?;
         text.end()?;
-        Ok(if let Value::Struct(_) = value { value } else { Value::Struct(vec![(b"value".into(), value)]) })
+        match value {
+            Value::Struct(_) => Ok(value),
+            _ => Ok(Value::Struct(vec![(b"value".into(), value)])),
+        }
     }
 }
 
@@ -42,8 +45,8 @@ impl<'t> Visitor<'t> for Depth {
         Ok(Value::Null)
     }
 
-    fn visit_bool<E>(self, is: bool) -> Result<Self::Value, E> {
-        Ok(Value::Bool(is))
+    fn visit_bool<E>(self, flag: bool) -> Result<Self::Value, E> {
+        Ok(Value::Bool(flag))
     }
 
     fn visit_i64<E>(self, n: i64) -> Result<Self::Value, E> {
@@ -63,15 +66,19 @@ impl<'t> Visitor<'t> for Depth {
     }
 
     fn visit_seq<A: SeqAccess<'t>>(self, mut items: A) -> Result<Self::Value, A::Error> {
-        let all = std::iter::from_fn(|| items.next_element_seed(Self(self.0 + 1)).transpose());
-        all.collect::<Result<_, _>>().map(Value::List)
+        let mut values = Vec::new();
+        while let Some(value) = items.next_element_seed(Self(self.0 + 1))? {
+            values.push(value);
+        }
+        Ok(Value::List(values))
     }
 
     fn visit_map<A: MapAccess<'t>>(self, mut fields: A) -> Result<Self::Value, A::Error> {
-        let mut all = Vec::new();
+        let mut entries = Vec::new();
         while let Some(name) = fields.next_key::<String>()? {
-            all.push((name.into_bytes().into(), fields.next_value_seed(Self(self.0 + 1))?));
+            let value = fields.next_value_seed(Self(self.0 + 1))?;
+            entries.push((name.into_bytes().into(), value));
         }
-        Ok(Value::Struct(all))
+        Ok(Value::Struct(entries))
     }
 }

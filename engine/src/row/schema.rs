@@ -53,7 +53,7 @@ pub(crate) struct Fields {
 impl Fields {
     /// The index of a field. Most rows have the same fields, so the index `likely` is tried first.
     pub(crate) fn find(&self, name: &[u8], likely: usize) -> Option<usize> {
-        let is_likely = self.all.get(likely).is_some_and(|(own, _)| own == name);
+        let is_likely = self.all.get(likely).is_some_and(|(field, _)| field == name);
         if is_likely { Some(likely) } else { self.numbers.get(name).copied() }
     }
 
@@ -88,7 +88,7 @@ impl Fields {
     }
 
     pub(crate) fn example(&self) -> Value<'static> {
-        Value::Struct(self.all.iter().map(|(name, of)| (name.clone().into(), of.example())).collect())
+        Value::Struct(self.all.iter().map(|(name, ty)| (name.clone().into(), ty.example())).collect())
     }
 }
 
@@ -128,15 +128,19 @@ impl Type {
             (Self::Int, Value::Int(n)) if i64::try_from(*n).is_ok() => {}
             (Self::Struct(fields), Value::Struct(_)) => fields.add(value, true),
             (Self::Tuple(types), Value::Tuple(items)) if types.len() == items.len() => {
-                for (of, item) in types.iter_mut().zip(items) {
-                    of.add(item);
+                for (ty, item) in types.iter_mut().zip(items) {
+                    ty.add(item);
                 }
             }
             (Self::Tuple(types), Value::Tuple(_) | Value::List(_)) => {
                 *self = Self::List(Box::new(Self::common(types)));
                 self.add(value);
             }
-            (Self::List(of), Value::List(items) | Value::Tuple(items)) => items.iter().for_each(|item| of.add(item)),
+            (Self::List(ty), Value::List(items) | Value::Tuple(items)) => {
+                for item in items {
+                    ty.add(item);
+                }
+            }
             _ => self.widen(Self::of(value)),
         }
     }
@@ -181,7 +185,7 @@ impl Type {
         match self {
             Self::Tuple(_) => false,
             Self::List(item) => item.is_read_back(),
-            Self::Struct(fields) => !fields.all.is_empty() && fields.all.iter().all(|(_, of)| of.is_read_back()),
+            Self::Struct(fields) => !fields.all.is_empty() && fields.all.iter().all(|(_, ty)| ty.is_read_back()),
             _ => true,
         }
     }
@@ -192,7 +196,7 @@ impl Type {
         1 + match self {
             Self::List(item) => item.arrays(),
             Self::Tuple(types) => types.iter().map(Self::arrays).sum(),
-            Self::Struct(fields) => fields.all.iter().map(|(_, of)| of.arrays()).sum(),
+            Self::Struct(fields) => fields.all.iter().map(|(_, ty)| ty.arrays()).sum(),
             _ => 0,
         }
     }
@@ -200,8 +204,8 @@ impl Type {
     /// The common type of `types`. A type that conflicts with earlier ones is ignored.
     pub(crate) fn common(types: &[Self]) -> Self {
         let mut common = Self::Null;
-        for of in types.iter() {
-            common.add(&of.example());
+        for ty in types {
+            common.add(&ty.example());
         }
         common
     }
@@ -222,7 +226,7 @@ impl Type {
             Self::DateTime(unit) => Value::DateTime(*unit),
             Self::Instant(unit) => Value::Instant(*unit),
             Self::Duration(unit) => Value::Duration(*unit),
-            Self::List(of) => Value::List(vec![of.example()]),
+            Self::List(item) => Value::List(vec![item.example()]),
             Self::Tuple(types) => Value::Tuple(types.iter().map(Self::example).collect()),
             Self::Struct(fields) => fields.example(),
         }

@@ -21,9 +21,10 @@ impl<'v> Value<'v> {
             tagged(tag, bytes.len() as u128, out);
             out.extend_from_slice(bytes);
         };
+
         match self {
             Self::Null => out.push(b'N'),
-            Self::Bool(is) => out.push(if *is { b'T' } else { b'F' }),
+            Self::Bool(flag) => out.push(if *flag { b'T' } else { b'F' }),
             Self::Int(n) => signed(b'i', *n, out),
             Self::Float(x) => {
                 out.push(b'f');
@@ -39,8 +40,9 @@ impl<'v> Value<'v> {
             Self::Instant(nanos) => signed(b'z', *nanos, out),
             Self::Duration(nanos) => signed(b'p', *nanos, out),
             Self::List(items) | Self::Tuple(items) => {
-                tagged(if matches!(self, Self::List(_)) { b'[' } else { b'(' }, items.len() as u128, out);
-                for item in items.iter() {
+                let tag = if matches!(self, Self::List(_)) { b'[' } else { b'(' };
+                tagged(tag, items.len() as u128, out);
+                for item in items {
                     item.encode(out);
                 }
             }
@@ -58,7 +60,8 @@ impl<'v> Value<'v> {
     /// Reverses [`Value::encode`]. `None` if the bytes are not a valid encoding.
     pub(crate) fn decode(bytes: &'v [u8]) -> Option<Self> {
         let mut reader = Reader(bytes);
-        reader.value(0).filter(|_| reader.0.is_empty())
+        let value = reader.value(0)?;
+        if reader.0.is_empty() { Some(value) } else { None }
     }
 }
 
@@ -70,7 +73,9 @@ impl Batch {
     pub fn store(&self, buffer: &mut Vec<u8>, out: &mut Vec<u8>) -> Result<(), String> {
         buffer.clear();
         buffer.push(BATCH);
-        self.write_arrow(buffer).map(|()| records::write(buffer, out))
+        self.write_arrow(buffer)?;
+        records::write(buffer, out);
+        Ok(())
     }
 
     /// Whether a record is a batch.
@@ -95,7 +100,11 @@ impl TypedRows for Batch {
     fn json(&self, row: usize) -> Vec<u8> {
         let mut json = Vec::new();
         // Ignore errors: partial JSON is good enough for a message.
-        let _ = (row < self.len()).then(|| self.row(row).and_then(|row| row.json(&mut json)));
+        if row < self.len()
+            && let Ok(row) = self.row(row)
+        {
+            let _ = row.json(&mut json);
+        }
         json
     }
 }
@@ -150,15 +159,20 @@ impl<'v> Reader<'v> {
 
     fn items<T>(&mut self, mut item: impl FnMut(&mut Self) -> Option<T>) -> Option<Vec<T>> {
         let len = self.len()?;
-        let mut all = Vec::with_capacity(len.min(1024));
+        let mut items = Vec::with_capacity(len.min(1024));
         for _ in 0..len {
-            all.push(item(self)?);
+            items.push(item(self)?);
         }
-        Some(all)
+        Some(items)
     }
 
     fn value(&mut self, depth: usize) -> Option<Value<'v>> {
-        Some(match *self.0.split_off_first().filter(|_| depth <= MAX_DEPTH)? {
+        let tag = *self.0.split_off_first()?;
+        if depth > MAX_DEPTH {
+            return None;
+        }
+
+        Some(match tag {
             b'N' => Value::Null,
             b'T' => Value::Bool(true),
             b'F' => Value::Bool(false),

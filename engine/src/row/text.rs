@@ -46,7 +46,7 @@ impl Value<'_> {
     pub(crate) fn plain(&self, out: &mut Vec<u8>) -> Result<(), String> {
         match self {
             Self::Null => {}
-            Self::Bool(is) => put!(out, "{is}"),
+            Self::Bool(flag) => put!(out, "{flag}"),
             Self::Int(n) => put!(out, "{n}"),
             Self::Float(x) if x.is_infinite() => put!(out, "{}Infinity", if *x < 0.0 { "-" } else { "" }),
             Self::Float(x) => put!(out, "{x:?}"),
@@ -64,7 +64,9 @@ impl Value<'_> {
                 date(fields, out);
                 out.push(b'T');
                 time(fields, out);
-                out.extend_from_slice(if let Self::Instant(_) = self { b"+00:00" } else { b"" });
+                if let Self::Instant(_) = self {
+                    out.extend_from_slice(b"+00:00");
+                }
             }
             Self::Duration(nanos) => {
                 let sign = if *nanos < 0 { "-" } else { "" };
@@ -81,7 +83,9 @@ impl Value<'_> {
     fn cell(&self, escapes_formulas: bool, out: &mut Vec<u8>) -> Result<(), String> {
         let start = out.len();
         let is_formula = escapes_formulas && matches!(self, Self::Text(text) if is_formula(text));
-        out.extend(is_formula.then_some(b'\''));
+        if is_formula {
+            out.push(b'\'');
+        }
         self.plain(out)?;
         let text = str::from_utf8(&out[start..]).map_err(|_| format!("it has {NOT_UTF8}"))?;
 
@@ -122,7 +126,9 @@ pub(crate) fn csv_row(cells: &[&Value<'_>], escapes_formulas: bool, out: &mut Ve
     }
 
     for (n, cell) in cells.iter().enumerate() {
-        out.extend_from_slice(if n > 0 { b"," } else { b"" });
+        if n > 0 {
+            out.push(b',');
+        }
         cell.cell(escapes_formulas, out)?;
     }
 
@@ -152,7 +158,9 @@ fn enclosed<T>(
 ) -> Result<(), String> {
     out.push(open);
     for (n, item) in items.iter().enumerate() {
-        out.extend_from_slice(if n > 0 { b"," } else { b"" });
+        if n > 0 {
+            out.push(b',');
+        }
         write(item, out)?;
     }
     out.push(close);

@@ -34,7 +34,10 @@ impl RefUnwindSafe for Batch {}
 
 /// Calls into the Arrow crates, and turns panics into errors. These crates panic on some damaged input.
 pub(super) fn guarded<T>(decode: impl FnOnce() -> Result<T, ArrowError>) -> Result<T, String> {
-    catch_unwind(AssertUnwindSafe(decode)).map_err(|_| "a batch is damaged")?.map_err(|e| e.to_string())
+    match catch_unwind(AssertUnwindSafe(decode)) {
+        Ok(result) => result.map_err(|e| e.to_string()),
+        Err(_) => Err("a batch is damaged".into()),
+    }
 }
 
 pub(super) fn assembled(schema: Arc<Schema>, arrays: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch, ArrowError> {
@@ -102,8 +105,13 @@ impl Batch {
     pub fn unscaled(&self, n: usize) -> Option<(Vec<Value<'static>>, u8)> {
         let array = self.0.column(n).as_primitive_opt::<Decimal128Type>()?;
         let fits = array.iter().flatten().all(|digits| i64::try_from(digits).is_ok());
-        let places = u8::try_from(array.scale()).ok().filter(|_| fits)?;
-        Some((array.iter().map(|digits| digits.map_or(Value::Null, Value::Int)).collect(), places))
+        if !fits {
+            return None;
+        }
+
+        let scale = u8::try_from(array.scale()).ok()?;
+        let integers = array.iter().map(|digits| digits.map_or(Value::Null, Value::Int)).collect();
+        Some((integers, scale))
     }
 
     /// Builds a batch from struct rows. `None` if a column mixes types, if a value would not read back unchanged (apart
@@ -115,43 +123,63 @@ impl Batch {
     /// Like [`Batch::of_rows`], but also `None` if a value would be padded. Padding gives a nested value the fields
     /// that only other rows have, or adds trailing zeros to a decimal.
     pub fn of_unpadded_rows(rows: &[Value<'_>]) -> Option<Self> {
-        Self::built(rows, |of| matches!(of, Type::List(_) | Type::Struct(_) | Type::Decimal(_)))
+        Self::built(rows, |ty| matches!(ty, Type::List(_) | Type::Struct(_) | Type::Decimal(_)))
     }
 
     /// Like [`Batch::of_rows`], but only if [`Batch::rows`] then gives the very same rows.
     pub fn of_exact_rows(rows: &[Value<'_>]) -> Option<Self> {
         let first = rows.first()?.fields();
-        let has_same_names = |row: &Value<'_>| row.fields().iter().map(|own| &own.0).eq(first.iter().map(|own| &own.0));
-        rows.iter().all(has_same_names).then(|| Self::built(rows, |_| true))?
+        let first_names = || first.iter().map(|(name, _)| name);
+        let has_same_names = |row: &Value<'_>| row.fields().iter().map(|(name, _)| name).eq(first_names());
+        if !rows.iter().all(has_same_names) {
+            return None;
+        }
+        Self::built(rows, |_| true)
     }
 
     /// Builds a batch. Columns whose type passes `is_checked` must read back exactly as they were given.
     fn built(rows: &[Value<'_>], is_checked: fn(&Type) -> bool) -> Option<Self> {
         let mut fields = Fields::default();
-        for row in rows.iter() {
+        for row in rows {
             fields.add(row, true);
         }
 
-        let arrays: usize = fields.all.iter().map(|(_, of)| of.arrays()).sum();
-        let is_kept = fields.all.iter().all(|(_, of)| of.is_read_back()) && (1..MAX_FIELDS).contains(&fields.all.len());
-        (is_kept && arrays.saturating_mul(rows.len()) <= 4 * MAX_CELLS).then_some(())?;
-        let column = |((name, of), cells): (&(Vec<u8>, _), Vec<&Value<'_>>)| {
-            cells.iter().try_for_each(|cell| build::check(of, cell)).ok()?;
-            let (field, array) = build::column(str::from_utf8(name).ok()?, of, &cells).ok()?;
-            let are_kept = !is_checked(of) || values::cells(&field, &array).ok()?.iter().zip(cells).all(is_same);
-            are_kept.then_some((field, array))
-        };
+        if !fields.all.iter().all(|(_, ty)| ty.is_read_back()) || !(1..MAX_FIELDS).contains(&fields.all.len()) {
+            return None;
+        }
+        let array_count: usize = fields.all.iter().map(|(_, ty)| ty.arrays()).sum();
+        if array_count.saturating_mul(rows.len()) > 4 * MAX_CELLS {
+            return None;
+        }
 
-        let columns = fields.all.iter().zip(build::transposed(&fields, rows.iter())).map(column);
-        let (own, arrays): (Vec<_>, Vec<_>) = columns.collect::<Option<_>>()?;
-        assembled(Schema::new(own).into(), arrays, rows.len()).ok().map(Self::new)
+        let mut arrow_fields = Vec::new();
+        let mut arrays = Vec::new();
+        for ((name, ty), cells) in fields.all.iter().zip(build::transposed(&fields, rows.iter())) {
+            for cell in &cells {
+                build::check(ty, cell).ok()?;
+            }
+
+            let name = str::from_utf8(name).ok()?;
+            let (field, array) = build::column(name, ty, &cells).ok()?;
+            if is_checked(ty) {
+                let read_back = values::cells(&field, &array).ok()?;
+                if !read_back.iter().zip(cells).all(is_same) {
+                    return None;
+                }
+            }
+            arrow_fields.push(field);
+            arrays.push(array);
+        }
+
+        assembled(Schema::new(arrow_fields).into(), arrays, rows.len()).ok().map(Self::new)
     }
 
     /// The columns with these names. `None` if one is missing.
     pub fn select(&self, names: &[impl AsRef<str>]) -> Option<Self> {
-        let own = self.names();
-        let numbers = names.iter().map(|name| own.iter().rposition(|own| *own == name.as_ref()));
-        self.0.project(&numbers.collect::<Option<Vec<_>>>()?).ok().map(Self::new)
+        let columns = self.names();
+        let index_of = |name: &str| columns.iter().rposition(|column| *column == name);
+        let indices: Vec<_> = names.iter().map(|name| index_of(name.as_ref())).collect::<Option<_>>()?;
+        self.0.project(&indices).ok().map(Self::new)
     }
 
     /// The rows with these numbers.
@@ -174,11 +202,11 @@ impl Batch {
     }
 
     pub(crate) fn columns(&self) -> Columns {
-        let all = self.0.schema_ref().fields().iter().zip(self.0.columns());
-        let all = all.map(|(field, array)| {
+        let columns = self.0.schema_ref().fields().iter().zip(self.0.columns());
+        let entries = columns.map(|(field, array)| {
             (field.name().as_bytes(), values::example(field, &**array, 1), Declared::of(field, array))
         });
-        Columns::of_batch(all, !self.is_empty()).with_metadata(self.metadata())
+        Columns::of_batch(entries, !self.is_empty()).with_metadata(self.metadata())
     }
 
     /// Appends the rows as a stream in Arrow's IPC format.
@@ -191,7 +219,8 @@ impl Batch {
             let arrays = self.0.schema_ref().fields().iter().zip(self.0.columns()).map(compact);
             let batch = assembled(self.0.schema(), arrays.collect::<Result<_, _>>()?, self.len())?;
             let mut stream = StreamWriter::try_new(&mut *out, batch.schema_ref())?;
-            stream.write(&batch).and_then(|()| stream.finish())
+            stream.write(&batch)?;
+            stream.finish()
         };
         write().map_err(|e| e.to_string())
     }
@@ -202,10 +231,10 @@ impl Batch {
     /// Fails if the bytes are damaged.
     pub fn read_arrow(bytes: &[u8]) -> Result<Self, String> {
         guarded(|| {
-            let batch =
-                StreamDecoder::new().decode(&mut Buffer::from(bytes))?.filter(|batch| batch.num_rows() <= MAX_ROWS);
-            let mut batch =
-                batch.ok_or_else(|| ArrowError::IpcError("a batch is missing, or has too many rows".into()))?;
+            let mut batch = match StreamDecoder::new().decode(&mut Buffer::from(bytes))? {
+                Some(batch) if batch.num_rows() <= MAX_ROWS => batch,
+                _ => return Err(ArrowError::IpcError("a batch is missing, or has too many rows".into())),
+            };
             let metadata = batch.schema_metadata_mut();
             *metadata = marked(kept(metadata), metadata.contains_key(OWN_ROWS));
             Ok(Self::new(batch))

@@ -12,19 +12,20 @@ use crate::row::text::NOT_UTF8;
 
 /// An example value of a type, adjusted so that Parquet can store it. Tuples become lists if all their items fit one
 /// type. Parquet has no empty structs, so these get a placeholder field that is always null.
-pub(super) fn settle(of: &Type) -> Value<'static> {
-    match of {
+pub(super) fn settle(ty: &Type) -> Value<'static> {
+    match ty {
         Type::List(item) => Value::List(vec![settle(item)]),
         Type::Tuple(types) => {
             let common = Type::common(types);
-            match types.iter().all(|of| check(&common, &of.example()).is_ok()) {
-                true => Value::List(vec![settle(&common)]),
-                false => Value::Tuple(types.iter().map(settle).collect()),
+            if types.iter().all(|ty| check(&common, &ty.example()).is_ok()) {
+                Value::List(vec![settle(&common)])
+            } else {
+                Value::Tuple(types.iter().map(settle).collect())
             }
         }
         Type::Struct(fields) if fields.all.is_empty() => Value::Struct(vec![(b"_".into(), Value::Null)]),
         Type::Struct(fields) => {
-            Value::Struct(fields.all.iter().map(|(name, of)| (name.clone().into(), settle(of))).collect())
+            Value::Struct(fields.all.iter().map(|(name, ty)| (name.clone().into(), settle(ty))).collect())
         }
         other => other.example(),
     }
@@ -40,45 +41,59 @@ pub(super) fn check_fields(fields: &Fields, row: &Value<'_>) -> Result<(), Misfi
             Some(number) => check(&fields.all[number].1, value),
             None => fields.arrange(row).map(drop).map_err(|e| (String::new(), format!("cannot be added: {e}"))),
         };
-        let below = |path: &str| [&*String::from_utf8_lossy(name), path].join(if path.is_empty() { "" } else { "." });
-        checked.map_err(|(path, why)| (below(&path), why))?;
+        if let Err((path, reason)) = checked {
+            let name = String::from_utf8_lossy(name);
+            let path = if path.is_empty() { name.into_owned() } else { format!("{name}.{path}") };
+            return Err((path, reason));
+        }
     }
     Ok(())
 }
 
-pub(super) fn check(of: &Type, value: &Value<'_>) -> Result<(), Misfit> {
-    let unless = |is_fine: bool, why: &str| if is_fine { Ok(()) } else { Err((String::new(), why.to_string())) };
-    match (of, value) {
+pub(super) fn check(ty: &Type, value: &Value<'_>) -> Result<(), Misfit> {
+    let require = |fits: bool, reason: &str| if fits { Ok(()) } else { Err((String::new(), reason.to_string())) };
+    match (ty, value) {
         (_, Value::Null) | (Type::Float, Value::Float(_)) => Ok(()),
         (Type::Int, Value::Int(n)) if i64::try_from(*n).is_ok() => Ok(()),
         (Type::Struct(fields), Value::Struct(_)) => check_fields(fields, value),
-        (Type::List(of), Value::List(items) | Value::Tuple(items)) => items.iter().try_for_each(|item| check(of, item)),
+        (Type::List(ty), Value::List(items) | Value::Tuple(items)) => {
+            for item in items {
+                check(ty, item)?;
+            }
+            Ok(())
+        }
         (Type::Tuple(types), Value::Tuple(items)) if types.len() == items.len() => {
-            types.iter().zip(items).try_for_each(|(of, item)| check(of, item))
+            for (ty, item) in types.iter().zip(items) {
+                check(ty, item)?;
+            }
+            Ok(())
         }
         (Type::Float, Value::Int(n)) => {
-            unless(*n as f64 as i128 == *n, "has floats, and an integer that no float holds; give it one type")
+            require(*n as f64 as i128 == *n, "has floats, and an integer that no float holds; give it one type")
         }
-        (Type::Decimal(scale), Value::Int(_) | Value::Decimal(_)) => unless(
+        (Type::Decimal(scale), Value::Int(_) | Value::Decimal(_)) => require(
             scaled(value, *scale).is_some(),
             "needs more than 38 digits; round its numbers, or write them as text",
         ),
         (Type::Text, Value::Text(text)) if text.is_ascii() || str::from_utf8(text).is_ok() => Ok(()),
-        (Type::Text, Value::Text(_)) => unless(false, &format!("has {NOT_UTF8}")),
+        (Type::Text, Value::Text(_)) => Err((String::new(), format!("has {NOT_UTF8}"))),
         (Type::DateTime(unit), Value::DateTime(nanos))
         | (Type::Instant(unit), Value::Instant(nanos))
         | (Type::Duration(unit), Value::Duration(nanos)) => {
-            unless(i64::try_from(nanos / unit).is_ok(), "has times that are too far apart for their precision")
+            require(i64::try_from(nanos / unit).is_ok(), "has times that are too far apart for their precision")
         }
         (Type::Time(_), Value::Time(_)) => Ok(()),
-        _ if *of == Type::of(value) => Ok(()),
-        _ => unless(false, &format!("has {}, but also {}; give it one type", of.name(), Type::of(value).name())),
+        _ if *ty == Type::of(value) => Ok(()),
+        _ => {
+            let reason = format!("has {}, but also {}; give it one type", ty.name(), Type::of(value).name());
+            Err((String::new(), reason))
+        }
     }
 }
 
 /// A number times ten to the power of `scale`, if that is an integer of at most [`MAX_DIGITS`] digits.
 fn scaled(value: &Value<'_>, scale: usize) -> Option<i128> {
-    let (digits, own) = match value {
+    let (digits, value_scale) = match value {
         Value::Int(n) => (*n, 0),
         Value::Decimal(text) => {
             let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
@@ -87,7 +102,8 @@ fn scaled(value: &Value<'_>, scale: usize) -> Option<i128> {
         _ => return None,
     };
 
-    let scaled = digits.checked_mul(10i128.pow(scale.checked_sub(own)? as u32))?;
+    let shift = scale.checked_sub(value_scale)?;
+    let scaled = digits.checked_mul(10i128.pow(shift as u32))?;
     (scaled.unsigned_abs() < 10u128.pow(MAX_DIGITS as u32)).then_some(scaled)
 }
 
@@ -99,7 +115,7 @@ pub(super) fn transposed<'r, 'v>(
     let mut columns = vec![vec![&Value::Null; structs.len()]; fields.all.len()];
     for (row, value) in structs.enumerate() {
         for (n, (name, cell)) in value.fields().iter().enumerate() {
-            for column in fields.find(name, n) {
+            if let Some(column) = fields.find(name, n) {
                 columns[column][row] = cell;
             }
         }
@@ -109,7 +125,7 @@ pub(super) fn transposed<'r, 'v>(
 
 fn structs(fields: &Fields, values: &[&Value<'_>]) -> Result<StructArray, ArrowError> {
     let columns = fields.all.iter().zip(transposed(fields, values.iter().copied()));
-    joined(columns.map(|((name, of), cells)| (String::from_utf8_lossy(name).into(), of, cells)), values)
+    joined(columns.map(|((name, ty), cells)| (String::from_utf8_lossy(name).into(), ty, cells)), values)
 }
 
 /// Builds the struct array for `values`. `columns` yields the name, the type and the cells of each field.
@@ -117,21 +133,21 @@ fn joined<'r, 'v: 'r>(
     columns: impl Iterator<Item = (String, &'r Type, Vec<&'r Value<'v>>)>,
     values: &[&Value<'_>],
 ) -> Result<StructArray, ArrowError> {
-    let columns = columns.map(|(name, of, cells)| column(&name, of, &cells)).collect::<Result<Vec<_>, _>>()?;
+    let columns = columns.map(|(name, ty, cells)| column(&name, ty, &cells)).collect::<Result<Vec<_>, _>>()?;
     let (fields, arrays): (Vec<_>, Vec<_>) = columns.into_iter().unzip();
     StructArray::try_new(fields.into(), arrays, nulls(values))
 }
 
 fn nulls(values: &[&Value<'_>]) -> Option<NullBuffer> {
-    Some(NullBuffer::from_iter(values.iter().map(|value| **value != Value::Null)))
-        .filter(|nulls| nulls.null_count() > 0)
+    let nulls: NullBuffer = values.iter().map(|value| **value != Value::Null).collect();
+    if nulls.null_count() > 0 { Some(nulls) } else { None }
 }
 
 fn items<'r, 'v>(value: &'r Value<'v>) -> &'r [Value<'v>] {
     if let Value::List(items) | Value::Tuple(items) = value { items } else { &[] }
 }
 
-pub(super) fn column(name: &str, of: &Type, values: &[&Value<'_>]) -> Result<(Field, ArrayRef), ArrowError> {
+pub(super) fn column(name: &str, ty: &Type, values: &[&Value<'_>]) -> Result<(Field, ArrayRef), ArrowError> {
     macro_rules! each {
         ($($pattern:pat => $cell:expr),*) => {
             values.iter().map(|value| match value {
@@ -151,9 +167,9 @@ pub(super) fn column(name: &str, of: &Type, values: &[&Value<'_>]) -> Result<(Fi
         }};
     }
 
-    let array: ArrayRef = match of {
+    let array: ArrayRef = match ty {
         Type::Null => Arc::new(NullArray::new(values.len())),
-        Type::Bool => Arc::new(BooleanArray::from_iter(each!(Value::Bool(is) => *is))),
+        Type::Bool => Arc::new(BooleanArray::from_iter(each!(Value::Bool(flag) => *flag))),
         Type::Int => Arc::new(Int64Array::from_iter(each!(Value::Int(n) => *n as i64))),
         Type::Float => Arc::new(Float64Array::from_iter(each!(Value::Float(x) => *x, Value::Int(n) => *n as f64))),
         Type::Decimal(scale) => {
@@ -173,18 +189,23 @@ pub(super) fn column(name: &str, of: &Type, values: &[&Value<'_>]) -> Result<(Fi
         Type::DateTime(unit) => times!(unit, DateTime, TimestampMicrosecondArray, TimestampNanosecondArray),
         Type::Instant(unit) => times!(unit, Instant, TimestampMicrosecondArray, TimestampNanosecondArray, "UTC"),
         Type::Duration(unit) => times!(unit, Duration, DurationMicrosecondArray, DurationNanosecondArray),
-        Type::List(of) => {
-            let (field, all) = column("element", of, &Vec::from_iter(values.iter().flat_map(|list| items(list))))?;
+        Type::List(item_type) => {
+            let flattened: Vec<_> = values.iter().flat_map(|list| items(list)).collect();
+            let (field, elements) = column("element", item_type, &flattened)?;
             let offsets = OffsetBuffer::from_lengths(values.iter().map(|list| items(list).len()));
-            Arc::new(ListArray::try_new(field.into(), offsets, all, nulls(values))?)
+            Arc::new(ListArray::try_new(field.into(), offsets, elements, nulls(values))?)
         }
         Type::Tuple(types) => {
-            let at = |n: usize| values.iter().map(|tuple| items(tuple).get(n).unwrap_or(&Value::Null)).collect();
-            Arc::new(joined(types.iter().enumerate().map(|(n, of)| (format!("_{}", n + 1), of, at(n))), values)?)
+            let cells_at = |n: usize| values.iter().map(|tuple| items(tuple).get(n).unwrap_or(&Value::Null)).collect();
+            let columns = types.iter().enumerate().map(|(n, ty)| (format!("_{}", n + 1), ty, cells_at(n)));
+            Arc::new(joined(columns, values)?)
         }
         Type::Struct(fields) => Arc::new(structs(fields, values)?),
     };
 
-    let field = Field::new(name, array.data_type().clone(), true);
-    Ok((if *of == Type::Uuid { field.with_extension_type(extension::Uuid) } else { field }, array))
+    let mut field = Field::new(name, array.data_type().clone(), true);
+    if *ty == Type::Uuid {
+        field = field.with_extension_type(extension::Uuid);
+    }
+    Ok((field, array))
 }

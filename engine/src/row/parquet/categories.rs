@@ -34,8 +34,10 @@ impl Categories {
                 let is_whole =
                     DictionaryChunk::takes(column.data_type()) && array.as_any_dictionary().values().len() <= limit;
                 add_values(field, array, is_whole, seen)?;
-                let full = || format!("column {} has more than {limit} categories in one row", column.name());
-                if seen.len() > limit { Err(full()) } else { Ok(()) }
+                if seen.len() > limit {
+                    return Err(format!("column {} has more than {limit} categories in one row", column.name()));
+                }
+                Ok(())
             })?;
         }
         Ok(())
@@ -50,9 +52,10 @@ fn add_values(field: &Field, array: &dyn Array, is_whole: bool, seen: &mut BTree
     }
 
     let mut is_added = vec![is_whole; dictionary.values().len()];
-    let used = dictionary.normalized_keys().into_iter().enumerate().filter(|(row, _)| array.is_valid(*row));
-    for (_, index) in used {
-        is_added[index] = true;
+    for (row, index) in dictionary.normalized_keys().into_iter().enumerate() {
+        if array.is_valid(row) {
+            is_added[index] = true;
+        }
     }
 
     for index in (0..is_added.len()).filter(|index| is_added[*index]) {
@@ -67,8 +70,8 @@ fn add_values(field: &Field, array: &dyn Array, is_whole: bool, seen: &mut BTree
 ///
 /// The `parquet` crate requires that the count itself fits the index type: see `set_dict` in
 /// `byte_array_dictionary.rs`.
-pub(super) fn narrow_limit(of: &DataType) -> Option<usize> {
-    let DataType::Dictionary(index, _) = of else { return None };
+pub(super) fn narrow_limit(data_type: &DataType) -> Option<usize> {
+    let DataType::Dictionary(index, _) = data_type else { return None };
     match **index {
         DataType::Int8 => Some(i8::MAX as usize),
         DataType::UInt8 => Some(u8::MAX.into()),
@@ -87,21 +90,23 @@ fn narrow_dictionaries(field: &Field, array: &dyn Array, visit: &mut Visit<'_>) 
         offsets[0].as_usize()..offsets[offsets.len() - 1].as_usize()
     }
 
-    let mut items = |item: &Field, all: &dyn Array, used: Range<usize>| {
-        narrow_dictionaries(item, &all.slice(used.start, used.len()), visit)
+    let mut items = |item: &Field, elements: &dyn Array, used: Range<usize>| {
+        narrow_dictionaries(item, &elements.slice(used.start, used.len()), visit)
     };
     match array.data_type() {
-        of if let Some(limit) = narrow_limit(of) => visit(field, array, limit),
+        data_type if let Some(limit) = narrow_limit(data_type) => visit(field, array, limit),
         DataType::List(item) => items(item, array.as_list::<i32>().values(), span(array.as_list::<i32>().offsets())),
         DataType::LargeList(item) => {
             items(item, array.as_list::<i64>().values(), span(array.as_list::<i64>().offsets()))
         }
         DataType::Map(entry, _) => items(entry, array.as_map().entries(), span(array.as_map().offsets())),
         DataType::FixedSizeList(item, _) => narrow_dictionaries(item, array.as_fixed_size_list().values(), visit),
-        DataType::Struct(fields) => fields
-            .iter()
-            .zip(array.as_struct().columns())
-            .try_for_each(|(field, column)| narrow_dictionaries(field, column, visit)),
+        DataType::Struct(fields) => {
+            for (field, column) in fields.iter().zip(array.as_struct().columns()) {
+                narrow_dictionaries(field, column, visit)?;
+            }
+            Ok(())
+        }
         _ => Ok(()),
     }
 }

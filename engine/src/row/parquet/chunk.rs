@@ -41,70 +41,85 @@ pub(super) struct DictionaryChunk {
 
 impl DictionaryChunk {
     /// Whether this writer supports a column of this type.
-    pub(super) fn takes(of: &DataType) -> bool {
+    pub(super) fn takes(data_type: &DataType) -> bool {
         use DataType::*;
-        matches!(of, Dictionary(_, values) if matches!(**values, Utf8 | LargeUtf8 | Utf8View | Binary | LargeBinary | BinaryView))
+        matches!(data_type, Dictionary(_, values) if matches!(**values, Utf8 | LargeUtf8 | Utf8View | Binary | LargeBinary | BinaryView))
     }
 
     pub(super) fn size(&self) -> usize {
         2 * self.page.len() + self.rows.len()
     }
 
-    /// Adds rows. `most` is the number of values that the column's index type can address. If the array's dictionary
+    /// Adds rows. `limit` is the number of values that the column's index type can address. If the array's dictionary
     /// has more values than that, its unused values are dropped.
-    pub(super) fn add(&mut self, field: &Field, array: &dyn Array, most: usize) -> Result<()> {
+    pub(super) fn add(&mut self, field: &Field, array: &dyn Array, limit: usize) -> Result<()> {
         let dictionary = array.as_any_dictionary();
         let nulls = array.logical_nulls();
         let cells = values::cells(field, dictionary.values()).map_err(ParquetError::General)?;
         let keys = if cells.is_empty() { vec![0; array.len()] } else { dictionary.normalized_keys() };
-        let keys =
-            || (0..).zip(&keys).map(|(row, key)| nulls.as_ref().is_none_or(|all| all.is_valid(row)).then_some(*key));
-        let mut is_kept = vec![cells.len() <= most; cells.len()];
-        keys().flatten().for_each(|key| is_kept[key] = true);
+        let is_valid = |row: usize| nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row));
+        let row_keys = || keys.iter().enumerate().map(|(row, key)| is_valid(row).then_some(*key));
+
+        let mut is_kept = vec![cells.len() <= limit; cells.len()];
+        for key in row_keys().flatten() {
+            is_kept[key] = true;
+        }
+
         let number = |(cell, is_kept): (&Value<'_>, bool)| match cell {
             Value::Text(bytes) | Value::Bytes(bytes) if is_kept => Some(self.number_of(bytes)),
             _ => None,
         };
-
-        let numbers = Vec::from_iter(cells.iter().zip(is_kept).map(number));
+        let numbers: Vec<_> = cells.iter().zip(is_kept).map(number).collect();
         if !field.is_nullable() && array.logical_null_count() > 0 {
             return Err(ParquetError::General(format!("column {} has a missing value, but allows none", field.name())));
         }
 
-        self.rows.extend(keys().map(|key| numbers[key?]));
+        self.rows.extend(row_keys().map(|key| numbers[key?]));
         Ok(())
     }
 
     fn number_of(&mut self, value: &[u8]) -> u32 {
-        self.numbers.get(value).copied().unwrap_or_else(|| {
-            self.page.extend((value.len() as u32).to_le_bytes().iter().chain(value));
-            self.numbers.insert(value.into(), self.numbers.len() as u32);
-            self.numbers.len() as u32 - 1
-        })
+        if let Some(number) = self.numbers.get(value) {
+            return *number;
+        }
+
+        let number = self.numbers.len() as u32;
+        self.page.extend_from_slice(&(value.len() as u32).to_le_bytes());
+        self.page.extend_from_slice(value);
+        self.numbers.insert(value.into(), number);
+        number
     }
 
     /// The chunk's statistics, and the total size of all rows' values in bytes.
     fn summary(&self) -> (Statistics, i64) {
         let mut counts = vec![0; self.numbers.len()];
-        self.rows.iter().flatten().for_each(|n| counts[*n as usize] += 1);
+        for number in self.rows.iter().flatten() {
+            counts[*number as usize] += 1;
+        }
         let used = || self.numbers.iter().filter(|(_, n)| counts[**n as usize] > 0).map(|(value, _)| value);
-        let bounds =
-            used().next().zip(used().next_back()).filter(|(least, most)| least.len().max(most.len()) <= MAX_BOUND);
-        let (least, most) = bounds.map(|(least, most)| (least.clone().into(), most.clone().into())).unzip();
+        let (min, max) = match (used().next(), used().next_back()) {
+            (Some(min), Some(max)) if min.len().max(max.len()) <= MAX_BOUND => {
+                (Some(min.clone().into()), Some(max.clone().into()))
+            }
+            _ => (None, None),
+        };
         let missing = (self.rows.len() - counts.iter().sum::<usize>()) as u64;
         let bytes: usize = self.numbers.iter().map(|(value, n)| value.len() * counts[*n as usize]).sum();
-        (Statistics::byte_array(least, most, None, Some(missing), false), bytes as i64)
+        (Statistics::byte_array(min, max, None, Some(missing), false), bytes as i64)
     }
 
     fn data_of(&self, rows: &[Option<u32>], is_optional: bool) -> Vec<u8> {
         let mut data = Vec::new();
         if is_optional {
-            write_runs(&Vec::from_iter(rows.iter().map(|n| u32::from(n.is_some()))), 1, &mut data);
+            let levels: Vec<_> = rows.iter().map(|n| u32::from(n.is_some())).collect();
+            write_runs(&levels, 1, &mut data);
             data.splice(..0, (data.len() as u32).to_le_bytes());
         }
+
         let width = self.numbers.len().max(2).next_power_of_two().ilog2();
         data.push(width as u8);
-        write_runs(&Vec::from_iter(rows.iter().flatten().copied()), width, &mut data);
+        let indices: Vec<_> = rows.iter().flatten().copied().collect();
+        write_runs(&indices, width, &mut data);
         data
     }
 
@@ -117,11 +132,12 @@ impl DictionaryChunk {
         let mut bytes = TrackedWrite::new(Vec::new());
         let mut index = OffsetIndexBuilder::new();
         let mut pages = SerializedPageWriter::new(&mut bytes);
+
         let buf = compressed(&self.page, codec)?;
         let num_values = self.numbers.len() as u32;
         let page = Page::DictionaryPage { buf, num_values, encoding: Encoding::PLAIN, is_sorted: false };
-        let first = pages.write_page(CompressedPage::new(page, self.page.len()))?;
-        let mut plain_size = first.uncompressed_size;
+        let dictionary_page = pages.write_page(CompressedPage::new(page, self.page.len()))?;
+        let mut plain_size = dictionary_page.uncompressed_size;
 
         for rows in self.rows.chunks(PAGE_ROWS) {
             let data = self.data_of(rows, column.max_def_level() > 0);
@@ -141,7 +157,7 @@ impl DictionaryChunk {
         }
 
         let bytes = Bytes::from(bytes.into_inner()?);
-        let (statistics, text) = self.summary();
+        let (statistics, value_bytes) = self.summary();
         let metadata = ColumnChunkMetaData::builder(column)
             .set_compression(codec)
             .set_encodings(vec![Encoding::PLAIN, Encoding::RLE, Encoding::RLE_DICTIONARY])
@@ -149,9 +165,9 @@ impl DictionaryChunk {
             .set_total_compressed_size(bytes.len() as i64)
             .set_total_uncompressed_size(plain_size as i64)
             .set_dictionary_page_offset(Some(0))
-            .set_data_page_offset(first.bytes_written as i64)
+            .set_data_page_offset(dictionary_page.bytes_written as i64)
             .set_statistics(statistics)
-            .set_unencoded_byte_array_data_bytes(Some(text))
+            .set_unencoded_byte_array_data_bytes(Some(value_bytes))
             .build()?;
         let bytes_written = bytes.len() as u64;
         let rows_written = self.rows.len() as u64;
@@ -174,21 +190,26 @@ fn write_runs(numbers: &[u32], width: u32, out: &mut Vec<u8>) {
         if run.iter().all(|n| *n == run[0]) {
             // The header of an RLE run is twice its length, in LEB128.
             let head = 2 * run.len();
-            out.extend(if head < 0x80 { vec![head as u8] } else { vec![head as u8 | 0x80, (head >> 7) as u8] });
+            if head < 0x80 {
+                out.push(head as u8);
+            } else {
+                out.extend_from_slice(&[head as u8 | 0x80, (head >> 7) as u8]);
+            }
             out.extend_from_slice(&run[0].to_le_bytes()[..width.div_ceil(8) as usize]);
             continue;
         }
 
         out.push(2 * run.len().div_ceil(8) as u8 + 1);
-        let mut held = 0u64;
+        let mut pending = 0u64;
         let mut bits = 0;
+
         for n in run.iter().chain(&[0; 7]).take(run.len().next_multiple_of(8)) {
-            held = held | u64::from(*n) << bits;
-            bits = bits + width;
+            pending |= u64::from(*n) << bits;
+            bits += width;
             while bits >= 8 {
-                out.push(held as u8);
-                held = held >> 8;
-                bits = bits - 8;
+                out.push(pending as u8);
+                pending >>= 8;
+                bits -= 8;
             }
         }
     }
@@ -200,7 +221,8 @@ fn compressed(page: &[u8], codec: Codec) -> Result<Bytes> {
         Codec::ZSTD(level) => zstd::bulk::compress(page, level.compression_level())?,
         _ => {
             let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
-            gzip.write_all(page).and_then(|()| gzip.finish())?
+            gzip.write_all(page)?;
+            gzip.finish()?
         }
     }))
 }

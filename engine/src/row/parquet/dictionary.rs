@@ -33,21 +33,23 @@ pub(super) fn rows_of(columns: &[ArrayRef]) -> Result<Rows, ArrowError> {
 /// first row with each id.
 pub(super) fn numbered(columns: &[ArrayRef]) -> Result<(Vec<u32>, Vec<u32>), ArrowError> {
     const FREE: u32 = u32::MAX;
+
     let rows = rows_of(columns)?;
     let seed = Seed::random();
     let mut firsts = Vec::new();
     let mut slots = vec![FREE; (2 * rows.num_rows()).next_power_of_two()];
     let mask = slots.len() - 1;
+
     let number = |(n, row): (u32, arrow_row::Row<'_>)| {
-        let mut at = seeded_hash(row.data(), seed) as usize & mask;
-        while slots[at] != FREE && rows.row(firsts[slots[at] as usize] as usize) != row {
-            at = (at + 1) & mask;
+        let mut slot = seeded_hash(row.data(), seed) as usize & mask;
+        while slots[slot] != FREE && rows.row(firsts[slots[slot] as usize] as usize) != row {
+            slot = (slot + 1) & mask;
         }
-        if slots[at] == FREE {
-            slots[at] = firsts.len() as u32;
+        if slots[slot] == FREE {
+            slots[slot] = firsts.len() as u32;
             firsts.push(n);
         }
-        slots[at]
+        slots[slot]
     };
 
     let numbers = (0..).zip(&rows).map(number).collect();
@@ -56,7 +58,10 @@ pub(super) fn numbered(columns: &[ArrayRef]) -> Result<(Vec<u32>, Vec<u32>), Arr
 
 /// The categories of a column, if it is an ordered dictionary.
 pub(super) fn categories<'a>(field: &Field, array: &'a dyn Array) -> Option<&'a ArrayRef> {
-    array.as_any_dictionary_opt().filter(|_| field.dict_is_ordered() == Some(true)).map(|own| own.values())
+    if field.dict_is_ordered() != Some(true) {
+        return None;
+    }
+    Some(array.as_any_dictionary_opt()?.values())
 }
 
 impl Batch {
@@ -64,15 +69,21 @@ impl Batch {
     pub fn column_with_own_order(&self) -> Option<&str> {
         let is_sorted =
             |values: &ArrayRef| rows_of(std::slice::from_ref(values)).is_ok_and(|rows| rows.iter().is_sorted());
-        let mut all = self.0.schema_ref().fields().iter().zip(self.0.columns());
-        all.find(|(field, array)| categories(field, array).is_some_and(|own| !is_sorted(own)))
-            .map(|(field, _)| &field.name()[..])
+
+        for (field, array) in self.0.schema_ref().fields().iter().zip(self.0.columns()) {
+            if let Some(values) = categories(field, array)
+                && !is_sorted(values)
+            {
+                return Some(field.name());
+            }
+        }
+        None
     }
 }
 
 /// Dictionary-encodes `plain`, with indices of type `index`. The dictionary begins with the `known` values.
 pub(super) fn encoded(plain: &ArrayRef, index: &DataType, known: Option<&ArrayRef>) -> Result<ArrayRef, ArrowError> {
-    fn of<K: ArrowDictionaryKeyType>(
+    fn dictionary_array<K: ArrowDictionaryKeyType>(
         indices: impl Iterator<Item = Option<u32>>,
         values: ArrayRef,
     ) -> Result<ArrayRef, ArrowError> {
@@ -81,18 +92,30 @@ pub(super) fn encoded(plain: &ArrayRef, index: &DataType, known: Option<&ArrayRe
         Ok(Arc::new(DictionaryArray::try_new(keys, values)?))
     }
 
-    let all = known.map_or_else(|| Ok(plain.clone()), |known| concat(&[&**known, &**plain]))?;
-    let (numbers, mut firsts) = numbered(std::slice::from_ref(&all))?;
+    let combined = match known {
+        Some(known) => concat(&[&**known, &**plain])?,
+        None => plain.clone(),
+    };
+    let (numbers, mut firsts) = numbered(std::slice::from_ref(&combined))?;
 
     // Null gets no dictionary entry.
-    let missing = firsts.iter().position(|row| all.is_null(*row as usize)).inspect(|at| _ = firsts.remove(*at));
-    let missing = missing.map_or(u32::MAX, |number| number as u32);
-    let indices =
-        numbers[all.len() - plain.len()..].iter().map(|n| (*n != missing).then(|| n - u32::from(*n > missing)));
-    let values = take(&all, &UInt32Array::from(firsts), None)?;
+    let mut null_number = u32::MAX;
+    if let Some(number) = firsts.iter().position(|row| combined.is_null(*row as usize)) {
+        firsts.remove(number);
+        null_number = number as u32;
+    }
+
+    let index_of = |&number: &u32| {
+        if number == null_number {
+            return None;
+        }
+        Some(if number > null_number { number - 1 } else { number })
+    };
+    let indices = numbers[combined.len() - plain.len()..].iter().map(index_of);
+    let values = take(&combined, &UInt32Array::from(firsts), None)?;
     macro_rules! with_keys {
         ($keys:ty) => {
-            of::<$keys>(indices, values)
+            dictionary_array::<$keys>(indices, values)
         };
     }
     downcast_integer!(index => (with_keys), _ => Err(ArrowError::DictionaryKeyOverflowError))
@@ -101,20 +124,29 @@ pub(super) fn encoded(plain: &ArrayRef, index: &DataType, known: Option<&ArrayRe
 /// Drops the unused values of a large, unordered dictionary. Otherwise every batch of a row group would store the whole
 /// dictionary.
 pub(super) fn trimmed(field: &Field, array: &ArrayRef) -> Result<ArrayRef, ArrowError> {
-    match array.as_any_dictionary_opt().filter(|_| field.dict_is_ordered() == Some(false)) {
-        Some(own) if own.values().get_buffer_memory_size() > SMALL => garbage_collect_any_dictionary(own),
-        _ => Ok(array.clone()),
+    if field.dict_is_ordered() == Some(false)
+        && let Some(dictionary) = array.as_any_dictionary_opt()
+        && dictionary.values().get_buffer_memory_size() > SMALL
+    {
+        return garbage_collect_any_dictionary(dictionary);
     }
+    Ok(array.clone())
 }
 
 /// Concatenates arrays. If all have the same dictionary, it is kept whole; Arrow's `concat` would drop its unused
 /// values.
 pub(super) fn concatenated(arrays: &[&dyn Array]) -> Result<ArrayRef, ArrowError> {
-    let mut dictionaries =
-        arrays.iter().filter_map(|array| array.as_any_dictionary_opt()).filter(|own| !own.values().is_empty());
-    let first = dictionaries.next().filter(|first| dictionaries.all(|own| own.values() == first.values()));
-    let Some(first) = first else { return concat(arrays) };
-    let keys = concat(&Vec::from_iter(arrays.iter().map(|array| array.as_any_dictionary().keys())))?;
+    let mut dictionaries = arrays
+        .iter()
+        .filter_map(|array| array.as_any_dictionary_opt())
+        .filter(|dictionary| !dictionary.values().is_empty());
+    let Some(first) = dictionaries.next() else { return concat(arrays) };
+    if !dictionaries.all(|other| other.values() == first.values()) {
+        return concat(arrays);
+    }
+
+    let keys: Vec<_> = arrays.iter().map(|array| array.as_any_dictionary().keys()).collect();
+    let keys = concat(&keys)?;
     let data = keys.into_data().into_builder().data_type(first.data_type().clone());
     data.child_data(vec![first.values().to_data()]).build().map(arrow_array::make_array)
 }

@@ -23,25 +23,29 @@ fn invalid() -> ArrowError {
 
 /// A bitmap of `len` bits, with ones at the ascending positions in `set`.
 fn bits(len: usize, set: &[u32]) -> Result<BooleanBuffer, ArrowError> {
-    (len <= MAX_ROWS && set.is_sorted_by(|a, b| a < b) && set.last().is_none_or(|last| (*last as usize) < len))
-        .then_some(())
-        .ok_or_else(invalid)?;
+    let is_ascending = set.is_sorted_by(|a, b| a < b);
+    let is_in_range = set.last().is_none_or(|last| (*last as usize) < len);
+    if len > MAX_ROWS || !is_ascending || !is_in_range {
+        return Err(invalid());
+    }
     let mut bits = BooleanBufferBuilder::new(len);
     bits.append_n(len, false);
-    for n in set.iter() {
+    for n in set {
         bits.set_bit(*n as usize, true);
     }
     Ok(bits.finish())
 }
 
 fn numbers<T: ArrowPrimitiveType>(bytes: &[u8], nulls: Option<NullBuffer>) -> Result<ArrayRef, ArrowError> {
-    bytes.len().is_multiple_of(size_of::<T::Native>()).then_some(()).ok_or_else(invalid)?;
+    if !bytes.len().is_multiple_of(size_of::<T::Native>()) {
+        return Err(invalid());
+    }
     Ok(Arc::new(PrimitiveArray::<T>::try_new(Buffer::from(bytes).into(), nulls)?))
 }
 
 fn nested(kind: &str, bytes: &[u8], levels: &[Level], nulls: Option<NullBuffer>) -> Result<ArrayRef, ArrowError> {
     let Some((level, inner)) = levels.split_first() else {
-        let of_kind = match kind {
+        let build_array = match kind {
             "i1" => numbers::<Int8Type>,
             "i2" => numbers::<Int16Type>,
             "i4" => numbers::<Int32Type>,
@@ -55,7 +59,7 @@ fn nested(kind: &str, bytes: &[u8], levels: &[Level], nulls: Option<NullBuffer>)
             "f8" => numbers::<Float64Type>,
             _ => return Err(invalid()),
         };
-        return of_kind(bytes, nulls);
+        return build_array(bytes, nulls);
     };
 
     let items = nested(kind, bytes, inner, None)?;
@@ -64,11 +68,12 @@ fn nested(kind: &str, bytes: &[u8], levels: &[Level], nulls: Option<NullBuffer>)
         Level::Fixed(len) => {
             Arc::new(FixedSizeListArray::try_new(item, (*len).try_into().unwrap_or(-1), items, nulls)?)
         }
-        Level::Lengths(all) => {
-            (all.iter().map(|len| u64::from(*len)).sum::<u64>() == items.len() as u64)
-                .then_some(())
-                .ok_or_else(invalid)?;
-            let offsets = OffsetBuffer::from_lengths(all.iter().map(|len| *len as usize));
+        Level::Lengths(lengths) => {
+            let total: u64 = lengths.iter().map(|len| u64::from(*len)).sum();
+            if total != items.len() as u64 {
+                return Err(invalid());
+            }
+            let offsets = OffsetBuffer::from_lengths(lengths.iter().map(|len| *len as usize));
             Arc::new(ListArray::try_new(item, offsets, items, nulls)?)
         }
     })
@@ -87,7 +92,7 @@ impl Batch {
     /// Estimates the additional bytes needed if its dictionary columns were expanded to one value per row.
     pub fn decoded_size(&self) -> usize {
         let values = self.0.columns().iter().filter_map(|array| Some(array.as_any_dictionary_opt()?.values()));
-        values.map(|all| size_of_cells(all) / all.len().max(1) * self.len()).sum()
+        values.map(|values| size_of_cells(values) / values.len().max(1) * self.len()).sum()
     }
 
     /// Whether any column has a type other than Arrow's `Null`.
@@ -101,11 +106,9 @@ impl Batch {
     /// Fails only if it is damaged.
     pub fn nullable(&self) -> Result<Self, String> {
         let Schema { fields, metadata } = &**self.0.schema_ref();
-        let fields = Vec::from_iter(fields.iter().map(|field| Field::clone(field).with_nullable(true)));
-        guarded(|| {
-            assembled(Schema::new_with_metadata(fields, metadata.clone()).into(), self.0.columns().into(), self.len())
-        })
-        .map(Self::new)
+        let fields: Vec<_> = fields.iter().map(|field| Field::clone(field).with_nullable(true)).collect();
+        let schema = Schema::new_with_metadata(fields, metadata.clone());
+        guarded(|| assembled(schema.into(), self.0.columns().into(), self.len())).map(Self::new)
     }
 
     /// A batch of `rows` all-null rows, with the columns and metadata of all batches in `like`. Each column gets the
@@ -128,12 +131,15 @@ impl Batch {
         let blank = |(field, array): &(&FieldRef, &ArrayRef)| match field.data_type() {
             // Use `take` with null indices instead of `new_null_array`, so that the column keeps its categories.
             DataType::Dictionary(..) => take(array, &UInt32Array::new_null(rows), None),
-            of => Ok(new_null_array(of, rows)),
+            data_type => Ok(new_null_array(data_type, rows)),
         };
-        let fields = Vec::from_iter(columns.iter().map(|(field, _)| Field::clone(field).with_nullable(true)));
+        let fields: Vec<_> = columns.iter().map(|(field, _)| Field::clone(field).with_nullable(true)).collect();
         let metadata = like.iter().rev().filter(|batch| !batch.is_only_metadata()).flat_map(Self::metadata);
         let schema = Schema::new_with_metadata(fields, metadata.collect::<arrow_schema::Metadata>());
-        guarded(|| assembled(schema.into(), columns.iter().map(blank).collect::<Result<_, _>>()?, rows)).map(Self::new)
+        guarded(|| {
+            let arrays = columns.iter().map(blank).collect::<Result<_, _>>()?;
+            assembled(schema.into(), arrays, rows).map(Self::new)
+        })
     }
 
     /// The rows with these numbers.
@@ -141,7 +147,10 @@ impl Batch {
     /// # Errors
     /// Fails unless the row numbers are strictly ascending and in range.
     pub fn only(&self, rows: &[u32]) -> Result<Self, String> {
-        guarded(|| filter_record_batch(&self.0, &BooleanArray::new(bits(self.len(), rows)?, None)).map(Self::new))
+        guarded(|| {
+            let mask = BooleanArray::new(bits(self.len(), rows)?, None);
+            filter_record_batch(&self.0, &mask).map(Self::new)
+        })
     }
 
     /// Assembles a batch of `rows` rows from columns of other batches. Each entry of `columns` is the new name, the
@@ -151,16 +160,21 @@ impl Batch {
     /// # Errors
     /// Fails if a column is missing, or does not have `rows` rows.
     pub fn of_columns(rows: usize, columns: &[(&str, &Self, usize)]) -> Result<Self, String> {
-        let column = |(name, from, n): &(&str, &Self, usize)| {
-            let field = from.0.schema_ref().fields().get(*n)?;
-            Some((Field::clone(field).with_name(*name), from.0.column(*n).clone()))
+        let column = |(name, source, n): &(&str, &Self, usize)| {
+            let field = source.0.schema_ref().fields().get(*n)?;
+            Some((Field::clone(field).with_name(*name), source.0.column(*n).clone()))
         };
         guarded(|| {
-            let all = columns.iter().map(column).collect::<Option<_>>().filter(|_| rows <= MAX_ROWS);
-            let (fields, arrays): (Vec<_>, Vec<_>) = all.ok_or_else(invalid)?;
-            let sources = columns.chunk_by(|a, b| std::ptr::eq(a.1, b.1)).rev();
-            let metadata =
-                sources.flat_map(|run| run[0].1.0.schema_ref().metadata.clone()).collect::<arrow_schema::Metadata>();
+            if rows > MAX_ROWS {
+                return Err(invalid());
+            }
+            let (fields, arrays): (Vec<_>, Vec<_>) =
+                columns.iter().map(column).collect::<Option<_>>().ok_or_else(invalid)?;
+
+            let runs = columns.chunk_by(|a, b| std::ptr::eq(a.1, b.1));
+            let sources = runs.rev().map(|run| run[0].1);
+            let metadata: arrow_schema::Metadata =
+                sources.flat_map(|source| source.0.schema_ref().metadata.clone()).collect();
             assembled(Schema::new_with_metadata(fields, metadata).into(), arrays, rows).map(Self::new)
         })
     }
@@ -180,11 +194,15 @@ impl Batch {
         missing: &[u32],
     ) -> Result<Self, String> {
         guarded(|| {
-            (levels.len() < crate::row::MAX_DEPTH).then_some(()).ok_or_else(invalid)?;
-            let nulls = NullBuffer::new(!&bits(rows, missing)?);
-            let array = nested(kind, bytes, levels, Some(nulls).filter(|_| !missing.is_empty()))?;
-            assembled(Schema::new(vec![Field::new("", array.data_type().clone(), true)]).into(), vec![array], rows)
-                .map(Self::new)
+            if levels.len() >= crate::row::MAX_DEPTH {
+                return Err(invalid());
+            }
+
+            let is_missing = bits(rows, missing)?;
+            let nulls = if missing.is_empty() { None } else { Some(NullBuffer::new(!&is_missing)) };
+            let array = nested(kind, bytes, levels, nulls)?;
+            let schema = Schema::new(vec![Field::new("", array.data_type().clone(), true)]);
+            assembled(schema.into(), vec![array], rows).map(Self::new)
         })
     }
 }

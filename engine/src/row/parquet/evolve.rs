@@ -13,17 +13,19 @@ impl Batch {
     /// The batch's columns, with the types from its schema even if they hold no values. Later rows are converted to
     /// these types.
     pub(crate) fn typed_columns(&self) -> Columns {
-        let all = self.0.schema_ref().fields().iter().zip(self.0.columns());
-        let all = all.map(|(field, array)| (field.name().as_bytes(), example(field), Declared::of(field, array)));
-        Columns::of_batch(all, true).with_metadata(self.metadata())
+        let columns = self.0.schema_ref().fields().iter().zip(self.0.columns());
+        let entries =
+            columns.map(|(field, array)| (field.name().as_bytes(), example(field), Declared::of(field, array)));
+        Columns::of_batch(entries, true).with_metadata(self.metadata())
     }
 
     /// An empty batch with this batch's columns, followed by the columns that only `later` has. Fails if the two
     /// batches have incompatible types for a column.
     pub(crate) fn evolved(&self, later: &Self) -> Result<Self, String> {
-        let own = self.0.schema_ref();
+        let earlier = self.0.schema_ref();
         let later = later.0.schema_ref();
-        let schema = Schema::new_with_metadata(all_evolved(own.fields(), later.fields(), "")?, later.metadata.clone());
+        let fields = evolved_fields(earlier.fields(), later.fields(), "")?;
+        let schema = Schema::new_with_metadata(fields, later.metadata.clone());
         Ok(Self::new(RecordBatch::new_empty(schema.into())))
     }
 }
@@ -35,11 +37,11 @@ fn example(field: &Field) -> Value<'static> {
         DataType::List(item) | DataType::LargeList(item) | DataType::FixedSizeList(item, _) => {
             Value::List(vec![example(item)])
         }
-        DataType::Struct(all) => {
-            Value::Struct(all.iter().map(|one| (one.name().clone().into_bytes().into(), example(one))).collect())
-        }
+        DataType::Struct(children) => Value::Struct(
+            children.iter().map(|child| (child.name().clone().into_bytes().into(), example(child))).collect(),
+        ),
         DataType::Map(entry, _) if let DataType::Struct(pair) = entry.data_type() => {
-            Value::List(vec![Value::Tuple(pair.iter().map(|one| example(one)).collect())])
+            Value::List(vec![Value::Tuple(pair.iter().map(|child| example(child)).collect())])
         }
         DataType::Dictionary(_, values) => example(&field.clone().with_data_type(DataType::clone(values))),
         leaf => {
@@ -50,48 +52,56 @@ fn example(field: &Field) -> Value<'static> {
     }
 }
 
-/// Merges the fields of two versions of a struct or schema. `above` is the path of the struct, for messages.
-fn all_evolved(own: &Fields, later: &Fields, above: &str) -> Result<Fields, String> {
-    let mut others = std::collections::BTreeMap::from_iter(later.iter().map(|field| (field.name(), field)));
-    let mut all = Vec::new();
-    for field in own {
-        let path = [above, field.name()].join(if above.is_empty() { "" } else { "." });
-        all.push(
-            others.remove(field.name()).map_or_else(|| Ok(nullable(field)), |later| evolved(field, later, &path))?,
-        );
+/// Merges the fields of two versions of a struct or schema. `parent` is the path of the struct, for messages.
+fn evolved_fields(earlier: &Fields, later: &Fields, parent: &str) -> Result<Fields, String> {
+    let mut unmatched: std::collections::BTreeMap<_, _> = later.iter().map(|field| (field.name(), field)).collect();
+    let mut merged = Vec::new();
+    for field in earlier {
+        let path = if parent.is_empty() { field.name().clone() } else { format!("{parent}.{}", field.name()) };
+        match unmatched.remove(field.name()) {
+            Some(later) => merged.push(evolved(field, later, &path)?),
+            None => merged.push(nullable(field)),
+        }
     }
 
-    all.extend(later.iter().filter(|field| others.contains_key(field.name())).map(nullable));
-    Ok(all.into())
+    merged.extend(later.iter().filter(|field| unmatched.contains_key(field.name())).map(nullable));
+    Ok(merged.into())
 }
 
 fn nullable(field: &FieldRef) -> FieldRef {
     Field::clone(field).with_nullable(true).into()
 }
 
-fn evolved(own: &FieldRef, later: &FieldRef, path: &str) -> Result<FieldRef, String> {
+fn evolved(earlier: &FieldRef, later: &FieldRef, path: &str) -> Result<FieldRef, String> {
     use DataType::{FixedSizeList, LargeList, List, Map, Null, Struct};
-    let of = match (own.data_type(), later.data_type()) {
+    let data_type = match (earlier.data_type(), later.data_type()) {
         (Null, _) => return Ok(nullable(later)),
-        (_, Null) => return Ok(nullable(own)),
-        (Struct(own), Struct(later)) => Struct(all_evolved(own, later, path)?),
-        (Map(own, is_sorted), Map(later, _)) => Map(evolved(own, later, path)?, *is_sorted),
-        (FixedSizeList(own, n), FixedSizeList(later, m)) if n == m => FixedSizeList(evolved(own, later, path)?, *n),
-        (LargeList(own), List(later) | LargeList(later)) => LargeList(evolved(own, later, path)?),
-        (List(own), List(later) | LargeList(later) | FixedSizeList(later, _)) => List(evolved(own, later, path)?),
-        (own, later) if stored(own) == stored(later) => own.clone(),
-        (own, later) => {
+        (_, Null) => return Ok(nullable(earlier)),
+        (Struct(earlier), Struct(later)) => Struct(evolved_fields(earlier, later, path)?),
+        (Map(earlier, is_sorted), Map(later, _)) => Map(evolved(earlier, later, path)?, *is_sorted),
+        (FixedSizeList(earlier, n), FixedSizeList(later, m)) if n == m => {
+            FixedSizeList(evolved(earlier, later, path)?, *n)
+        }
+        (LargeList(earlier), List(later) | LargeList(later)) => LargeList(evolved(earlier, later, path)?),
+        (List(earlier), List(later) | LargeList(later) | FixedSizeList(later, _)) => {
+            List(evolved(earlier, later, path)?)
+        }
+        (earlier, later) if stored(earlier) == stored(later) => earlier.clone(),
+        (earlier, later) => {
             return Err(format!(
-                "its column {path} has the type {own}, but the job writes {later}; convert that column"
+                "its column {path} has the type {earlier}, but the job writes {later}; convert that column"
             ));
         }
     };
-    Ok(Field::clone(own).with_data_type(of).with_nullable(own.is_nullable() || later.is_nullable()).into())
+    Ok(Field::clone(earlier)
+        .with_data_type(data_type)
+        .with_nullable(earlier.is_nullable() || later.is_nullable())
+        .into())
 }
 
 /// Normalises a type, so that types that Parquet stores in the same way compare equal.
-fn stored(of: &DataType) -> DataType {
-    match of {
+fn stored(data_type: &DataType) -> DataType {
+    match data_type {
         DataType::Dictionary(_, values) => stored(values),
         DataType::LargeUtf8 | DataType::Utf8View => DataType::Utf8,
         DataType::LargeBinary | DataType::BinaryView => DataType::Binary,

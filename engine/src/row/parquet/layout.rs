@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arrow_array::cast::AsArray as _;
 use arrow_array::*;
-use arrow_schema::{ArrowError, DataType, Field, FieldRef, Metadata, Schema, TimeUnit};
+use arrow_schema::{ArrowError, DataType, Field, FieldRef, Schema, TimeUnit};
 
 use super::batch::assembled;
 use super::categories::narrow_limit;
@@ -32,13 +32,17 @@ impl PartialEq for Declared {
 
 impl Declared {
     pub(super) fn of(field: &FieldRef, array: &dyn Array) -> Option<Self> {
-        let of = field.data_type();
-        let categories = categories(field, array);
-        let categories = categories
-            .filter(|all| DictionaryChunk::takes(of) && narrow_limit(of).is_none_or(|most| all.len() <= most))
-            .cloned();
-        ((*of != DataType::Null || !field.metadata().is_empty()) && is_portable(of))
-            .then(|| Self(with_usual_names(field), categories))
+        let data_type = field.data_type();
+        let is_untyped = *data_type == DataType::Null && field.metadata().is_empty();
+        if is_untyped || !is_portable(data_type) {
+            return None;
+        }
+
+        let can_be_written = |values: &&ArrayRef| {
+            DictionaryChunk::takes(data_type) && narrow_limit(data_type).is_none_or(|limit| values.len() <= limit)
+        };
+        let categories = categories(field, array).filter(can_be_written).cloned();
+        Some(Self(with_usual_names(field), categories))
     }
 
     fn field(&self) -> FieldRef {
@@ -62,11 +66,15 @@ impl Declared {
             return Some(other.nullable());
         }
 
-        let is_same = a.data_type() == b.data_type() && a.extension_type_name() == b.extension_type_name();
-        (is_same && a.extension_type_metadata() == b.extension_type_metadata()).then_some(())?;
+        if a.data_type() != b.data_type()
+            || a.extension_type_name() != b.extension_type_name()
+            || a.extension_type_metadata() != b.extension_type_metadata()
+        {
+            return None;
+        }
         let categories = match self.1.as_ref().zip(other.1.as_ref()) {
-            Some((own, other)) if own.is_empty() => Some(other.clone()),
-            Some((own, other)) if other.is_empty() || own == other => Some(own.clone()),
+            Some((ours, theirs)) if ours.is_empty() => Some(theirs.clone()),
+            Some((ours, theirs)) if theirs.is_empty() || ours == theirs => Some(ours.clone()),
             _ => None,
         };
         let both = Self(a.clone(), categories);
@@ -79,7 +87,9 @@ impl Declared {
         let template =
             empty_column(&self.0, self.1.as_ref()).and_then(|array| assembled(schema.into(), vec![array], 0));
         // On failure `bytes` stays empty, and `decode` rejects it later.
-        let _ = template.map(|template| Batch::new(template).write_arrow(&mut bytes));
+        if let Ok(template) = template {
+            let _ = Batch::new(template).write_arrow(&mut bytes);
+        }
         bytes
     }
 
@@ -94,7 +104,7 @@ impl Declared {
 /// Also clears the ordered flag of dictionaries, because only a [`DictionaryChunk`] preserves their order.
 fn with_usual_names(field: &FieldRef) -> FieldRef {
     let named = |field: &FieldRef, name| FieldRef::from(Field::clone(&with_usual_names(field)).with_name(name));
-    let of = match field.data_type() {
+    let data_type = match field.data_type() {
         DataType::List(item) => DataType::List(named(item, "element")),
         DataType::LargeList(item) => DataType::LargeList(named(item, "element")),
         DataType::FixedSizeList(item, len) => DataType::FixedSizeList(named(item, "element"), *len),
@@ -106,15 +116,15 @@ fn with_usual_names(field: &FieldRef) -> FieldRef {
         DataType::Dictionary(..) => return Field::clone(field).with_dict_is_ordered(false).into(),
         _ => return field.clone(),
     };
-    Field::clone(field).with_data_type(of).into()
+    Field::clone(field).with_data_type(data_type).into()
 }
 
-/// Converts an array to the type `to`, which may differ from its own only in field names or dictionary encoding.
-pub(super) fn conformed(array: &ArrayRef, to: &DataType) -> Result<ArrayRef, ArrowError> {
+/// Converts an array to the type `target`, which may differ from its own only in field names or dictionary encoding.
+pub(super) fn conformed(array: &ArrayRef, target: &DataType) -> Result<ArrayRef, ArrowError> {
     let inner = |field: &FieldRef, array| conformed(array, field.data_type());
     let nulls = array.nulls().cloned();
-    Ok(match to {
-        _ if array.data_type() == to => array.clone(),
+    Ok(match target {
+        _ if array.data_type() == target => array.clone(),
         DataType::List(item) => {
             let list = array.as_list::<i32>();
             Arc::new(ListArray::try_new(item.clone(), list.offsets().clone(), inner(item, list.values())?, nulls)?)
@@ -123,12 +133,10 @@ pub(super) fn conformed(array: &ArrayRef, to: &DataType) -> Result<ArrayRef, Arr
             let list = array.as_list::<i64>();
             Arc::new(LargeListArray::try_new(item.clone(), list.offsets().clone(), inner(item, list.values())?, nulls)?)
         }
-        DataType::FixedSizeList(item, len) => Arc::new(FixedSizeListArray::try_new(
-            item.clone(),
-            *len,
-            inner(item, array.as_fixed_size_list().values())?,
-            nulls,
-        )?),
+        DataType::FixedSizeList(item, len) => {
+            let values = inner(item, array.as_fixed_size_list().values())?;
+            Arc::new(FixedSizeListArray::try_new(item.clone(), *len, values, nulls)?)
+        }
         DataType::Struct(fields) => {
             let columns = fields.iter().zip(array.as_struct().columns()).map(|(field, column)| inner(field, column));
             Arc::new(StructArray::try_new(fields.clone(), columns.collect::<Result<_, _>>()?, nulls)?)
@@ -152,8 +160,8 @@ pub(super) fn conformed(array: &ArrayRef, to: &DataType) -> Result<ArrayRef, Arr
 /// Whether other tools can read a column of this type back from Parquet. The `parquet` crate writes times in seconds
 /// and `Date64` as bare integers (`arrow_to_parquet_type` in its `arrow/schema/mod.rs`), and cannot write some other
 /// types.
-fn is_portable(of: &DataType) -> bool {
-    match of {
+fn is_portable(data_type: &DataType) -> bool {
+    match data_type {
         DataType::Timestamp(unit, _) | DataType::Time32(unit) => *unit != TimeUnit::Second,
         DataType::Date64 | DataType::Union(..) | DataType::RunEndEncoded(..) => false,
         DataType::List(item)
@@ -173,7 +181,7 @@ pub(crate) struct Layout {
     /// The types of the values in each column.
     fields: Fields,
     /// Maximum rows of a batch that is built from rows.
-    pub(super) most_rows: usize,
+    pub(super) max_rows: usize,
 }
 
 /// Two layouts are equal if they produce files with the same schema.
@@ -187,20 +195,23 @@ impl PartialEq for Layout {
 
 impl Layout {
     pub(crate) fn of(columns: &Columns) -> Result<Self, String> {
+        let example = columns.fields.all.iter().map(|(name, ty)| (name.into(), build::settle(ty))).collect();
         let mut fields = Fields::default();
-        fields.add(
-            &Value::Struct(columns.fields.all.iter().map(|(name, of)| (name.into(), build::settle(of))).collect()),
-            true,
-        );
-        let field = |(n, (name, of)): (usize, &(Vec<u8>, _))| match columns.declared(n) {
-            Some(declared) => Ok(declared.field()),
-            None => build::column(&String::from_utf8_lossy(name), of, &[]).map(|(field, _)| field.into()),
-        };
+        fields.add(&Value::Struct(example), true);
 
-        let all: Result<Vec<FieldRef>, _> = fields.all.iter().enumerate().map(field).collect();
-        let schema = restored(all.map_err(|e| e.to_string())?, Metadata::from_iter(columns.metadata()));
-        let most_rows = (MAX_CELLS / schema.flattened_fields().len().max(1)).max(1);
-        Ok(Self { schema: schema.into(), fields, most_rows })
+        let mut arrow_fields = Vec::with_capacity(fields.all.len());
+        for (n, (name, ty)) in fields.all.iter().enumerate() {
+            if let Some(declared) = columns.declared(n) {
+                arrow_fields.push(declared.field());
+            } else {
+                let (field, _) = build::column(&String::from_utf8_lossy(name), ty, &[]).map_err(|e| e.to_string())?;
+                arrow_fields.push(field.into());
+            }
+        }
+
+        let schema = restored(arrow_fields, columns.metadata().collect());
+        let max_rows = (MAX_CELLS / schema.flattened_fields().len().max(1)).max(1);
+        Ok(Self { schema: schema.into(), fields, max_rows })
     }
 
     /// Checks that a row fits the columns. The error names the column and the reason.
@@ -210,7 +221,8 @@ impl Layout {
 
     /// Builds a batch of one row; `None` if the row does not fit the columns.
     pub(crate) fn batch_of_row(&self, row: &Value<'_>) -> Option<Batch> {
-        self.check(row).ok().and_then(|()| self.batch(std::slice::from_ref(row)).ok()).map(Batch::new)
+        self.check(row).ok()?;
+        self.batch(std::slice::from_ref(row)).ok().map(Batch::new)
     }
 
     /// Builds a batch from rows that have passed [`Layout::check`].
@@ -232,22 +244,26 @@ impl Layout {
         let rows = batch.len();
         let wanted = self.schema.fields();
         let mut arrays: Vec<Option<ArrayRef>> = vec![None; wanted.len()];
-        for (at, (field, array)) in batch.0.schema_ref().fields().iter().zip(batch.0.columns()).enumerate() {
+
+        for (position, (field, array)) in batch.0.schema_ref().fields().iter().zip(batch.0.columns()).enumerate() {
             let name = field.name();
             let too_many = || (0, format!("column {name} cannot be added: there are more than {MAX_FIELDS} columns"));
-            let n = self.fields.find(name.as_bytes(), at).ok_or_else(too_many)?;
+            let n = self.fields.find(name.as_bytes(), position).ok_or_else(too_many)?;
             if with_usual_names(field).data_type() == wanted[n].data_type() {
                 arrays[n] = Some(conformed(array, wanted[n].data_type()).map_err(|e| (0, e.to_string()))?);
                 continue;
             }
 
-            let cells = values::cells(field, &**array).map_err(|why| (0, why))?;
+            let cells = values::cells(field, &**array).map_err(|reason| (0, reason))?;
             for (row, cell) in cells.iter().enumerate() {
-                let below = |path: &str| [name, path].join(if path.is_empty() { "" } else { "." });
-                let checked = build::check(&self.fields.all[n].1, cell);
-                checked.map_err(|(path, why)| (row, format!("column {} {why}", below(&path))))?;
+                if let Err((path, reason)) = build::check(&self.fields.all[n].1, cell) {
+                    let separator = if path.is_empty() { "" } else { "." };
+                    return Err((row, format!("column {name}{separator}{path} {reason}")));
+                }
             }
-            arrays[n] = Some(self.array(n, &Vec::from_iter(&cells)).map_err(|e| (0, e.to_string()))?);
+
+            let cells: Vec<_> = cells.iter().collect();
+            arrays[n] = Some(self.array(n, &cells).map_err(|e| (0, e.to_string()))?);
         }
 
         let filled =

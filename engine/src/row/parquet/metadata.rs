@@ -17,12 +17,12 @@ use crate::mem::hash::stable_hash;
 /// The metadata key that is present if [`Batch::has_own_rows`] is true.
 pub(super) const OWN_ROWS: &str = "gristmill.own_rows";
 /// Large column metadata is moved to a schema entry whose key begins with this prefix. The column's metadata then has
-/// just this key, whose value names that entry. Metadata of up to `MAX_OF_COLUMN` bytes stays with the column.
-const OF_COLUMN: &str = "gristmill.column";
-const MAX_OF_COLUMN: usize = 512;
+/// just this key, whose value names that entry. Metadata of up to `MAX_COLUMN_BYTES` bytes stays with the column.
+const COLUMN_KEY: &str = "gristmill.column";
+const MAX_COLUMN_BYTES: usize = 512;
 /// Prefixes of the keys under which writers describe their own file. These entries are dropped: a job may change the
 /// columns, and readers would trust the outdated description over the actual columns.
-const OF_WRITERS: [&str; 10] = [
+const WRITER_PREFIXES: [&str; 10] = [
     "ARROW:",
     "avro.",
     "com.databricks.",
@@ -36,10 +36,11 @@ const OF_WRITERS: [&str; 10] = [
 ];
 
 /// The entries that an output keeps.
-pub(super) fn kept(all: &Metadata) -> Metadata {
-    let mut kept = all.clone();
+pub(super) fn kept(metadata: &Metadata) -> Metadata {
+    let mut kept = metadata.clone();
     kept.retain(|key, _| {
-        key.starts_with(OF_COLUMN) || (key != "pandas" && !OF_WRITERS.iter().any(|start| key.starts_with(start)))
+        key.starts_with(COLUMN_KEY)
+            || (key != "pandas" && !WRITER_PREFIXES.iter().any(|prefix| key.starts_with(prefix)))
     });
     kept
 }
@@ -64,8 +65,12 @@ impl Batch {
     pub fn only_metadata(&self) -> Option<Self> {
         let mut metadata = self.metadata();
         metadata.extend(self.0.schema_ref().fields().iter().filter_map(|field| entry_of(field)));
-        (!metadata.is_empty())
-            .then(|| Self::new(RecordBatch::new_empty(Arc::new(Schema::empty().with_metadata(metadata)))))
+        if metadata.is_empty() {
+            return None;
+        }
+
+        let schema = Schema::empty().with_metadata(metadata);
+        Some(Self::new(RecordBatch::new_empty(Arc::new(schema))))
     }
 
     /// Whether the batch has metadata, but no rows and no columns.
@@ -76,12 +81,15 @@ impl Batch {
     /// The same batch without the metadata that [`Batch::only_metadata`] extracts.
     pub fn without_metadata(&self) -> Self {
         let abridged = |field: &FieldRef| match entry_of(field) {
-            Some((key, _)) => Field::clone(field).with_metadata(Metadata::new().with(OF_COLUMN, key)).into(),
+            Some((key, _)) => Field::clone(field).with_metadata(Metadata::new().with(COLUMN_KEY, key)).into(),
             None => field.clone(),
         };
         let fields = Fields::from_iter(self.0.schema_ref().fields().iter().map(abridged));
         let schema = Schema::new_with_metadata(fields, marked(Metadata::new(), self.has_own_rows()));
-        assembled(schema.into(), self.0.columns().into(), self.len()).map_or_else(|_| self.clone(), Self::new)
+        match assembled(schema.into(), self.0.columns().into(), self.len()) {
+            Ok(batch) => Self::new(batch),
+            Err(_) => self.clone(),
+        }
     }
 }
 
@@ -89,20 +97,24 @@ impl Batch {
 /// cannot be interpreted without its metadata.
 fn entry_of(field: &Field) -> Option<(String, String)> {
     let bytes: usize = field.metadata().iter().map(|(key, value)| key.len() + value.len()).sum();
-    (bytes > MAX_OF_COLUMN && field.extension_type_name().is_none()).then_some(())?;
+    if bytes <= MAX_COLUMN_BYTES || field.extension_type_name().is_some() {
+        return None;
+    }
     let json = serde_json::json!(BTreeMap::from(field.metadata().clone())).to_string();
-    Some((format!("{OF_COLUMN}.{:016x}", stable_hash(json.as_bytes())), json))
+    Some((format!("{COLUMN_KEY}.{:016x}", stable_hash(json.as_bytes())), json))
 }
 
 /// Builds a schema, and moves large metadata back to its columns. `Results` in `_client/arrow_results.py` does the
 /// same.
 pub(super) fn restored(fields: Vec<FieldRef>, mut metadata: Metadata) -> Schema {
-    let whole = |field: FieldRef| {
-        let json = field.metadata().get(OF_COLUMN).and_then(|key| metadata.get(key));
-        let own = json.and_then(|json| serde_json::from_str::<BTreeMap<String, String>>(json).ok());
-        own.map_or(field.clone(), |own| Field::clone(&field).with_metadata(Metadata::from(own)).into())
+    let restore = |field: FieldRef| {
+        let json = field.metadata().get(COLUMN_KEY).and_then(|key| metadata.get(key));
+        match json.and_then(|json| serde_json::from_str::<BTreeMap<String, String>>(json).ok()) {
+            Some(entries) => Field::clone(&field).with_metadata(Metadata::from(entries)).into(),
+            None => field,
+        }
     };
-    let fields = Fields::from_iter(fields.into_iter().map(whole));
-    metadata.retain(|key, _| !key.starts_with(OF_COLUMN));
+    let fields = Fields::from_iter(fields.into_iter().map(restore));
+    metadata.retain(|key, _| !key.starts_with(COLUMN_KEY));
     Schema::new_with_metadata(fields, metadata)
 }

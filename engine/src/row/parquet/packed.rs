@@ -40,8 +40,10 @@ fn columns_of<'c>(types: &[&DataType], cells: impl Iterator<Item = &'c [u8]>) ->
 /// Builds an empty column with these categories.
 pub(super) fn empty_column(field: &Field, categories: Option<&ArrayRef>) -> Result<ArrayRef, ArrowError> {
     match field.data_type() {
-        DataType::Dictionary(index, of) if categories.is_some() => encoded(&new_empty_array(of), index, categories),
-        of => Ok(new_empty_array(of)),
+        DataType::Dictionary(index, value_type) if categories.is_some() => {
+            encoded(&new_empty_array(value_type), index, categories)
+        }
+        data_type => Ok(new_empty_array(data_type)),
     }
 }
 
@@ -49,27 +51,38 @@ pub(super) fn empty_column(field: &Field, categories: Option<&ArrayRef>) -> Resu
 fn extras_of(n: usize, field: &Field, array: &dyn Array) -> Option<Value<'static>> {
     let owned = |bytes: &[u8]| Value::Bytes(bytes.to_vec().into());
     let cells = categories(field, array).and_then(|values| rows_of(std::slice::from_ref(values)).ok());
-    let cells = cells.filter(|all| all.iter().map(|row| row.data().len()).sum::<usize>() <= MAX_CATEGORIES);
-    (cells.is_some() || !field.metadata().is_empty()).then_some(())?;
+    let cells = cells.filter(|rows| rows.iter().map(|row| row.data().len()).sum::<usize>() <= MAX_CATEGORIES);
+    if cells.is_none() && field.metadata().is_empty() {
+        return None;
+    }
     let metadata =
         field.metadata().iter().map(|(key, value)| (key.clone().into_bytes().into(), owned(value.as_bytes())));
-    let cells = cells.map_or(Value::Null, |all| Value::List(all.iter().map(|row| owned(row.data())).collect()));
+    let cells = match cells {
+        Some(rows) => Value::List(rows.iter().map(|row| owned(row.data())).collect()),
+        None => Value::Null,
+    };
     Some(Value::Tuple(vec![Value::Int(n as i128), Value::Struct(metadata.collect()), cells]))
 }
 
 fn add_extras(extras: &Value<'_>, fields: &mut [Field], arrays: &mut [ArrayRef]) -> Option<()> {
     fn bytes<'v>(value: &'v Value<'_>) -> &'v [u8] {
-        if let Value::Bytes(own) = value { own } else { &[] }
+        if let Value::Bytes(raw) = value { raw } else { &[] }
     }
 
     let Value::Tuple(items) = extras else { return None };
     let [Value::Int(n), metadata, cells] = &items[..] else { return None };
     let n = usize::try_from(*n).ok()?;
-    let text = |own: &[u8]| String::from_utf8_lossy(own).into_owned();
+
+    let text = |raw: &[u8]| String::from_utf8_lossy(raw).into_owned();
     let field = fields.get_mut(n)?;
     *field.metadata_mut() = metadata.fields().iter().map(|(key, value)| (text(key), text(bytes(value)))).collect();
-    if let (Value::List(cells), DataType::Dictionary(_, of)) = (cells, field.data_type()) {
-        arrays[n] = guarded(|| empty_column(field, columns_of(&[of], cells.iter().map(bytes))?.first())).ok()?;
+
+    if let (Value::List(cells), DataType::Dictionary(_, value_type)) = (cells, field.data_type()) {
+        let build = || {
+            let categories = columns_of(&[value_type], cells.iter().map(bytes))?;
+            empty_column(field, categories.first())
+        };
+        arrays[n] = guarded(build).ok()?;
         *field = field.clone().with_dict_is_ordered(true);
     }
     Some(())
@@ -82,8 +95,8 @@ fn described(description: &[u8]) -> Option<Batch> {
     if let Some((len, after)) = rest.strip_prefix(b"x").and_then(<[u8]>::split_first_chunk) {
         let list;
         (list, rest) = after.split_at_checked(u32::from_le_bytes(*len) as usize)?;
-        let Value::List(all) = Value::decode(list)? else { return None };
-        extras = all;
+        let Value::List(items) = Value::decode(list)? else { return None };
+        extras = items;
     }
 
     let kind = *rest.split_off_first()?;
@@ -94,26 +107,30 @@ fn described(description: &[u8]) -> Option<Batch> {
     let mut fields = Vec::new();
     while !rest.is_empty() {
         let mut word = || {
-            let (text, end) = rest.split_off(..=rest.iter().position(|byte| *byte <= 1)?)?.split_last_chunk::<1>()?;
+            let len = rest.iter().position(|byte| *byte <= 1)?;
+            let (text, end) = rest.split_off(..=len)?.split_last_chunk::<1>()?;
             Some((str::from_utf8(text).ok()?, end[0] == 1))
         };
         let (name, _) = word()?;
-        let (of, is_nullable) = word()?;
-        fields.push(Field::new(name, of.parse().ok()?, is_nullable));
+        let (data_type, is_nullable) = word()?;
+        fields.push(Field::new(name, data_type.parse().ok()?, is_nullable));
     }
 
     let mut arrays =
         guarded(|| fields.iter().map(|field| empty_column(field, None)).collect::<Result<Vec<_>, _>>()).ok()?;
-    extras.iter().try_for_each(|one| add_extras(one, &mut fields, &mut arrays))?;
-    assembled(Schema::new_with_metadata(fields, marked(Metadata::new(), kind == b'R')).into(), arrays, 0)
-        .ok()
-        .map(Batch::new)
+    for extra in &extras {
+        add_extras(extra, &mut fields, &mut arrays)?;
+    }
+
+    let metadata = marked(Metadata::new(), kind == b'R');
+    let schema = Schema::new_with_metadata(fields, metadata);
+    assembled(schema.into(), arrays, 0).ok().map(Batch::new)
 }
 
 impl Batch {
     /// Whether [`Batch::pack`] supports the types of its columns.
     pub fn can_be_packed(&self) -> bool {
-        let fields = Vec::from_iter(self.0.columns().iter().map(|array| SortField::new(array.data_type().clone())));
+        let fields: Vec<_> = self.0.columns().iter().map(|array| SortField::new(array.data_type().clone())).collect();
         !fields.is_empty() && RowConverter::supports_fields(&fields)
     }
 
@@ -122,8 +139,8 @@ impl Batch {
     /// # Errors
     /// Fails if the categories have a type that cannot be compared.
     pub fn template(&self) -> Result<Self, String> {
-        let all = self.0.schema_ref().fields().iter().zip(self.0.columns());
-        let arrays = all.map(|(field, array)| empty_column(field, categories(field, array)));
+        let columns = self.0.schema_ref().fields().iter().zip(self.0.columns());
+        let arrays = columns.map(|(field, array)| empty_column(field, categories(field, array)));
         guarded(|| assembled(self.0.schema(), arrays.collect::<Result<_, _>>()?, 0)).map(Self::new)
     }
 
@@ -132,7 +149,11 @@ impl Batch {
     /// # Errors
     /// Fails unless it [can be packed](Batch::can_be_packed).
     pub fn pack_cells(&self, take: &mut dyn FnMut(&[u8])) -> Result<(), String> {
-        guarded(|| rows_of(self.0.columns())).map(|rows| rows.iter().for_each(|row| take(row.data())))
+        let rows = guarded(|| rows_of(self.0.columns()))?;
+        for row in &rows {
+            take(row.data());
+        }
+        Ok(())
     }
 
     /// Reverses [`Batch::pack_cells`], with this batch as the template. `ends` holds the end offset of each row in
@@ -148,45 +169,48 @@ impl Batch {
         // from several inputs overflow its index type.
         let restored = |(n, plain): (usize, ArrayRef)| {
             let field = schema.field(n);
-            let own = self.0.column(n);
+            let template = self.0.column(n);
             let array = match field.data_type() {
-                DataType::Dictionary(index, _) => encoded(&plain, index, categories(field, own)),
-                of => conformed(&plain, of),
+                DataType::Dictionary(index, _) => encoded(&plain, index, categories(field, template)),
+                data_type => conformed(&plain, data_type),
             };
             let array = array.unwrap_or(plain);
             (field.clone().with_data_type(array.data_type().clone()), array)
         };
 
         guarded(|| {
-            let arrays = columns_of(&Vec::from_iter(self.0.columns().iter().map(Array::data_type)), rows)?;
+            let types: Vec<_> = self.0.columns().iter().map(Array::data_type).collect();
+            let arrays = columns_of(&types, rows)?;
             let (fields, arrays): (Vec<_>, Vec<_>) = arrays.into_iter().enumerate().map(restored).unzip();
-            assembled(Schema::new_with_metadata(fields, schema.metadata.clone()).into(), arrays, ends.len())
-                .map(Self::new)
+            let schema = Schema::new_with_metadata(fields, schema.metadata.clone());
+            assembled(schema.into(), arrays, ends.len()).map(Self::new)
         })
     }
 
     /// Encodes the batch's template compactly, without the schema's metadata.
     fn description(&self) -> Result<Vec<u8>, String> {
-        let own = self.without_metadata();
+        let stripped = self.without_metadata();
         let mut text = Vec::new();
-        let all = own.0.schema_ref().fields().iter().zip(own.0.columns()).enumerate();
-        let extras = Vec::from_iter(all.filter_map(|(n, (field, array))| extras_of(n, field, array)));
+        let columns = stripped.0.schema_ref().fields().iter().zip(stripped.0.columns()).enumerate();
+        let extras: Vec<_> = columns.filter_map(|(n, (field, array))| extras_of(n, field, array)).collect();
         if !extras.is_empty() {
             Value::List(extras).encode(&mut text);
             text = [&b"x"[..], &(text.len() as u32).to_le_bytes(), &text].concat();
         }
 
         text.push(if self.has_own_rows() { b'R' } else { b'r' });
-        for field in own.0.schema_ref().fields() {
-            text.extend(format!("{}\0{}", field.name(), field.data_type()).bytes().chain([field.is_nullable().into()]));
+        for field in stripped.0.schema_ref().fields() {
+            text.extend_from_slice(format!("{}\0{}", field.name(), field.data_type()).as_bytes());
+            text.push(u8::from(field.is_nullable()));
         }
 
-        if described(&text).is_some_and(|template| template.0.schema_ref() == own.0.schema_ref()) {
+        if described(&text).is_some_and(|template| template.0.schema_ref() == stripped.0.schema_ref()) {
             return Ok(text);
         }
 
         let mut bytes = vec![b'A'];
-        own.template()?.write_arrow(&mut bytes).map(|()| bytes)
+        stripped.template()?.write_arrow(&mut bytes)?;
+        Ok(bytes)
     }
 
     /// Calls `take` with each row, as a header and the cells, for an [`Unpacker`]. For an empty batch it calls `take`
@@ -196,8 +220,9 @@ impl Batch {
     /// Fails unless it [can be packed](Batch::can_be_packed).
     pub fn pack(&self, take: &mut dyn FnMut([&[u8]; 2])) -> Result<(), String> {
         let description = self.description()?;
-        let head =
-            [&(description.len() as u32).to_le_bytes()[..], &description, &[u8::from(!self.is_empty())]].concat();
+        let len = (description.len() as u32).to_le_bytes();
+        let is_row = u8::from(!self.is_empty());
+        let head = [&len[..], &description, &[is_row]].concat();
         if self.is_empty() {
             take([&head, &[]]);
             return Ok(());
@@ -234,10 +259,14 @@ impl Unpacker {
         let (len, rest) = row.split_first_chunk()?;
         let (description, rest) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
         let (is_row, cells) = rest.split_first()?;
-        let number = self.kinds.iter().position(|kind| kind.description == description).unwrap_or_else(|| {
-            self.kinds.push(Kind { description: description.into(), cells: Vec::new(), ends: Vec::new() });
-            self.kinds.len() - 1
-        });
+
+        let number = match self.kinds.iter().position(|kind| kind.description == description) {
+            Some(number) => number,
+            None => {
+                self.kinds.push(Kind { description: description.into(), cells: Vec::new(), ends: Vec::new() });
+                self.kinds.len() - 1
+            }
+        };
         if *is_row == 1 {
             let kind = &mut self.kinds[number];
             self.order.push((number, kind.ends.len()));
@@ -271,21 +300,37 @@ impl Unpacker {
             batches.truncate(1);
             return Ok(batches);
         }
-        let runs = order.chunk_by(|a, b| a.0 == b.0).map(|run| batches[run[0].0].slice(run[0].1, run.len()));
-        Ok(merges.then(|| merged(&batches, &order)).flatten().map_or_else(|| runs.collect(), |batch| vec![batch]))
+        if merges && let Some(batch) = merged(&batches, &order) {
+            return Ok(vec![batch]);
+        }
+
+        let slice = |run: &[(usize, usize)]| {
+            let (kind, start) = run[0];
+            batches[kind].slice(start, run.len())
+        };
+        Ok(order.chunk_by(|a, b| a.0 == b.0).map(slice).collect())
     }
 }
 
 fn merged(batches: &[Batch], order: &[(usize, usize)]) -> Option<Batch> {
     let mut columns = Columns::default();
-    for batch in batches.iter() {
+    for batch in batches {
         columns.merge(&batch.columns());
     }
+    let layout = Layout::of(&columns).ok()?;
+    if !columns.are_read_back() {
+        return None;
+    }
 
-    let layout = Layout::of(&columns).ok().filter(|_| columns.are_read_back())?;
     let fitted = batches.iter().map(|batch| layout.fit(batch).ok()).collect::<Option<Vec<_>>>()?;
-    let starts = Vec::from_iter(fitted.iter().scan(0, |end, batch| Some(std::mem::replace(end, *end + batch.len()))));
-    Batch::concatenated(&fitted)?
-        .take(&Vec::from_iter(order.iter().map(|(kind, row)| (starts[*kind] + row) as u32)))
-        .ok()
+    let mut starts = Vec::with_capacity(fitted.len());
+    let mut end = 0;
+    for batch in &fitted {
+        starts.push(end);
+        end += batch.len();
+    }
+
+    let combined = Batch::concatenated(&fitted)?;
+    let rows: Vec<_> = order.iter().map(|(kind, row)| (starts[*kind] + row) as u32).collect();
+    combined.take(&rows).ok()
 }

@@ -18,7 +18,8 @@ pub(super) fn encoded(row: &Batch) -> Result<String, String> {
     let mut row = row.clone();
     let mut bytes = Vec::new();
     row.0.schema_metadata_mut().clear();
-    row.write_arrow(&mut bytes).map(|()| STANDARD.encode(bytes))
+    row.write_arrow(&mut bytes)?;
+    Ok(STANDARD.encode(bytes))
 }
 
 /// The typed partition values from a file's metadata.
@@ -40,13 +41,13 @@ impl Partition {
     /// folder name because the file was moved.
     fn find(&self, (name, value, _): &FolderColumn) -> Option<(usize, Value<'_>)> {
         let row = self.0.as_ref()?;
-        let n = row.names().iter().position(|own| own == name)?;
+        let n = row.names().iter().position(|column| column == name)?;
         let stored = row.cells(n).ok()?.pop()?;
         let mut text = Vec::new();
         stored.plain(&mut text).ok()?;
         let is_same = match value {
             Value::Int(number) => str::from_utf8(&text).ok()?.parse() == Ok(*number),
-            Value::Text(own) => **own == text,
+            Value::Text(folder_text) => **folder_text == text,
             _ => text.is_empty(),
         };
         is_same.then_some((n, stored))
@@ -54,13 +55,23 @@ impl Partition {
 
     /// A partition column with its stored, typed value if there is one, otherwise with the value from the folder name.
     pub(super) fn typed<'p>(&'p self, folder: &FolderColumn) -> (String, Value<'p>, bool) {
-        (folder.0.clone(), self.find(folder).map_or_else(|| folder.1.clone(), |(_, stored)| stored), folder.2)
+        let (name, untyped, is_number) = folder;
+        let value = match self.find(folder) {
+            Some((_, stored)) => stored,
+            None => untyped.clone(),
+        };
+        (name.clone(), value, *is_number)
     }
 
     /// Like `typed`, but returns a batch of one row.
     pub(super) fn column(&self, folder: &FolderColumn) -> Batch {
-        let stored = self.find(folder).and_then(|(n, _)| self.0.as_ref()?.0.project(&[n]).ok());
-        stored.map_or_else(|| untyped(folder), Batch::new)
+        if let Some((n, _)) = self.find(folder)
+            && let Some(row) = &self.0
+            && let Ok(stored) = row.0.project(&[n])
+        {
+            return Batch::new(stored);
+        }
+        untyped(folder)
     }
 }
 

@@ -23,9 +23,11 @@ pub(super) fn cells<'a>(field: &Field, array: &'a dyn Array) -> Result<Vec<Value
         }
         DataType::Utf8 => array.as_string::<i32>().iter().map(|cell| cell.map_or(Value::Null, text)).collect(),
         _ => {
-            let mut all = Vec::with_capacity(array.len());
-            (0..array.len()).try_for_each(|row| cell(field, array, row, 1).map(|cell| all.push(cell)))?;
-            all
+            let mut cells = Vec::with_capacity(array.len());
+            for row in 0..array.len() {
+                cells.push(cell(field, array, row, 1)?);
+            }
+            cells
         }
     })
 }
@@ -39,10 +41,12 @@ pub(super) fn example<'a>(field: &Field, array: &'a dyn Array, depth: usize) -> 
         DataType::List(item) => Value::List(vec![inner(item, array.as_list::<i32>().values())]),
         DataType::LargeList(item) => Value::List(vec![inner(item, array.as_list::<i64>().values())]),
         DataType::FixedSizeList(item, _) => Value::List(vec![inner(item, array.as_fixed_size_list().values())]),
-        DataType::Struct(own) => {
-            let all = own.iter().zip(array.as_struct().columns());
+        DataType::Struct(children) => {
+            let columns = children.iter().zip(array.as_struct().columns());
             Value::Struct(
-                all.map(|(field, column)| (field.name().clone().into_bytes().into(), inner(field, column))).collect(),
+                columns
+                    .map(|(field, column)| (field.name().clone().into_bytes().into(), inner(field, column)))
+                    .collect(),
             )
         }
         DataType::Map(..) => {
@@ -69,11 +73,11 @@ pub(super) fn fields<'a>(
     row: usize,
     depth: usize,
 ) -> Result<Value<'a>, String> {
-    let mut all = Vec::with_capacity(fields.len());
+    let mut cells = Vec::with_capacity(fields.len());
     for (field, column) in fields.iter().zip(columns) {
-        all.push((field.name().as_bytes().into(), cell(field, &**column, row, depth + 1)?));
+        cells.push((field.name().as_bytes().into(), cell(field, &**column, row, depth + 1)?));
     }
-    Ok(Value::Struct(all))
+    Ok(Value::Struct(cells))
 }
 
 fn items<'a>(field: &Field, array: &'a dyn Array, rows: Range<usize>, depth: usize) -> Result<Value<'a>, String> {
@@ -81,7 +85,7 @@ fn items<'a>(field: &Field, array: &'a dyn Array, rows: Range<usize>, depth: usi
 }
 
 pub(super) fn cell<'a>(field: &Field, array: &'a dyn Array, row: usize, depth: usize) -> Result<Value<'a>, String> {
-    macro_rules! of {
+    macro_rules! read {
         ($type:ty) => {
             array.as_primitive::<$type>().value(row)
         };
@@ -89,7 +93,7 @@ pub(super) fn cell<'a>(field: &Field, array: &'a dyn Array, row: usize, depth: u
 
     macro_rules! decimal {
         ($type:ty, $scale:expr) => {
-            Value::Decimal(with_point(of!($type), *$scale).into())
+            Value::Decimal(with_point(read!($type), *$scale).into())
         };
     }
 
@@ -102,10 +106,10 @@ pub(super) fn cell<'a>(field: &Field, array: &'a dyn Array, row: usize, depth: u
     macro_rules! nanos {
         ($unit:expr, $second:ty, $milli:ty, $micro:ty, $nano:ty) => {
             match $unit {
-                TimeUnit::Second => i128::from(of!($second)) * SECOND,
-                TimeUnit::Millisecond => i128::from(of!($milli)) * 1_000_000,
-                TimeUnit::Microsecond => i128::from(of!($micro)) * 1000,
-                TimeUnit::Nanosecond => i128::from(of!($nano)),
+                TimeUnit::Second => i128::from(read!($second)) * SECOND,
+                TimeUnit::Millisecond => i128::from(read!($milli)) * 1_000_000,
+                TimeUnit::Microsecond => i128::from(read!($micro)) * 1000,
+                TimeUnit::Nanosecond => i128::from(read!($nano)),
             }
         };
     }
@@ -115,20 +119,20 @@ pub(super) fn cell<'a>(field: &Field, array: &'a dyn Array, row: usize, depth: u
         _ if array.is_null(row) => Value::Null,
         DataType::Null => Value::Null,
         DataType::Boolean => Value::Bool(array.as_boolean().value(row)),
-        DataType::Int8 => Value::Int(of!(Int8Type).into()),
-        DataType::Int16 => Value::Int(of!(Int16Type).into()),
-        DataType::Int32 => Value::Int(of!(Int32Type).into()),
-        DataType::Int64 => Value::Int(of!(Int64Type).into()),
-        DataType::UInt8 => Value::Int(of!(UInt8Type).into()),
-        DataType::UInt16 => Value::Int(of!(UInt16Type).into()),
-        DataType::UInt32 => Value::Int(of!(UInt32Type).into()),
-        DataType::UInt64 => Value::Int(of!(UInt64Type).into()),
-        DataType::Float16 => Value::Float(of!(Float16Type).into()),
-        DataType::Float32 => Value::Float(of!(Float32Type).into()),
-        DataType::Float64 => Value::Float(of!(Float64Type)),
+        DataType::Int8 => Value::Int(read!(Int8Type).into()),
+        DataType::Int16 => Value::Int(read!(Int16Type).into()),
+        DataType::Int32 => Value::Int(read!(Int32Type).into()),
+        DataType::Int64 => Value::Int(read!(Int64Type).into()),
+        DataType::UInt8 => Value::Int(read!(UInt8Type).into()),
+        DataType::UInt16 => Value::Int(read!(UInt16Type).into()),
+        DataType::UInt32 => Value::Int(read!(UInt32Type).into()),
+        DataType::UInt64 => Value::Int(read!(UInt64Type).into()),
+        DataType::Float16 => Value::Float(read!(Float16Type).into()),
+        DataType::Float32 => Value::Float(read!(Float32Type).into()),
+        DataType::Float64 => Value::Float(read!(Float64Type)),
         DataType::Decimal32(_, scale) => decimal!(Decimal32Type, scale),
         DataType::Decimal64(_, scale) => decimal!(Decimal64Type, scale),
-        DataType::Decimal128(_, scale) => match i64::try_from(of!(Decimal128Type)) {
+        DataType::Decimal128(_, scale) => match i64::try_from(read!(Decimal128Type)) {
             Ok(small) => Value::Decimal(with_point(small, *scale).into()),
             Err(_) => decimal!(Decimal128Type, scale),
         },
@@ -141,11 +145,13 @@ pub(super) fn cell<'a>(field: &Field, array: &'a dyn Array, row: usize, depth: u
         DataType::BinaryView => Value::Bytes(array.as_binary_view().value(row).into()),
         DataType::FixedSizeBinary(_) => {
             let bytes = array.as_fixed_size_binary().value(row);
-            let uuid = bytes.try_into().ok().filter(|_| field.extension_type_name() == Some("arrow.uuid"));
-            uuid.map_or(Value::Bytes(bytes.into()), |uuid| Value::Uuid(u128::from_be_bytes(uuid)))
+            match bytes.try_into() {
+                Ok(uuid) if field.extension_type_name() == Some("arrow.uuid") => Value::Uuid(u128::from_be_bytes(uuid)),
+                _ => Value::Bytes(bytes.into()),
+            }
         }
-        DataType::Date32 => Value::Date(of!(Date32Type)),
-        DataType::Date64 => Value::Date(i32::try_from(of!(Date64Type).div_euclid(86_400_000)).unwrap_or(i32::MAX)),
+        DataType::Date32 => Value::Date(read!(Date32Type)),
+        DataType::Date64 => Value::Date(i32::try_from(read!(Date64Type).div_euclid(86_400_000)).unwrap_or(i32::MAX)),
         DataType::Time32(unit) | DataType::Time64(unit) => {
             let nanos =
                 nanos!(unit, Time32SecondType, Time32MillisecondType, Time64MicrosecondType, Time64NanosecondType);
@@ -178,7 +184,7 @@ pub(super) fn cell<'a>(field: &Field, array: &'a dyn Array, row: usize, depth: u
             let len = *len as usize;
             items(item, &**array.as_fixed_size_list().values(), row * len..(row + 1) * len, depth)?
         }
-        DataType::Struct(own) => fields(own, array.as_struct().columns(), row, depth)?,
+        DataType::Struct(children) => fields(children, array.as_struct().columns(), row, depth)?,
         DataType::Map(..) => {
             let entries = array.as_map().entries();
             let entry = |n| {

@@ -11,7 +11,7 @@ use parquet::basic::Compression as Codec;
 use parquet::errors::ParquetError;
 use parquet::file::metadata::KeyValue;
 use parquet::file::properties::{DEFAULT_MAX_ROW_GROUP_ROW_COUNT as GROUP_ROWS, WriterProperties};
-use parquet::file::writer::SerializedFileWriter;
+use parquet::file::writer::{SerializedFileWriter, SerializedRowGroupWriter};
 use parquet::schema::types::ColumnDescPtr;
 
 use super::categories::{Categories, narrow_limit};
@@ -48,19 +48,45 @@ impl Chunks {
         // with only this column.
         let alone = ArrowWriter::try_new(io::sink(), Schema::new([field.clone()]).into(), Some(properties.clone()))?;
         let (file, factory) = alone.into_serialized_writer()?;
-        match DictionaryChunk::takes(field.data_type()) {
-            true => Ok(Self::Dictionary(DictionaryChunk::default(), file.schema_descr().column(0))),
-            false => factory.create_column_writers(0).map(Self::Plain),
+        if DictionaryChunk::takes(field.data_type()) {
+            Ok(Self::Dictionary(DictionaryChunk::default(), file.schema_descr().column(0)))
+        } else {
+            factory.create_column_writers(0).map(Self::Plain)
         }
     }
 
     fn add(&mut self, field: &Field, array: &ArrayRef) -> Result<(), ParquetError> {
         match self {
             Self::Plain(writers) => {
-                writers.iter_mut().zip(compute_leaves(field, array)?).try_for_each(|(writer, leaf)| writer.write(&leaf))
+                for (writer, leaf) in writers.iter_mut().zip(compute_leaves(field, array)?) {
+                    writer.write(&leaf)?;
+                }
+                Ok(())
             }
             Self::Dictionary(chunk, _) => {
-                chunk.add(field, &trimmed(field, array)?, narrow_limit(field.data_type()).unwrap_or(usize::MAX))
+                let limit = narrow_limit(field.data_type()).unwrap_or(usize::MAX);
+                chunk.add(field, &trimmed(field, array)?, limit)
+            }
+        }
+    }
+
+    fn close(
+        self,
+        properties: &WriterProperties,
+        group: &mut SerializedRowGroupWriter<'_, impl Write + Send>,
+    ) -> Result<(), ParquetError> {
+        match self {
+            Self::Plain(writers) => {
+                for writer in writers {
+                    let mut chunk = writer.close()?;
+                    drop_bounds_with_nan(chunk.close_mut())?;
+                    chunk.append_to_row_group(group)?;
+                }
+                Ok(())
+            }
+            Self::Dictionary(chunk, column) => {
+                let codec = properties.compression(column.path());
+                chunk.close(column, codec, group)
             }
         }
     }
@@ -87,12 +113,12 @@ pub(crate) struct Writer<W: Write + Send> {
     rows: Vec<u8>,
     ends: Vec<usize>,
     /// Bytes of the rows in the open row group.
-    group: usize,
+    group_bytes: usize,
     categories: Categories,
 }
 
 impl<W: Write + Send> Writer<W> {
-    pub(crate) fn new(layout: Layout, compression: Option<Compression>, to: W) -> io::Result<Self> {
+    pub(crate) fn new(layout: Layout, compression: Option<Compression>, destination: W) -> io::Result<Self> {
         let codec = match compression {
             None => Codec::SNAPPY,
             Some(Compression::Gzip) => Codec::GZIP(Default::default()),
@@ -100,7 +126,7 @@ impl<W: Write + Send> Writer<W> {
         };
         let properties =
             WriterProperties::builder().set_compression(codec).set_dictionary_page_size_limit(DICTIONARY_BYTES).build();
-        let file = ArrowWriter::try_new(Destination::new(to), layout.schema.clone(), Some(properties.clone()));
+        let file = ArrowWriter::try_new(Destination::new(destination), layout.schema.clone(), Some(properties.clone()));
         let (mut file, _) = file.and_then(ArrowWriter::into_serialized_writer).map_err(failed)?;
 
         // The `parquet` crate stores the metadata only inside its serialised Arrow schema, which readers without Arrow
@@ -109,8 +135,18 @@ impl<W: Write + Send> Writer<W> {
             file.append_key_value_metadata(KeyValue::new(key.clone(), value.clone()));
         }
 
-        let (chunks, group_rows, waiting, rows, ends, group, categories) = Default::default();
-        Ok(Self { layout, file, properties, chunks, group_rows, waiting, rows, ends, group, categories })
+        Ok(Self {
+            layout,
+            file,
+            properties,
+            chunks: Vec::new(),
+            group_rows: 0,
+            waiting: Vec::new(),
+            rows: Vec::new(),
+            ends: Vec::new(),
+            group_bytes: 0,
+            categories: Categories::default(),
+        })
     }
 
     /// Stores the file's partition values in its metadata. `row` is a batch of one row.
@@ -133,7 +169,7 @@ impl<W: Write + Send> Writer<W> {
     /// uncompressed.
     pub(crate) fn size(&self) -> u64 {
         let encoded: usize = self.chunks.iter().map(Chunks::encoded_size).sum();
-        let waiting = if self.waiting.is_empty() { 0 } else { self.group };
+        let waiting = if self.waiting.is_empty() { 0 } else { self.group_bytes };
         (self.file.bytes_written() + encoded + waiting + self.rows.len()) as u64
     }
 
@@ -141,11 +177,10 @@ impl<W: Write + Send> Writer<W> {
     pub(crate) fn push(&mut self, row: &[u8]) -> io::Result<()> {
         self.rows.extend_from_slice(row);
         self.ends.push(self.rows.len());
-        if self.rows.len() >= BATCH_BYTES || self.ends.len() >= self.layout.most_rows {
-            self.write_rows()
-        } else {
-            Ok(())
+        if self.rows.len() >= BATCH_BYTES || self.ends.len() >= self.layout.max_rows {
+            self.write_rows()?;
         }
+        Ok(())
     }
 
     /// Adds a batch that [`Layout::fit`] has returned.
@@ -153,7 +188,10 @@ impl<W: Write + Send> Writer<W> {
         self.write_rows()?;
         self.encode(&batch.0)?;
         let encoded: usize = self.chunks.iter().map(Chunks::encoded_size).sum();
-        if encoded >= ENCODED_BYTES || self.group >= GROUP_BYTES { self.end_group() } else { Ok(()) }
+        if encoded >= ENCODED_BYTES || self.group_bytes >= GROUP_BYTES {
+            self.end_group()?;
+        }
+        Ok(())
     }
 
     /// Adds a batch to the open row group. If a dictionary would overflow, starts a new group, and splits the batch if
@@ -167,21 +205,22 @@ impl<W: Write + Send> Writer<W> {
         let was_empty = self.group_rows == 0;
         let half = batch.num_rows() / 2;
         self.end_group()?;
-        match (was_empty, half) {
-            (false, _) => self.encode(batch),
-            (true, 0) => Err(io::Error::other(full)),
-            (true, _) => {
-                self.encode(&batch.slice(0, half))?;
-                self.encode(&batch.slice(half, batch.num_rows() - half))
-            }
+        if !was_empty {
+            return self.encode(batch);
         }
+        if half == 0 {
+            return Err(io::Error::other(full));
+        }
+
+        self.encode(&batch.slice(0, half))?;
+        self.encode(&batch.slice(half, batch.num_rows() - half))
     }
 
     fn append(&mut self, batch: &RecordBatch) -> Result<(), ParquetError> {
         let fields = self.layout.schema.fields();
         self.group_rows += batch.num_rows();
         if self.file.schema_descr().num_columns() > WIDE {
-            self.group += Batch::new(batch.clone()).size();
+            self.group_bytes += Batch::new(batch.clone()).size();
             self.waiting.push(batch.clone());
             return Ok(());
         }
@@ -190,11 +229,10 @@ impl<W: Write + Send> Writer<W> {
             self.chunks = fields.iter().map(|field| Chunks::new(field, &self.properties)).collect::<Result<_, _>>()?;
         }
 
-        self.chunks
-            .iter_mut()
-            .zip(fields)
-            .zip(batch.columns())
-            .try_for_each(|((own, field), array)| own.add(field, array))
+        for ((chunks, field), array) in self.chunks.iter_mut().zip(fields).zip(batch.columns()) {
+            chunks.add(field, array)?;
+        }
+        Ok(())
     }
 
     /// Encodes the rows that were pushed.
@@ -204,16 +242,20 @@ impl<W: Write + Send> Writer<W> {
         }
 
         let ranges = std::iter::once(&0).chain(&self.ends).zip(&self.ends);
-        let rows = Vec::from_iter(ranges.filter_map(|(start, end)| Value::decode(&self.rows[*start..*end])));
+        let rows: Vec<_> = ranges.filter_map(|(start, end)| Value::decode(&self.rows[*start..*end])).collect();
         self.encode(&self.layout.batch(&rows).map_err(io::Error::other)?)?;
-        self.group += self.rows.len();
+        self.group_bytes += self.rows.len();
         self.rows.clear();
         self.ends.clear();
-        if self.group >= GROUP_BYTES { self.end_group() } else { Ok(()) }
+        if self.group_bytes >= GROUP_BYTES {
+            self.end_group()?;
+        }
+        Ok(())
     }
 
     fn end_group(&mut self) -> io::Result<()> {
-        (self.group, self.categories) = Default::default();
+        self.group_bytes = 0;
+        self.categories = Categories::default();
         if std::mem::take(&mut self.group_rows) == 0 {
             return Ok(());
         }
@@ -221,29 +263,24 @@ impl<W: Write + Send> Writer<W> {
         let mut open = self.chunks.drain(..);
         let waiting = std::mem::take(&mut self.waiting);
         let mut group = self.file.next_row_group().map_err(failed)?;
-        let closed = self.layout.schema.fields().iter().enumerate().try_for_each(|(n, field)| {
-            let mut own = open.next().map_or_else(|| Chunks::new(field, &self.properties), Ok)?;
-            waiting.iter().try_for_each(|batch| own.add(field, batch.column(n)))?;
-            match own {
-                Chunks::Plain(all) => {
-                    for writer in all {
-                        let mut chunk = writer.close()?;
-                        drop_bounds_with_nan(chunk.close_mut())?;
-                        chunk.append_to_row_group(&mut group)?;
-                    }
-                    Ok(())
-                }
-                Chunks::Dictionary(chunk, column) => {
-                    let codec = self.properties.compression(column.path());
-                    chunk.close(column, codec, &mut group)
-                }
+        for (n, field) in self.layout.schema.fields().iter().enumerate() {
+            let mut chunks = match open.next() {
+                Some(chunks) => chunks,
+                None => Chunks::new(field, &self.properties).map_err(failed)?,
+            };
+            for batch in &waiting {
+                chunks.add(field, batch.column(n)).map_err(failed)?;
             }
-        });
-        closed.and_then(|()| group.close()).map(drop).map_err(failed)
+            chunks.close(&self.properties, &mut group).map_err(failed)?;
+        }
+
+        group.close().map_err(failed)?;
+        Ok(())
     }
 
     pub(crate) fn finish(mut self) -> io::Result<W> {
-        self.write_rows().and_then(|()| self.end_group())?;
+        self.write_rows()?;
+        self.end_group()?;
 
         let columns = self.file.schema_descr().num_columns();
         self.file.inner_mut().begin_footer();

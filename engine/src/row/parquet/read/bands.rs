@@ -29,25 +29,25 @@ pub(super) type Batches = Box<dyn Iterator<Item = Result<RecordBatch, ArrowError
 /// Divides columns into bands. Returns no bands if a reader of all columns fits into `memory`. `chunks` pairs each
 /// column chunk with the index of its top-level column.
 pub(super) fn divide(chunks: &[(usize, &ColumnChunkMetaData)], memory: u64) -> Vec<Vec<usize>> {
-    let held = |chunks: &[(usize, &ColumnChunkMetaData)]| -> u64 {
+    let memory_for = |chunks: &[(usize, &ColumnChunkMetaData)]| -> u64 {
         let sizes = chunks.iter().map(|(_, chunk)| chunk.uncompressed_size().saturating_add(chunk.compressed_size()));
         sizes.map(|bytes| bytes.clamp(0, PAGES_BYTES) as u64).sum()
     };
     let mut bands = Vec::<Vec<usize>>::new();
     let mut room = 0;
-    if held(chunks) <= memory {
+    if memory_for(chunks) <= memory {
         return bands;
     }
 
     for column in chunks.chunk_by(|a, b| a.0 == b.0) {
         match bands.last_mut() {
-            Some(band) if held(column) <= room => band.push(column[0].0),
+            Some(band) if memory_for(column) <= room => band.push(column[0].0),
             _ => {
                 bands.push(vec![column[0].0]);
                 room = BAND_BYTES.min(memory);
             }
         }
-        room = room.saturating_sub(held(column));
+        room = room.saturating_sub(memory_for(column));
     }
     bands
 }
@@ -60,27 +60,28 @@ pub(super) fn joined(
     input: &Windows,
 ) -> Result<Batches> {
     let file = scratch.temporary().map_err(|e| input.fail(io::Error::other(e)))?;
-    let mut all = Stored { file, range: 0..0, input: input.clone() };
+    let mut stored = Stored { file, range: 0..0, input: input.clone() };
     let mut ranges = Vec::new();
+
     for band in bands {
         let band = band?;
-        let start = all.range.end;
-        let mut stream = StreamWriter::try_new(BufWriter::with_capacity(BUFFER_BYTES, &mut all), &band.schema())?;
+        let start = stored.range.end;
+        let mut stream = StreamWriter::try_new(BufWriter::with_capacity(BUFFER_BYTES, &mut stored), &band.schema())?;
         for batch in band {
             let (schema, arrays, rows) = batch?.into_parts();
             stream.write(&assembled(schema, arrays.iter().map(compacted).collect(), rows)?)?;
         }
 
         stream.into_inner()?.flush()?;
-        ranges.push(start..all.range.end);
+        ranges.push(start..stored.range.end);
         input.release();
     }
 
-    let file = Arc::<dyn Temporary>::from(all.file);
+    let file = Arc::<dyn Temporary>::from(stored.file);
     let open =
         |range| StreamReader::try_new(BufReader::new(Stored { file: file.clone(), range, input: input.clone() }), None);
     let mut streams = ranges.into_iter().map(open).collect::<Result<Vec<_>, _>>()?;
-    let fields = Vec::from_iter(streams.iter().flat_map(|stream| stream.schema().fields().to_vec()));
+    let fields: Vec<_> = streams.iter().flat_map(|stream| stream.schema().fields().to_vec()).collect();
     let schema = Arc::new(Schema::new(fields));
     Ok(Box::new(std::iter::from_fn(move || {
         let parts: Result<Vec<_>, _> = streams.iter_mut().map(Iterator::next).collect::<Option<_>>()?;

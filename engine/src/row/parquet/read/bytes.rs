@@ -54,14 +54,15 @@ impl Windows {
 
     /// Frees the windows.
     pub(super) fn release(&self) {
-        for (_, window) in self.0.columns.iter() {
+        for (_, window) in &self.0.columns {
             *lock(window) = Window::default();
         }
     }
 
     fn fetch(&self, range: Range<u64>) -> Result<Bytes> {
         let mut bytes = vec![0; (range.end - range.start) as usize];
-        (self.0.read)(&mut bytes, range.start).map(|()| bytes.into()).map_err(|e| self.fail(e))
+        (self.0.read)(&mut bytes, range.start).map_err(|e| self.fail(e))?;
+        Ok(bytes.into())
     }
 }
 
@@ -79,17 +80,21 @@ impl ChunkReader for Windows {
     }
 
     fn get_bytes(&self, start: u64, len: usize) -> Result<Bytes> {
-        let Shared { columns, len: all, .. } = &*self.0;
-        let end = start.checked_add(len as u64).filter(|end| end <= all);
+        let Shared { columns, len: file_len, .. } = &*self.0;
+        let end = start.checked_add(len as u64).filter(|end| end <= file_len);
         let end = end.ok_or_else(|| ParquetError::EOF(format!("it needs {len} bytes from byte {start} on")))?;
+
         let column = columns[..columns.partition_point(|(column, _)| column.start <= start)].last();
         let Some((column, window)) = column else { return self.fetch(start..end) };
-        let (at, bytes) = &mut *lock(window);
-        if start < *at || end > *at + bytes.len() as u64 {
+
+        let (offset, bytes) = &mut *lock(window);
+        if start < *offset || end > *offset + bytes.len() as u64 {
             let size = (WINDOWS / columns.len() as u64).clamp(MIN_WINDOW, MAX_WINDOW);
-            (*at, *bytes) = (start, self.fetch(start..(start + size).min(column.end).min(*all).max(end))?);
+            let window_end = (start + size).min(column.end).min(*file_len).max(end);
+            *bytes = self.fetch(start..window_end)?;
+            *offset = start;
         }
-        Ok(bytes.slice((start - *at) as usize..(end - *at) as usize))
+        Ok(bytes.slice((start - *offset) as usize..(end - *offset) as usize))
     }
 }
 

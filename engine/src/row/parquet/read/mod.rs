@@ -130,9 +130,9 @@ impl Reader {
 
     /// Finds a duplicate column name among `names`, or among all columns if `names` is empty.
     pub(crate) fn repeated(&self, names: &[String]) -> Option<&str> {
-        let all = self.metadata.schema().fields().iter();
+        let fields = self.metadata.schema().fields().iter();
         let mut seen = std::collections::BTreeSet::new();
-        let mut selected = all.map(|field| field.name()).filter(|name| names.is_empty() || names.contains(name));
+        let mut selected = fields.map(|field| field.name()).filter(|name| names.is_empty() || names.contains(name));
         selected.find(|name| !seen.insert(*name)).map(String::as_str)
     }
 
@@ -156,44 +156,53 @@ impl Reader {
     ) -> Result<(), String> {
         let schema = self.metadata.schema();
         let folders = self.unstored(folders);
-        let tested = || scan.filter.iter().flatten().map(|condition| &condition.column);
-        let is_all = names.is_empty() && !scan.only_counts;
-        let wanted =
-            names.iter().filter(|_| !scan.only_counts).chain(tested()).filter_map(|name| schema.index_of(name).ok());
-        let mut roots = Vec::from_iter(wanted.chain((0..schema.fields().len()).filter(|_| is_all)));
+        let selects_all = names.is_empty() && !scan.only_counts;
+
+        let mut roots = Vec::new();
+        if selects_all {
+            roots.extend(0..schema.fields().len());
+        } else if !scan.only_counts {
+            roots.extend(names.iter().filter_map(|name| schema.index_of(name).ok()));
+        }
+        let conditions = || scan.filter.iter().flatten();
+        roots.extend(conditions().filter_map(|condition| schema.index_of(&condition.column).ok()));
         roots.sort_unstable();
         roots.dedup();
-        let of_folder = |folder: &FolderColumn| Column::Folder(self.partition.column(folder));
-        let column = |name: &String| match folders.iter().find(|(own, ..)| own == name) {
-            Some(folder) => Ok(of_folder(folder)),
-            None => {
-                schema.index_of(name).map(|root| Column::Stored(roots.partition_point(|n| *n < root))).map_err(|_| {
-                    let all =
-                        schema.fields().iter().map(|field| field.name()).chain(folders.iter().map(|(name, ..)| name));
-                    format!(
-                        "has no column {name}; its columns are {}",
-                        Vec::from_iter(all.map(String::as_str)).join(", ")
-                    )
-                })
-            }
-        };
 
+        let find_folder = |name: &String| folders.iter().find(|(folder_name, ..)| folder_name == name);
+        let folder_column = |folder: &FolderColumn| Column::Folder(self.partition.column(folder));
+        let column = |name: &String| {
+            if let Some(folder) = find_folder(name) {
+                return Ok(folder_column(folder));
+            }
+            if let Ok(root) = schema.index_of(name) {
+                return Ok(Column::Stored(roots.partition_point(|n| *n < root)));
+            }
+
+            let mut known: Vec<_> = schema.fields().iter().map(|field| field.name().as_str()).collect();
+            known.extend(folders.iter().map(|(name, ..)| name.as_str()));
+            Err(format!("has no column {name}; its columns are {}", known.join(", ")))
+        };
         let named = names.iter().map(column).collect::<Result<_, _>>()?;
         // Test the untyped value from the folder name if the condition can be compared with it, otherwise the typed
         // value.
-        let of_condition = |one: &crate::row::Condition| match folders.iter().find(|(name, ..)| *name == one.column) {
-            Some(folder) if one.holds(&folder.1).is_ok() => Ok(Column::Folder(untyped(folder))),
-            _ => column(&one.column),
+        let tested_column = |condition: &crate::row::Condition| match find_folder(&condition.column) {
+            Some(folder) if condition.holds(&folder.1).is_ok() => Ok(Column::Folder(untyped(folder))),
+            _ => column(&condition.column),
         };
-        self.tested = scan.filter.iter().flatten().map(of_condition).collect::<Result<_, _>>()?;
-        match is_all {
-            true => self.columns.extend(folders.iter().map(of_folder)),
-            false => self.columns = if scan.only_counts { Vec::new() } else { named },
+        self.tested = conditions().map(tested_column).collect::<Result<_, _>>()?;
+
+        if selects_all {
+            self.columns.extend(folders.iter().map(folder_column));
+        } else if scan.only_counts {
+            self.columns = Vec::new();
+        } else {
+            self.columns = named;
         }
 
         self.mask = ProjectionMask::roots(self.metadata.parquet_schema(), roots.clone());
         self.roots = roots;
-        let typed = Vec::from_iter(folders.iter().map(|folder| self.partition.typed(folder)));
+        let typed: Vec<_> = folders.iter().map(|folder| self.partition.typed(folder)).collect();
         let is_excluded = scan.batch_rows == Some(0) || scan.excludes(&folders) || scan.excludes(&typed);
 
         // If damaged statistics cause a panic, keep the row group.
@@ -211,16 +220,19 @@ impl Reader {
     pub(crate) fn decode_only(&mut self, names: &[String]) {
         let whole = Arc::new(self.clone());
         let name = |n: usize| whole.metadata.schema().field(whole.roots[n]).name();
-        let is_tested = |n: usize| whole.tested.iter().any(|one| matches!(one, Column::Stored(own) if *own == n));
-        let decoded = Vec::from_iter((0..self.roots.len()).filter(|n| names.contains(name(*n)) || is_tested(*n)));
+        let is_tested =
+            |n: usize| whole.tested.iter().any(|column| matches!(column, Column::Stored(index) if *index == n));
+        let decoded: Vec<_> = (0..self.roots.len()).filter(|n| names.contains(name(*n)) || is_tested(*n)).collect();
         if decoded.len() == self.roots.len() {
             return;
         }
 
         for column in self.columns.iter_mut().chain(&mut self.tested) {
             if let Column::Stored(n) = *column {
-                let unread = |_| Column::Unread(Field::new(name(n), DataType::Null, true).into());
-                *column = decoded.binary_search(&n).map_or_else(unread, Column::Stored);
+                *column = match decoded.binary_search(&n) {
+                    Ok(index) => Column::Stored(index),
+                    Err(_) => Column::Unread(Field::new(name(n), DataType::Null, true).into()),
+                };
             }
         }
 
@@ -238,7 +250,9 @@ impl Reader {
 
     /// An empty batch with the selected columns. `None` if there are rows to read.
     pub(crate) fn only_columns(&self) -> Option<Batch> {
-        self.groups.iter().all(|group| group.rows == 0).then_some(())?;
+        if self.groups.iter().any(|group| group.rows > 0) {
+            return None;
+        }
         let file = Windows::new(self.read.clone(), self.len, Vec::new());
         let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file.clone(), self.metadata.clone());
         let build = || {
@@ -257,15 +271,16 @@ impl Reader {
 
         for group in std::mem::take(&mut self.groups) {
             let stored = self.metadata.metadata().row_group(group.number).columns().iter().map(range_of);
-            let bytes = stored.map(|chunk| chunk.end).max().unwrap_or(0).min(self.len).saturating_sub(group.offset);
+            let end = stored.map(|chunk| chunk.end).max().unwrap_or(0);
+            let bytes = end.min(self.len).saturating_sub(group.offset);
             let slices = (bytes / SLICE_BYTES).clamp(1, MAX_SLICES);
-            let slice = |n: u64| {
+
+            for n in 0..slices {
                 let offset = group.offset + bytes / slices * n;
                 let skipped = group.rows / slices * n;
                 let rows = if n + 1 == slices { group.rows - skipped } else { group.rows / slices };
-                Group { offset, ..group.part(skipped, rows) }
-            };
-            self.groups.extend((0..slices).map(slice));
+                self.groups.push(Group { offset, ..group.part(skipped, rows) });
+            }
         }
     }
 
@@ -290,41 +305,51 @@ impl Reader {
         let chunks = self.decoded(group);
         let group = *group;
         let file = Windows::new(self.read.clone(), self.len, chunks.iter().copied().map(range_of).collect());
+
         let mut is_new = true;
         let mut reader = None;
-        let mut left = group.rows;
+        let mut remaining = group.rows;
+
         std::iter::from_fn(move || {
-            let before = left;
+            let remaining_before = remaining;
             let next = guarded(&file, || {
-                if std::mem::take(&mut is_new) {
+                if is_new {
+                    is_new = false;
                     reader = Some(self.decode(&file, &group)?);
                 }
 
-                let batch = reader.as_mut().and_then(Iterator::next).transpose()?;
-                match &batch {
-                    Some(batch) => left = left.saturating_sub(batch.num_rows() as u64),
-                    None if left > 0 => return Err(ParquetError::General(format!("a row group lacks {left} rows"))),
-                    None => {}
-                }
+                let Some(batch) = reader.as_mut().and_then(Iterator::next).transpose()? else {
+                    if remaining > 0 {
+                        return Err(ParquetError::General(format!("a row group lacks {remaining} rows")));
+                    }
+                    return Ok(None);
+                };
+                remaining = remaining.saturating_sub(batch.num_rows() as u64);
 
-                let both = |batch| Ok((self.arranged(&batch, &self.columns)?, self.arranged(&batch, &self.tested)?));
-                batch.map(both).transpose()
+                let selected = self.arranged(&batch, &self.columns)?;
+                let tested = self.arranged(&batch, &self.tested)?;
+                Ok(Some((selected, tested)))
             });
 
-            let passing = |(batch, tested)| match self.scan.filter.is_empty() {
-                true => Ok(batch),
-                false => prune::passing(&self.scan.filter, &tested, batch)
-                    .map_err(|e| io::Error::new(io::ErrorKind::InvalidInput, e)),
-            };
-            let next = next.and_then(|next| next.map(passing).transpose());
-            let rows = group.part(group.rows - before, before - left);
-            let origin = self.whole.clone().map(|file| Origin { file, rows });
-            let next = next.map(|next| next.map(|batch| Batch(batch.0, origin)));
-            if next.is_err() {
-                reader = None;
-                left = 0;
+            let filtered = next.transpose()?.and_then(|(batch, tested)| {
+                if self.scan.filter.is_empty() {
+                    return Ok(batch);
+                }
+                prune::passing(&self.scan.filter, &tested, batch)
+                    .map_err(|e| io::Error::new(io::ErrorKind::InvalidInput, e))
+            });
+            match filtered {
+                Ok(batch) => {
+                    let rows = group.part(group.rows - remaining_before, remaining_before - remaining);
+                    let origin = self.whole.clone().map(|file| Origin { file, rows });
+                    Some(Ok(Batch(batch.0, origin)))
+                }
+                Err(e) => {
+                    reader = None;
+                    remaining = 0;
+                    Some(Err(e))
+                }
             }
-            next.transpose()
         })
     }
 
@@ -332,20 +357,22 @@ impl Reader {
     fn decode(&self, file: &Windows, group: &Group) -> Result<bands::Batches, ParquetError> {
         let chunks = self.decoded(group);
         let schema = self.metadata.parquet_schema();
-        let all = u64::try_from(self.metadata.metadata().row_group(group.number).num_rows()).unwrap_or(0);
-        let rows = batch_rows(&chunks, all, self.scan.batch_rows);
+        let total_rows = u64::try_from(self.metadata.metadata().row_group(group.number).num_rows()).unwrap_or(0);
+        let rows = batch_rows(&chunks, total_rows, self.scan.batch_rows);
+
         let reader = |mask| {
             let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file.clone(), self.metadata.clone());
-            let builder = builder.with_row_groups(vec![group.number]).with_projection(mask).with_batch_size(rows);
-            match group.rows < all {
-                true => builder.with_offset(group.skipped as usize).with_limit(group.rows as usize).build(),
-                false => builder.build(),
+            let mut builder = builder.with_row_groups(vec![group.number]).with_projection(mask).with_batch_size(rows);
+            if group.rows < total_rows {
+                builder = builder.with_offset(group.skipped as usize).with_limit(group.rows as usize);
             }
+            builder.build()
         };
 
         let leaves = (0..schema.num_columns()).filter(|n| self.mask.leaf_included(*n));
-        let chunks = Vec::from_iter(leaves.map(|n| schema.get_column_root_idx(n)).zip(chunks));
-        if let Some((memory, scratch)) = self.limit.as_ref().filter(|_| chunks.len() > WIDE)
+        let chunks: Vec<_> = leaves.map(|n| schema.get_column_root_idx(n)).zip(chunks).collect();
+        if chunks.len() > WIDE
+            && let Some((memory, scratch)) = &self.limit
             && let bands @ [_, _, ..] = &bands::divide(&chunks, *memory)[..]
         {
             let readers = bands.iter().map(|band| reader(ProjectionMask::roots(schema, band.iter().copied())));
@@ -356,19 +383,18 @@ impl Reader {
 
     /// Arranges the decoded columns in the order of `columns`, and adds the partition and unread columns.
     fn arranged(&self, batch: &RecordBatch, columns: &[Column]) -> Result<Batch, ParquetError> {
-        let of = |from: &RecordBatch, n: usize| (from.schema_ref().fields()[n].clone(), from.column(n).clone());
+        let column_at =
+            |source: &RecordBatch, n: usize| (source.schema_ref().fields()[n].clone(), source.column(n).clone());
         let column = |column: &Column| match column {
-            Column::Stored(n) => Ok(of(batch, *n)),
-            Column::Folder(row) => row.take(&vec![0; batch.num_rows()]).map(|all| of(&all.0, 0)),
+            Column::Stored(n) => Ok(column_at(batch, *n)),
+            Column::Folder(row) => row.take(&vec![0; batch.num_rows()]).map(|repeated| column_at(&repeated.0, 0)),
             Column::Unread(field) => Ok((field.clone(), Arc::new(NullArray::new(batch.num_rows())) as _)),
         };
-        let all = columns.iter().map(column).collect::<Result<(Vec<_>, Vec<_>), _>>();
-        let (fields, arrays) = all.map_err(ParquetError::General)?;
-        Ok(Batch::new(assembled(
-            Schema::new_with_metadata(fields, self.kept.clone()).into(),
-            arrays,
-            batch.num_rows(),
-        )?))
+        let (fields, arrays): (Vec<_>, Vec<_>) =
+            columns.iter().map(column).collect::<Result<_, _>>().map_err(ParquetError::General)?;
+
+        let schema = Schema::new_with_metadata(fields, self.kept.clone());
+        Ok(Batch::new(assembled(schema.into(), arrays, batch.num_rows())?))
     }
 }
 
@@ -388,11 +414,18 @@ fn batch_rows(chunks: &[&ColumnChunkMetaData], rows: u64, chosen: Option<u64>) -
     let is_unsized = |chunk: &&ColumnChunkMetaData| {
         chunk.column_type() == Physical::BYTE_ARRAY && chunk.unencoded_byte_array_data_bytes().is_none()
     };
-    let row = chunks.iter().map(size).fold(0, u64::saturating_add) / rows.max(1);
-    let (bytes, most) = chosen.map_or((BATCH_BYTES, BATCH_ROWS), |rows| (CHOSEN_BYTES, rows.clamp(1, CHOSEN_ROWS)));
-    let bytes = bytes.max(COLUMN_BYTES * chunks.len() as u64);
-    let most_unsized = if chosen.is_some() { BATCH_ROWS } else { UNSIZED_ROWS };
-    (bytes / row.max(1)).clamp(1, if chunks.iter().any(is_unsized) { most.min(most_unsized) } else { most }) as usize
+    let row_bytes = chunks.iter().map(size).fold(0, u64::saturating_add) / rows.max(1);
+
+    let (budget, mut max_rows, max_unsized_rows) = match chosen {
+        Some(rows) => (CHOSEN_BYTES, rows.clamp(1, CHOSEN_ROWS), BATCH_ROWS),
+        None => (BATCH_BYTES, BATCH_ROWS, UNSIZED_ROWS),
+    };
+    if chunks.iter().any(is_unsized) {
+        max_rows = max_rows.min(max_unsized_rows);
+    }
+
+    let budget = budget.max(COLUMN_BYTES * chunks.len() as u64);
+    (budget / row_bytes.max(1)).clamp(1, max_rows) as usize
 }
 
 /// Corrects the footer's row count. Some writers leave it at 0, and the `parquet` crate caps the batch size at this
@@ -420,10 +453,10 @@ fn with_row_count(footer: ParquetMetaData) -> ParquetMetaData {
 /// file's content have the kind `InvalidData`.
 fn guarded<T>(file: &Windows, read: impl FnOnce() -> Result<T, ParquetError>) -> io::Result<T> {
     let cause = match catch_unwind(AssertUnwindSafe(read)) {
-        Ok(Ok(done)) => return Ok(done),
+        Ok(Ok(value)) => return Ok(value),
         Ok(Err(e)) => e.to_string().rsplit("error: ").next().unwrap_or_default().to_string(),
         Err(_) => "its content is inconsistent".into(),
     };
-    let what = format!("the Parquet file is cut short or damaged, or uses a feature that is not supported: {cause}");
-    Err(file.take_failure().unwrap_or_else(|| io::Error::new(io::ErrorKind::InvalidData, what)))
+    let message = format!("the Parquet file is cut short or damaged, or uses a feature that is not supported: {cause}");
+    Err(file.take_failure().unwrap_or_else(|| io::Error::new(io::ErrorKind::InvalidData, message)))
 }

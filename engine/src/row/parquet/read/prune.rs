@@ -12,7 +12,8 @@ use crate::row::{Condition, Value};
 
 /// Whether a row of row group number `group` may pass a filter.
 pub(super) fn may_pass(filter: &[Vec<Condition>], file: &ArrowReaderMetadata, group: usize) -> bool {
-    filter.is_empty() || filter.iter().any(|all| all.iter().all(|one| may_hold(one, file, group) != Some(false)))
+    let may_be_met = |condition: &Condition| may_hold(condition, file, group) != Some(false);
+    filter.is_empty() || filter.iter().any(|conditions| conditions.iter().all(may_be_met))
 }
 
 /// Whether a row of the group might meet the condition. `None` if the group has no trustworthy statistics.
@@ -36,10 +37,14 @@ fn may_hold(condition: &Condition, file: &ArrowReaderMetadata, group: usize) -> 
         return None;
     }
 
-    let least = statistics.row_group_mins([group]).ok()?;
-    let most = statistics.row_group_maxes([group]).ok()?;
+    let mins = statistics.row_group_mins([group]).ok()?;
+    let maxes = statistics.row_group_maxes([group]).ok()?;
+    if mins.is_empty() || maxes.is_empty() {
+        return None;
+    }
+
     let bound = |array| values::cell(statistics.arrow_field(), array, 0, 1).unwrap_or(Value::Null);
-    (!least.is_empty() && !most.is_empty()).then(|| condition.may_hold(&bound(&*least), &bound(&*most)))
+    Some(condition.may_hold(&bound(&*mins), &bound(&*maxes)))
 }
 
 /// The rows of `batch` that pass a filter. `tested` has the same rows, with one column for each condition of the
@@ -47,9 +52,9 @@ fn may_hold(condition: &Condition, file: &ArrowReaderMetadata, group: usize) -> 
 pub(super) fn passing(filter: &[Vec<Condition>], tested: &Batch, batch: Batch) -> Result<Batch, String> {
     let mut passes = vec![false; batch.len()];
     let mut columns = 0..;
-    for all in filter {
+    for conditions in filter {
         let mut holds = vec![true; batch.len()];
-        for (condition, n) in all.iter().zip(&mut columns) {
+        for (condition, n) in conditions.iter().zip(&mut columns) {
             for (holds, cell) in holds.iter_mut().zip(tested.cells(n)?) {
                 *holds &= condition.holds(&cell)?;
             }

@@ -13,7 +13,7 @@ use parquet::errors::ParquetError;
 fn with_leaves(fields: &[FieldRef], change: &mut dyn FnMut(&DataType) -> DataType) -> Fields {
     let changed = |field: &FieldRef| {
         let mut inner = |item| with_leaves(std::slice::from_ref(item), change)[0].clone();
-        let of = match field.data_type() {
+        let data_type = match field.data_type() {
             DataType::List(item) => DataType::List(inner(item)),
             DataType::LargeList(item) => DataType::LargeList(inner(item)),
             DataType::FixedSizeList(item, n) => DataType::FixedSizeList(inner(item), *n),
@@ -21,20 +21,17 @@ fn with_leaves(fields: &[FieldRef], change: &mut dyn FnMut(&DataType) -> DataTyp
             DataType::Struct(fields) => DataType::Struct(with_leaves(fields, change)),
             leaf => change(leaf),
         };
-        Field::clone(field).with_data_type(of)
+        Field::clone(field).with_data_type(data_type)
     };
     fields.iter().map(changed).collect()
 }
 
 /// The original types of the leaf columns, from the Arrow schema that the writer stored in the file.
 fn written_leaves(metadata: &ArrowReaderMetadata) -> Option<Vec<DataType>> {
-    let stored = metadata
-        .metadata()
-        .file_metadata()
-        .key_value_metadata()?
-        .iter()
-        .find(|one| one.key == ARROW_SCHEMA_META_KEY)?;
-    let schema = try_schema_from_ipc_buffer(&STANDARD.decode(stored.value.as_ref()?).ok()?).ok()?;
+    let entries = metadata.metadata().file_metadata().key_value_metadata()?;
+    let stored = entries.iter().find(|entry| entry.key == ARROW_SCHEMA_META_KEY)?;
+    let bytes = STANDARD.decode(stored.value.as_ref()?).ok()?;
+    let schema = try_schema_from_ipc_buffer(&bytes).ok()?;
     let mut leaves = Vec::new();
     with_leaves(schema.fields(), &mut |leaf| {
         leaves.push(leaf.clone());

@@ -30,7 +30,9 @@ impl Batch {
 
     /// Row number `n` with the cells of all its columns. `None` if there is no such row, or its file cannot be read.
     pub fn whole_row(&self, mut n: usize) -> Option<Self> {
-        let Some(Origin { file, rows }) = &self.1 else { return (n < self.len()).then(|| self.slice(n, 1)) };
+        let Some(Origin { file, rows }) = &self.1 else {
+            return if n < self.len() { Some(self.slice(n, 1)) } else { None };
+        };
         for batch in file.batches(rows) {
             let batch = batch.ok()?;
             match n.checked_sub(batch.len()) {
