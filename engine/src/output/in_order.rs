@@ -20,7 +20,7 @@ pub(crate) const WAITING: usize = 1 << 20;
 pub(crate) struct InOrder<W> {
     scratch: Arc<dyn Scratch>,
     /// Memory limit for each buffered part, in bytes.
-    most: usize,
+    memory_limit: usize,
     state: Mutex<State<W>>,
 }
 
@@ -34,13 +34,13 @@ struct State<W> {
 }
 
 impl<W: Write + Send> InOrder<W> {
-    pub(crate) fn new(writer: W, scratch: Arc<dyn Scratch>, most: usize) -> Arc<Self> {
-        let (waiting, ended) = Default::default();
-        Arc::new(Self { scratch, most, state: Mutex::new(State { writer, next: 0, waiting, ended }) })
+    pub(crate) fn new(writer: W, scratch: Arc<dyn Scratch>, memory_limit: usize) -> Arc<Self> {
+        let state = State { writer, next: 0, waiting: BTreeMap::new(), ended: BTreeSet::new() };
+        Arc::new(Self { scratch, memory_limit, state: Mutex::new(state) })
     }
 
     pub(crate) fn part(self: &Arc<Self>, part: usize) -> Turn<W> {
-        Turn { all: self.clone(), part }
+        Turn { shared: self.clone(), part }
     }
 
     /// Flushes the writer after the last part, and passes it to `f`.
@@ -66,17 +66,17 @@ impl<W: Write> State<W> {
 
 /// Writer of one part.
 pub(crate) struct Turn<W> {
-    all: Arc<InOrder<W>>,
+    shared: Arc<InOrder<W>>,
     part: usize,
 }
 
 impl<W: Write + Send> Write for Turn<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let state = &mut *lock(&self.all.state);
+        let state = &mut *lock(&self.shared.state);
         if state.next == self.part {
             state.writer.write_all(bytes)?;
         } else {
-            let spool = || Spool::new(self.all.scratch.clone(), self.all.most, Arc::default());
+            let spool = || Spool::new(self.shared.scratch.clone(), self.shared.memory_limit, Arc::default());
             let waiting = state.waiting.entry(self.part).or_insert_with(spool);
             waiting.write(bytes)?;
         }
@@ -89,8 +89,8 @@ impl<W: Write + Send> Write for Turn<W> {
 }
 
 impl<W: Write + Send> Sink for Turn<W> {
-    fn close(self: Box<Self>, given: PartSummary) -> io::Result<PartSummary> {
-        lock(&self.all.state).end(self.part)?;
-        Ok(given)
+    fn close(self: Box<Self>, summary: PartSummary) -> io::Result<PartSummary> {
+        lock(&self.shared.state).end(self.part)?;
+        Ok(summary)
     }
 }

@@ -66,15 +66,26 @@ impl<'o> Output<'o> {
         top: Option<usize>,
         scratch: &'o dyn Scratch,
     ) -> Self {
-        let (buf, heaviest, tally, failed, buffers, columns) = Default::default();
-        let top = top.map(Top::new);
-        Self { buf, records: 0, names, separator, flush: None, top, heaviest, tally, failed, buffers, scratch, columns }
+        Self {
+            buf: Vec::new(),
+            records: 0,
+            names,
+            separator,
+            flush: None,
+            top: top.map(Top::new),
+            heaviest: Heaviest::default(),
+            tally: Tally::default(),
+            failed: None,
+            buffers: Vec::new(),
+            scratch,
+            columns: None,
+        }
     }
 
     /// Passes full buffers to `flush` instead of growing them. Has no effect if the app keeps only its top records,
     /// because those stay in memory until the end.
     pub(crate) fn flushing(mut self, flush: &'o mut Flush<'o>) -> Self {
-        self.flush = self.top.is_none().then_some(flush);
+        self.flush = if self.top.is_none() { Some(flush) } else { None };
         self.buf.reserve(FLUSH);
         self
     }
@@ -85,9 +96,9 @@ impl<'o> Output<'o> {
         self.reserve(bytes.len());
         // SAFETY: the buffer has room for `bytes`, and `bytes` cannot overlap its unused end.
         unsafe {
-            let at = self.buf.len();
-            copy(bytes.as_ptr(), self.buf.as_mut_ptr().add(at), bytes.len());
-            self.buf.set_len(at + bytes.len());
+            let start = self.buf.len();
+            copy(bytes.as_ptr(), self.buf.as_mut_ptr().add(start), bytes.len());
+            self.buf.set_len(start + bytes.len());
         }
     }
 
@@ -125,6 +136,7 @@ impl<'o> Output<'o> {
         let twos = hundreds | ((fours - hundreds * 100) << 16);
         let tens = ((twos * 103) >> 10) & 0x000f_000f_000f_000f;
         let digits = tens | ((twos - tens * 10) << 8);
+
         let zeros = (digits | 1 << 56).trailing_zeros() / 8;
         self.put(&((digits | 0x3030_3030_3030_3030) >> (8 * zeros)).to_le_bytes());
         self.buf.truncate(self.buf.len() - zeros as usize);
@@ -193,9 +205,10 @@ impl<'o> Output<'o> {
             let head = buf.len();
             buf.extend_from_slice(&u64::from(key.len() as u32).to_le_bytes());
             prefixed::append(key, buf);
-            let at = buf.len();
+
+            let value_start = buf.len();
             value(buf);
-            let len = (buf.len() - at) as u32;
+            let len = (buf.len() - value_start) as u32;
             buf[head + 4..head + 8].copy_from_slice(&len.to_le_bytes());
         });
     }
@@ -216,7 +229,7 @@ impl<'o> Output<'o> {
     /// Passes `buf` to the flush callback. `buf` is a buffer that was taken out of this output, and holds only whole
     /// records.
     pub(crate) fn flush(&mut self, buf: &mut Vec<u8>) {
-        for flush in self.flush.iter_mut() {
+        if let Some(flush) = &mut self.flush {
             flush(buf);
         }
     }
@@ -286,17 +299,17 @@ pub(crate) struct Ranked {
 
 /// The records with the highest scores. On ties, earlier records win.
 pub(crate) struct Top {
-    most: usize,
+    limit: usize,
     score: u64,
     /// The candidates, in order of arrival: the records that the last `pick` kept, and all records added since.
     best: Vec<Ranked>,
     /// The lowest score that the last `pick` kept. A later record needs a higher score to become a candidate.
-    bar: Option<u64>,
+    threshold: Option<u64>,
 }
 
 impl Top {
-    pub(crate) fn new(most: usize) -> Self {
-        Self { most, score: 0, best: Vec::new(), bar: None }
+    pub(crate) fn new(limit: usize) -> Self {
+        Self { limit, score: 0, best: Vec::new(), threshold: None }
     }
 
     fn offer(&mut self, buf: &mut Vec<u8>) {
@@ -312,32 +325,35 @@ impl Top {
         if self.admits(ranked.score) {
             self.best.push(ranked);
             // Prune the candidates only occasionally, so that each record is compared only a few times.
-            if self.best.len() >= self.most.saturating_mul(2).max(64) {
+            if self.best.len() >= self.limit.saturating_mul(2).max(64) {
                 self.pick();
             }
         }
     }
 
     fn admits(&self, score: u64) -> bool {
-        self.most > 0 && self.bar.is_none_or(|bar| score > bar)
+        self.limit > 0 && self.threshold.is_none_or(|threshold| score > threshold)
     }
 
-    /// Drops all candidates except the `most` with the highest scores.
+    /// Drops all candidates except the `limit` with the highest scores.
     fn pick(&mut self) {
-        if self.best.len() <= self.most {
+        if self.best.len() <= self.limit {
             return;
         }
 
         let mut scores: Vec<u64> = self.best.iter().map(|r| r.score).collect();
-        let (better, bar, _) = scores.select_nth_unstable_by(self.most - 1, |a, b| b.cmp(a));
-        let bar = *bar;
-        let mut at_bar = self.most - better.iter().filter(|score| **score > bar).count();
-        self.best.retain(|r| {
-            let first = r.score == bar && at_bar > 0;
-            at_bar -= usize::from(first);
-            first || r.score > bar
+        let (better, threshold, _) = scores.select_nth_unstable_by(self.limit - 1, |a, b| b.cmp(a));
+        let threshold = *threshold;
+
+        let mut ties_to_keep = self.limit - better.iter().filter(|score| **score > threshold).count();
+        self.best.retain(|ranked| {
+            if ranked.score == threshold && ties_to_keep > 0 {
+                ties_to_keep -= 1;
+                return true;
+            }
+            ranked.score > threshold
         });
-        self.bar = Some(bar);
+        self.threshold = Some(threshold);
     }
 
     /// The records with the highest scores, highest first.
@@ -373,15 +389,15 @@ mod tests {
     #[test]
     fn top_keeps_the_highest_scores_and_on_ties_the_first() {
         let scores: Vec<u64> = (0..3000u64).map(|i| i.wrapping_mul(0x9e37_79b9) % 1009).collect();
-        for most in [0, 1, 2, 31, 700, 3000, 5000] {
-            let mut top = Top::new(most);
+        for limit in [0, 1, 2, 31, 700, 3000, 5000] {
+            let mut top = Top::new(limit);
             scores.iter().enumerate().for_each(|(i, s)| top.add(Ranked { score: *s, record: i.to_string().into() }));
             let mut want: Vec<(u64, usize)> = scores.iter().copied().zip(0..).collect();
             want.sort_by_key(|(score, i)| (std::cmp::Reverse(*score), *i));
-            want.truncate(most);
+            want.truncate(limit);
             let want: Vec<(u64, Vec<u8>)> = want.into_iter().map(|(s, i)| (s, i.to_string().into())).collect();
             let got: Vec<(u64, Vec<u8>)> = top.into_best().into_iter().map(|r| (r.score, r.record)).collect();
-            assert!(got == want, "the {most} highest ranks");
+            assert!(got == want, "the {limit} highest ranks");
         }
     }
 

@@ -26,9 +26,9 @@ const MAX_ROOM: u64 = 16 << 20;
 
 /// A sequential writer for a part. It must be closed after the last write.
 pub(crate) trait Sink: Write + Send {
-    /// Called once, after the last write. `given` summarises the bytes written to this sink. Returns the summary of the
-    /// stored part, which differs if user code transformed them.
-    fn close(self: Box<Self>, given: PartSummary) -> io::Result<PartSummary>;
+    /// Called once, after the last write. `summary` describes the bytes written to this sink. Returns the summary of
+    /// the stored part, which differs if user code transformed them.
+    fn close(self: Box<Self>, summary: PartSummary) -> io::Result<PartSummary>;
 
     /// Whether the summary passed to `close` must include the checksum of the bytes.
     fn needs_checksum(&self) -> bool {
@@ -37,14 +37,14 @@ pub(crate) trait Sink: Write + Send {
 }
 
 impl Sink for File {
-    fn close(self: Box<Self>, given: PartSummary) -> io::Result<PartSummary> {
-        Ok(given)
+    fn close(self: Box<Self>, summary: PartSummary) -> io::Result<PartSummary> {
+        Ok(summary)
     }
 }
 
 impl<W: Sink> Sink for Encoder<W> {
-    fn close(self: Box<Self>, given: PartSummary) -> io::Result<PartSummary> {
-        Box::new(self.finish()?).close(given)
+    fn close(self: Box<Self>, summary: PartSummary) -> io::Result<PartSummary> {
+        Box::new(self.finish()?).close(summary)
     }
 }
 
@@ -60,16 +60,19 @@ impl Spare {
     const LARGEST: usize = 8 << 20;
 
     pub(crate) fn get(&self) -> Vec<u8> {
-        let (mut all, own) = (lock(&self.0), thread::current().id());
-        let at = all.iter().rposition(|(user, _)| *user == own).or(all.len().checked_sub(1));
-        at.map_or(Vec::new(), |at| all.remove(at).1)
+        let mut buffers = lock(&self.0);
+        let current = thread::current().id();
+        match buffers.iter().rposition(|(user, _)| *user == current) {
+            Some(index) => buffers.remove(index).1,
+            None => buffers.pop().map(|(_, buffer)| buffer).unwrap_or_default(),
+        }
     }
 
     pub(crate) fn put(&self, mut buffer: Vec<u8>) {
-        let mut all = lock(&self.0);
-        if all.len() < Self::MAX_BUFFERS && buffer.capacity() <= Self::LARGEST {
+        let mut buffers = lock(&self.0);
+        if buffers.len() < Self::MAX_BUFFERS && buffer.capacity() <= Self::LARGEST {
             buffer.clear();
-            all.push((thread::current().id(), buffer));
+            buffers.push((thread::current().id(), buffer));
         }
     }
 }
@@ -106,7 +109,7 @@ struct Piece {
 impl<'p> Part<'p> {
     pub(crate) fn in_file(file: File, behind: Option<&'p WriteBehind>) -> Self {
         let file = Arc::new(file);
-        for behind in behind {
+        if let Some(behind) = behind {
             behind.add(file.clone());
         }
         Self { behind, ..Self::new(Some(file), None) }
@@ -169,20 +172,22 @@ impl<'p> Part<'p> {
         mut state: MutexGuard<'s, State<'p>>,
         bytes: &[u8],
     ) -> io::Result<MutexGuard<'s, State<'p>>> {
-        let at = state.written.bytes;
+        let offset = state.written.bytes;
         state.written.bytes += bytes.len() as u64;
         if state.sink.as_ref().is_none_or(|sink| sink.needs_checksum()) {
             state.written.crc32c = crc32c::crc32c_append(state.written.crc32c, bytes);
         }
 
         let Some(file) = &self.file else {
-            state.sink.as_mut().map_or(Ok(()), |sink| sink.write_all(bytes))?;
+            if let Some(sink) = &mut state.sink {
+                sink.write_all(bytes)?;
+            }
             return Ok(state);
         };
         state.make_room(file);
         drop(state);
-        file.write_all_at(bytes, at)?;
-        for behind in self.behind {
+        file.write_all_at(bytes, offset)?;
+        if let Some(behind) = self.behind {
             behind.wrote(bytes.len() as u64);
         }
         Ok(lock(&self.state))

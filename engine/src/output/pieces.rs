@@ -8,10 +8,10 @@ use crate::sync::lock;
 /// The pieces of all parts. A piece is the output of one group; groups are numbered consecutively across all parts.
 pub(crate) struct Pieces {
     /// The state of each part, and the index of the first part that may still have groups to start.
-    parts: Mutex<(Vec<Left>, usize)>,
+    parts: Mutex<(Vec<PartState>, usize)>,
 }
 
-struct Left {
+struct PartState {
     /// Number of the next group to start, and the end of the part's groups.
     next: usize,
     end: usize,
@@ -21,21 +21,23 @@ struct Left {
 impl Pieces {
     /// `counts` gives the number of groups in each part.
     pub(crate) fn new(counts: &[usize]) -> Self {
-        let parts = counts.iter().scan(0, |at, n| {
-            *at += n;
-            Some(Left { next: *at - n, end: *at, threads: 0 })
-        });
-        Self { parts: Mutex::new((parts.collect(), 0)) }
+        let mut parts = Vec::with_capacity(counts.len());
+        let mut start = 0;
+        for count in counts {
+            parts.push(PartState { next: start, end: start + count, threads: 0 });
+            start += count;
+        }
+        Self { parts: Mutex::new((parts, 0)) }
     }
 
-    /// The next part and group for a thread. `own` is the part that the thread worked on before. The thread stays with
-    /// that part while it has groups left, then moves to the part with the fewest threads.
-    pub(crate) fn claim(&self, own: Option<usize>) -> Option<(usize, usize)> {
+    /// The next part and group for a thread. `previous` is the part that the thread worked on before. The thread stays
+    /// with that part while it has groups left, then moves to the part with the fewest threads.
+    pub(crate) fn claim(&self, previous: Option<usize>) -> Option<(usize, usize)> {
         let (parts, first) = &mut *lock(&self.parts);
-        let part = match own {
+        let part = match previous {
             Some(part) if parts[part].next < parts[part].end => part,
             _ => {
-                if let Some(part) = own {
+                if let Some(part) = previous {
                     parts[part].threads -= 1;
                 }
 

@@ -50,7 +50,9 @@ impl Output<'_> {
 
         match row {
             Ok(row) => self.store(&row),
-            Err(e) => _ = self.failed.get_or_insert(Error::Usage(e)),
+            Err(e) => {
+                self.failed.get_or_insert(Error::Usage(e));
+            }
         }
     }
 

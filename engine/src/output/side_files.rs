@@ -67,15 +67,15 @@ impl<'s> OnScratch<'s> {
         task: impl FnOnce(&Self) -> Result<T, Error>,
     ) -> Result<(T, Vec<SideFile>), Error> {
         let files = Self { scratch, prefix, written: Mutex::default() };
-        let done = task(&files);
+        let result = task(&files);
         let written = std::mem::take(&mut *lock(&files.written));
-        if done.is_err() {
+        if result.is_err() {
             // Files that cannot be removed here are removed with the job.
-            for side in written.iter() {
+            for side in &written {
                 drop(scratch.remove(&side.file));
             }
         }
-        Ok((done?, written))
+        Ok((result?, written))
     }
 }
 
@@ -84,9 +84,15 @@ impl SideFiles for OnScratch<'_> {
         let mut written = lock(&self.written);
         let file = format!("{}.side-{}", self.prefix, written.len());
         let mut writer = Digesting::new(self.scratch.create(&file)?);
-        let part = content(&mut writer).and_then(|part| writer.flush().map(|()| part));
-        let part = part.map_err(scratch::Error::at("write", self.scratch.place(&file)));
-        let part = part.inspect_err(|_| drop(self.scratch.remove(&file)))?;
+        let result = content(&mut writer).and_then(|part| writer.flush().map(|()| part));
+        let part = match result.map_err(scratch::Error::at("write", self.scratch.place(&file))) {
+            Ok(part) => part,
+            Err(e) => {
+                drop(self.scratch.remove(&file));
+                return Err(e.into());
+            }
+        };
+
         let bytes = writer.digester.bytes();
         let digest = writer.digester.finish();
         written.push(SideFile { name: name.into(), file, bytes, digest, part });

@@ -32,12 +32,14 @@ impl WriteBehind {
     pub(crate) fn start() -> Option<Self> {
         let files = Arc::<Mutex<Vec<Arc<File>>>>::default();
         let (wake, rounds) = sync_channel(1);
-        let all = files.clone();
+        let shared = files.clone();
         let advise = move || {
             for () in rounds {
-                let files = lock(&all).clone();
+                let files = lock(&shared).clone();
                 // Ignore errors: the advice only affects speed.
-                files.iter().for_each(|file| _ = fadvise(file, 0, None, Advice::DontNeed));
+                for file in &files {
+                    let _ = fadvise(file, 0, None, Advice::DontNeed);
+                }
             }
         };
 

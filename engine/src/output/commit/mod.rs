@@ -148,8 +148,10 @@ pub fn part_name(n: usize, compression: Option<Compression>) -> String {
 
 /// The lines of an output's [`BAD_RECORDS`].
 pub(crate) fn bad_records(folder: &Path) -> io::Result<Vec<u8>> {
-    fs::read(folder.join(BAD_RECORDS))
-        .or_else(|e| if e.kind() == io::ErrorKind::NotFound { Ok(Vec::new()) } else { Err(e) })
+    match fs::read(folder.join(BAD_RECORDS)) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        result => result,
+    }
 }
 
 /// Opens a part for reading, and decompresses it if its extension names a codec.

@@ -26,7 +26,7 @@ pub(crate) struct Pending {
     hidden: PathBuf,
     overwrite: bool,
     /// The open folder, which holds the lock.
-    _held: File,
+    _lock: File,
     published: bool,
     parents: Parents,
 }
@@ -47,13 +47,13 @@ impl Pending {
             let hidden = match folder.and_then(|folder| Ok(folder.into_temp_path().keep()?)) {
                 Ok(hidden) => hidden,
                 // Another job failed and removed the parent folder that it had created.
-                Err(e) if e.kind() == io::ErrorKind::NotFound && parents.again().is_ok() => continue,
+                Err(e) if e.kind() == io::ErrorKind::NotFound && parents.create().is_ok() => continue,
                 Err(e) => return Err(Error::write("create a folder in", &parent)(e)),
             };
 
-            match held(&hidden) {
-                Ok(held) if hidden.exists() => {
-                    return Ok(Self { target, hidden, overwrite, _held: held, published: false, parents });
+            match lock_folder(&hidden) {
+                Ok(lock) if hidden.exists() => {
+                    return Ok(Self { target, hidden, overwrite, _lock: lock, published: false, parents });
                 }
                 // Another process removed the folder before it was locked, because it looked abandoned.
                 _ if !hidden.exists() => {}
@@ -89,12 +89,19 @@ impl Pending {
         sync: bool,
     ) -> Result<T, Error> {
         let path = self.hidden.join(name);
-        let result = path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| {
+        let write = || -> io::Result<T> {
+            if let Some(parent) = path.parent() {
+                fs::create_dir_all(parent)?;
+            }
+
             let mut file = File::create_new(&path)?;
             let written = content(&mut file)?;
-            if sync { file.sync_all().map(|()| written) } else { Ok(written) }
-        });
-        result.map_err(Error::write("write", self.target.join(name)))
+            if sync {
+                file.sync_all()?;
+            }
+            Ok(written)
+        };
+        write().map_err(Error::write("write", self.target.join(name)))
     }
 
     /// Removes a file from the hidden folder.
@@ -122,9 +129,13 @@ impl Pending {
             fs::remove_dir_all(&inner).map(|()| (manifest, bad))
         };
 
-        let (mut manifest, own) = move_up().map_err(Error::write("publish", &self.target))?;
+        let (mut manifest, inner_bad_records) = move_up().map_err(Error::write("publish", &self.target))?;
         manifest.bad_records += memchr::memchr_iter(b'\n', earlier).count() as u64;
-        self.write(BAD_RECORDS, |file| file.write_all(earlier).and_then(|()| file.write_all(&own)), sync)?;
+        let write_bad_records = |file: &mut (dyn Write + Send)| {
+            file.write_all(earlier)?;
+            file.write_all(&inner_bad_records)
+        };
+        self.write(BAD_RECORDS, write_bad_records, sync)?;
         self.publish(&manifest, sync)
     }
 
@@ -166,7 +177,7 @@ impl Pending {
     fn exchange(&mut self) -> Result<(), Error> {
         // Wait for any job that is appending to the old output. Ignore a failure to lock: if the folder has no
         // manifest, no job is appending to it.
-        let _held = crate::output::table::folder::lock(&self.target);
+        let _lock = crate::output::table::folder::lock(&self.target);
         let swap = || renameat_with(CWD, &self.hidden, CWD, &self.target, RenameFlags::EXCHANGE);
         swap().map_err(|e| Error::write("publish", &self.target)(e.into()))?;
 
@@ -204,14 +215,14 @@ impl Drop for Pending {
 struct Parents {
     parent: PathBuf,
     /// The created folders, deepest first.
-    made: Vec<PathBuf>,
+    created: Vec<PathBuf>,
 }
 
 impl Parents {
     fn make(parent: &Path) -> Result<Self, Error> {
-        let made = parent.ancestors().filter(|p| !p.as_os_str().is_empty()).take_while(|p| !p.exists());
-        let parents = Self { parent: parent.into(), made: made.map(Path::to_path_buf).collect() };
-        match parents.again() {
+        let missing = parent.ancestors().filter(|p| !p.as_os_str().is_empty()).take_while(|p| !p.exists());
+        let parents = Self { parent: parent.into(), created: missing.map(Path::to_path_buf).collect() };
+        match parents.create() {
             Ok(()) => Ok(parents),
             Err(e) => {
                 parents.remove();
@@ -220,13 +231,13 @@ impl Parents {
         }
     }
 
-    fn again(&self) -> io::Result<()> {
+    fn create(&self) -> io::Result<()> {
         fs::create_dir_all(&self.parent)
     }
 
     /// Removes the created folders, up to the first that is not empty.
     fn remove(&self) {
-        for folder in &self.made {
+        for folder in &self.created {
             if fs::remove_dir(folder).is_err() {
                 return;
             }
@@ -235,10 +246,10 @@ impl Parents {
 }
 
 /// Locks a new hidden folder.
-fn held(hidden: &Path) -> io::Result<File> {
-    let held = File::open(hidden)?;
-    held.try_lock().map_err(io::Error::from)?;
-    Ok(held)
+fn lock_folder(hidden: &Path) -> io::Result<File> {
+    let folder = File::open(hidden)?;
+    folder.try_lock().map_err(io::Error::from)?;
+    Ok(folder)
 }
 
 /// Hidden folders for this output that no living process has locked.

@@ -39,28 +39,30 @@ pub fn check(target: &Path, overwrite: bool) -> Result<(), Error> {
             return Err(Error::Usage(format!("output {shown}: {file} is a file, not a folder; choose another name")));
         }
         // The target is absent or cannot be examined. In the second case, creating the hidden folder will fail.
-        Err(_) => return own_name(target),
+        Err(_) => return check_has_name(target),
     };
 
     if !overwrite {
         return Err(Error::OutputExists(target.into()));
     }
 
-    own_name(target)?;
+    check_has_name(target)?;
     if meta.is_symlink() {
-        let to = fs::read_link(target).unwrap_or_default();
-        let to = to.display();
-        return Err(Error::Usage(format!("output {shown} is a symbolic link to {to}; name the folder itself")));
+        let destination = fs::read_link(target).unwrap_or_default();
+        let destination = destination.display();
+        return Err(Error::Usage(format!(
+            "output {shown} is a symbolic link to {destination}; name the folder itself"
+        )));
     }
 
-    match is_replaceable(target, &meta) {
-        true => Ok(()),
-        false => Err(Error::NotAnOutput(target.into())),
+    if !is_replaceable(target, &meta) {
+        return Err(Error::NotAnOutput(target.into()));
     }
+    Ok(())
 }
 
 /// Rejects a path without a folder name at its end (`.`, `..`, `/`), since a folder cannot be renamed to such a path.
-fn own_name(target: &Path) -> Result<(), Error> {
+fn check_has_name(target: &Path) -> Result<(), Error> {
     match target.file_name() {
         Some(_) => Ok(()),
         None => Err(Error::Usage(format!("output {}: give the folder's own name, as in -o parts", target.display()))),
@@ -84,6 +86,7 @@ pub(super) fn neighbours(target: &Path) -> (PathBuf, OsString) {
         Some(p) if !p.as_os_str().is_empty() => p.to_path_buf(),
         _ => PathBuf::from("."),
     };
+
     let name = target.file_name().unwrap_or_default().as_bytes();
     let mut prefix = vec![b'.'];
     let room = LONGEST_NAME - 1 - MARK.len() - RANDOM;

@@ -40,8 +40,8 @@ impl Append {
     pub fn admit(&mut self, table: Option<&Table>, name: &str, (len, version): (u64, &str)) -> Result<bool, String> {
         let new = self.inputs.get_or_insert_default();
         let stamp = format!("{len} {version}");
-        let had = table.map(|table| &table.log.inputs);
-        match had.and_then(|had| had.get(name)) {
+        let recorded = table.map(|table| &table.log.inputs);
+        match recorded.and_then(|inputs| inputs.get(name)) {
             Some(old) if *old == stamp => return Ok(false),
             Some(_) => {
                 return Err(format!(
@@ -52,8 +52,9 @@ impl Append {
             None => {}
         }
 
-        if let Some(other) =
-            had.filter(|_| new.is_empty()).and_then(|had| had.keys().find(|old| may_be_alias(old, name)))
+        if new.is_empty()
+            && let Some(recorded) = recorded
+            && let Some(other) = recorded.keys().find(|old| may_be_alias(old, name))
         {
             return Err(format!(
                 "its inputs have names such as {other}, so it cannot tell whether it has had {name}; fill it either on a cluster \

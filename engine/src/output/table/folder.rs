@@ -27,7 +27,11 @@ fn refused(table: &Path) -> impl Fn(String) -> Error {
 pub fn read(folder: &Path) -> Result<Option<Table>, Error> {
     // Check for an empty folder first. In the opposite order, another job could create the table between the two steps,
     // and the folder would seem to have files but no manifest.
-    if fs::read_dir(folder).map_or_else(|e| e.kind() == io::ErrorKind::NotFound, |mut all| all.next().is_none()) {
+    let is_missing_or_empty = match fs::read_dir(folder) {
+        Ok(mut entries) => entries.next().is_none(),
+        Err(e) => e.kind() == io::ErrorKind::NotFound,
+    };
+    if is_missing_or_empty {
         return Ok(None);
     }
 
@@ -35,7 +39,8 @@ pub fn read(folder: &Path) -> Result<Option<Table>, Error> {
         Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
             Err(refused(folder)(FOREIGN.into()))
         }
-        bytes => parsed(folder, &bytes.map_err(Error::write("read", folder.join(SUCCESS)))?).map(Some),
+        Err(e) => Err(Error::write("read", folder.join(SUCCESS))(e)),
+        Ok(bytes) => parsed(folder, &bytes).map(Some),
     }
 }
 
@@ -105,35 +110,42 @@ impl Staging {
     /// # Errors
     /// Fails if the table rejects the output, or cannot be written.
     pub fn commit(&self, append: &Append, job: &str) -> Result<(), Error> {
-        let own = self.folder();
+        let staged = self.folder();
         let folder = self.pending.target();
         let refused = refused(&self.shown);
         let failed = || Error::write("add to", &self.shown);
-        let manifest = Manifest::read(&own).map_err(failed())?;
-        let schema = sample(&manifest).map(|part| schema_of(&own, &part.name)).transpose().map_err(&refused)?;
-        let mut files = std::collections::BTreeMap::from_iter(Folder::new(&own).list("")?);
+        let manifest = Manifest::read(&staged).map_err(failed())?;
+        let schema = match sample(&manifest) {
+            Some(part) => schema_of(&staged, &part.name).map_err(&refused)?,
+            None => Schema::default(),
+        };
+
+        let mut files = std::collections::BTreeMap::from_iter(Folder::new(&staged).list("")?);
         for part in &manifest.parts {
             files.remove(&part.name);
-            File::open(own.join(&part.name)).and_then(|file| file.sync_all()).map_err(failed())?;
+            File::open(staged.join(&part.name)).and_then(|file| file.sync_all()).map_err(failed())?;
         }
 
-        let addition =
-            Addition::new((append, job), &manifest, schema.unwrap_or_default(), files.keys().map(String::as_str));
-        let addition = addition.map_err(&refused)?;
-        if let Some(partition) = addition.partitions().into_iter().find(|one| folder.join(one).join(SUCCESS).exists()) {
-            return Err(refused(separate_output(partition)));
+        let other_files = files.keys().map(String::as_str);
+        let addition = Addition::new((append, job), &manifest, schema, other_files).map_err(&refused)?;
+        for partition in addition.partitions() {
+            if folder.join(partition).join(SUCCESS).exists() {
+                return Err(refused(separate_output(partition)));
+            }
         }
 
         self.create(&folder).map_err(failed())?;
-        let (mut held, mut bytes) = (lock(&folder).map_err(failed())?, Vec::new());
-        held.read_to_end(&mut bytes).map_err(failed())?;
+        let mut locked_manifest = lock(&folder).map_err(failed())?;
+        let mut bytes = Vec::new();
+        locked_manifest.read_to_end(&mut bytes).map_err(failed())?;
+
         let mut intents = intents(&folder);
         let commit = parsed(&folder, &bytes)?.commit(&addition).map_err(&refused)?;
         self.carry_out(&commit, &manifest, job).map_err(failed())?;
         intents.push(folder.join(&commit.intent.0));
 
         // The commit has succeeded, so ignore errors here. The next commit deletes any garbage that is left.
-        for intent in intents.iter() {
+        for intent in &intents {
             drop(sweep(&folder, &commit.table, intent));
         }
         Ok(())
@@ -145,22 +157,33 @@ impl Staging {
         if fs::read_dir(folder)?.next().is_some() {
             return Ok(());
         }
-        match fs::hard_link(self.written("empty", &Table::empty())?, folder.join(SUCCESS)) {
+
+        let manifest = self.write_hidden("empty", &Table::empty())?;
+        match fs::hard_link(manifest, folder.join(SUCCESS)) {
+            Ok(()) => sync_folders(folder, folder.parent().unwrap_or(folder)),
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-            linked => linked.and_then(|()| sync_folders(folder, folder.parent().unwrap_or(folder))),
+            Err(e) => Err(e),
         }
     }
 
     fn carry_out(&self, commit: &Commit, manifest: &Manifest, job: &str) -> io::Result<()> {
-        let own = self.folder();
+        let staged = self.folder();
         let folder = self.pending.target();
 
         // Write the manifest and the intent before moving any part. Tools that ignore the manifest can see uncommitted
         // parts, and this limits that window to the renames and folder syncs.
-        let next = self.written("manifest", &commit.manifest)?;
-        let mut moves = vec![(self.written("intent", &commit.intent.1)?, folder.join(&commit.intent.0))];
-        moves.extend((manifest.bad_records > 0).then(|| (own.join(BAD_RECORDS), folder.join(bad_records_of(job)))));
-        moves.extend(commit.parts.iter().map(|(n, name)| (own.join(&manifest.parts[*n].name), folder.join(name))));
+        let next_manifest = self.write_hidden("manifest", &commit.manifest)?;
+        let (intent_name, intent_bytes) = &commit.intent;
+        let intent = self.write_hidden("intent", intent_bytes)?;
+
+        let mut moves = vec![(intent, folder.join(intent_name))];
+        if manifest.bad_records > 0 {
+            moves.push((staged.join(BAD_RECORDS), folder.join(bad_records_of(job))));
+        }
+        for (n, name) in &commit.parts {
+            moves.push((staged.join(&manifest.parts[*n].name), folder.join(name)));
+        }
+
         let mut parents = std::collections::BTreeSet::new();
 
         for (from, to) in &moves {
@@ -171,35 +194,56 @@ impl Staging {
             fs::rename(from, to)?;
         }
 
-        parents.into_iter().try_for_each(|parent| sync_folders(parent, &folder))?;
-        fs::rename(next, folder.join(SUCCESS))?;
+        for parent in parents {
+            sync_folders(parent, &folder)?;
+        }
+
+        fs::rename(next_manifest, folder.join(SUCCESS))?;
         sync_folders(&folder, &folder)
     }
 
     /// Writes and syncs a hidden file.
-    fn written(&self, name: &str, bytes: &[u8]) -> io::Result<PathBuf> {
+    fn write_hidden(&self, name: &str, bytes: &[u8]) -> io::Result<PathBuf> {
         let path = self.folder().with_file_name(name);
         let mut file = File::create_new(&path)?;
-        file.write_all(bytes).and_then(|()| file.sync_all()).map(|()| path)
+        file.write_all(bytes)?;
+        file.sync_all()?;
+        Ok(path)
     }
 }
 
 /// Syncs a folder, and its ancestors up to `last`.
 fn sync_folders(folder: &Path, last: &Path) -> io::Result<()> {
-    let mut all = folder.ancestors().take_while(|one| one.starts_with(last));
-    all.try_for_each(|one| File::open(Path::new(".").join(one))?.sync_all())
+    for ancestor in folder.ancestors().take_while(|ancestor| ancestor.starts_with(last)) {
+        File::open(Path::new(".").join(ancestor))?.sync_all()?;
+    }
+    Ok(())
 }
 
 fn intents(folder: &Path) -> Vec<PathBuf> {
-    fs::read_dir(folder.join(INTENTS)).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
+    let Ok(entries) = fs::read_dir(folder.join(INTENTS)) else { return Vec::new() };
+    entries.flatten().map(|entry| entry.path()).collect()
 }
 
 /// Deletes the files that an intent's commit has left behind, and any folders that become empty.
 fn sweep(folder: &Path, table: &Table, intent: &Path) -> io::Result<()> {
     let garbage = table.garbage(&fs::read(intent)?);
-    for path in garbage.parts.iter().map(|name| folder.join(name)).chain(garbage.has_ended.then(|| intent.into())) {
-        fs::remove_file(&path).or_else(|e| if e.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(e) })?;
-        let _ = path.ancestors().skip(1).take_while(|parent| *parent != folder).try_for_each(fs::remove_dir);
+    let mut paths: Vec<_> = garbage.parts.iter().map(|name| folder.join(name)).collect();
+    if garbage.has_ended {
+        paths.push(intent.into());
+    }
+
+    for path in paths {
+        if let Err(e) = fs::remove_file(&path)
+            && e.kind() != io::ErrorKind::NotFound
+        {
+            return Err(e);
+        }
+        for parent in path.ancestors().skip(1) {
+            if parent == folder || fs::remove_dir(parent).is_err() {
+                break;
+            }
+        }
     }
     Ok(())
 }

@@ -54,7 +54,7 @@ impl Table {
             return Garbage::default();
         }
 
-        let listed = BTreeSet::from_iter(self.manifest.parts.iter().map(|part| &part.name));
+        let listed: BTreeSet<_> = self.manifest.parts.iter().map(|part| &part.name).collect();
         let has_committed = adds.iter().all(|name| listed.contains(name));
         let parts = adds.into_iter().chain(removes).filter(|name| is_part(name) && !listed.contains(name)).collect();
         Garbage { parts, has_ended: has_committed || self.log.version.abs_diff(version) >= knob!(KEPT_VERSIONS, 4, 6) }

@@ -18,7 +18,7 @@ pub(super) fn versioned(name: &str, version: u64, tag: &str) -> String {
 pub(super) fn version_of(name: &str) -> Option<u64> {
     let (version, rest) = file_of(name).strip_prefix("part-v")?.split_once('-')?;
     let is_tagged = rest.split_once('-').is_some_and(|(tag, _)| tag.len() == 16);
-    version.parse().ok().filter(|_| is_tagged)
+    if is_tagged { version.parse().ok() } else { None }
 }
 
 /// Whether this is the name of a part that a job has appended to a table, even if its commit failed.
@@ -28,7 +28,7 @@ pub fn is_versioned(name: &str) -> bool {
 
 /// Whether this path, relative to an output, is a valid name of a part.
 pub fn is_part(name: &str) -> bool {
-    file_of(name).starts_with("part-") && !name.split('/').any(|one| matches!(one, "" | "." | ".."))
+    file_of(name).starts_with("part-") && !name.split('/').any(|component| matches!(component, "" | "." | ".."))
 }
 
 fn file_of(name: &str) -> &str {
@@ -57,8 +57,8 @@ pub struct Listed {
 impl Listed {
     /// The parts of this manifest.
     pub fn new(manifest: Manifest) -> Self {
-        let parts = BTreeSet::from_iter(manifest.parts.into_iter().map(|part| part.name));
-        let folders = BTreeSet::from_iter(parts.iter().map(|name| folder_of(name)).chain([""]));
+        let parts: BTreeSet<_> = manifest.parts.into_iter().map(|part| part.name).collect();
+        let folders: BTreeSet<_> = parts.iter().map(|name| folder_of(name)).chain([""]).collect();
         Self { folders: folders.into_iter().map(String::from).collect(), parts }
     }
 

@@ -176,7 +176,7 @@ impl Table {
 
     /// If the manifest has no schema, the part from which the caller must read the schema for [`Table::set_schema`].
     pub fn sample(&self) -> Option<&PartEntry> {
-        sample(&self.manifest).filter(|_| self.log.schema.is_empty())
+        if self.log.schema.is_empty() { sample(&self.manifest) } else { None }
     }
 
     /// Sets the schema that was read from the part that [`Table::sample`] returns.
@@ -186,7 +186,7 @@ impl Table {
 
     /// Whether this job has written the table, or added to it.
     pub fn has_job(&self, job: &str) -> bool {
-        self.log.jobs.iter().any(|own| own == job)
+        self.log.jobs.iter().any(|known| known == job)
     }
 
     /// Whether both tables were parsed from identical `_SUCCESS` files.
@@ -202,39 +202,44 @@ impl Table {
     pub fn commit(&self, addition: &Addition<'_>) -> Result<Commit, String> {
         let Addition { append, job, manifest: added, schema } = addition;
         let folders = if append.replaces_partitions { addition.partitions() } else { BTreeSet::new() };
-        let replaced = BTreeSet::from_iter(folders.into_iter().map(partition_in));
+        let replaced: BTreeSet<_> = folders.into_iter().map(partition_in).collect();
         let is_replaced = |part: &str| !replaced.is_empty() && replaced.contains(&partition_in(folder_of(part)));
+
         self.check_layout(added)?;
         self.check_conflicts(append, is_replaced)?;
+
         let version = self.log.version.saturating_add(1);
         let tag = &hex(format!("{job} {}", self.digest).as_bytes())[..16];
 
         // Drop parts without records: they have no columns or partitions to check. If the table would then have no
         // parts at all, keep one empty part, so that readers find a file.
         let has_records = |part: &PartEntry| part.summary.records > 0;
-        let mut new = Vec::from_iter(added.parts.iter().enumerate().filter(|(_, part)| has_records(part)));
+        let mut new: Vec<_> = added.parts.iter().enumerate().filter(|(_, part)| has_records(part)).collect();
         let was_empty = !self.manifest.parts.iter().any(has_records);
-        let is_gone = |part: &&PartEntry| (was_empty && !new.is_empty()) || is_replaced(&part.name);
-        let (gone, kept): (Vec<_>, Vec<_>) = self.manifest.parts.iter().partition(is_gone);
-        if kept.is_empty() && new.is_empty() {
-            new.extend(added.parts.first().map(|part| (0, part)));
+        let is_removed = |part: &&PartEntry| (was_empty && !new.is_empty()) || is_replaced(&part.name);
+        let (removed, kept): (Vec<_>, Vec<_>) = self.manifest.parts.iter().partition(is_removed);
+        if kept.is_empty()
+            && new.is_empty()
+            && let Some(first) = added.parts.first()
+        {
+            new.push((0, first));
         }
 
-        let parts = Vec::from_iter(new.iter().map(|(n, part)| (*n, versioned(&part.name, version, tag))));
+        let parts: Vec<_> = new.iter().map(|(n, part)| (*n, versioned(&part.name, version, tag))).collect();
         let entries = parts.iter().map(|(n, name)| PartEntry { name: name.clone(), ..added.parts[*n] });
-        let mut all = Vec::from_iter(kept.into_iter().cloned().chain(entries));
-        all.sort_by(|a, b| a.name.cmp(&b.name));
+        let mut all_parts: Vec<_> = kept.into_iter().cloned().chain(entries).collect();
+        all_parts.sort_by(|a, b| a.name.cmp(&b.name));
 
         let mut inputs = self.log.inputs.clone();
         inputs.extend(append.inputs.clone().unwrap_or_default());
-        if all.len().max(inputs.len()) > MAX_ENTRIES {
+        if all_parts.len().max(inputs.len()) > MAX_ENTRIES {
             return Err(format!("it would have more than {MAX_ENTRIES} parts or recorded inputs; begin another table"));
         }
 
         let earlier = &self.log.jobs[self.log.jobs.len().saturating_sub(KEPT_JOBS - 1)..];
         let jobs = earlier.iter().cloned().chain([job.to_string()]).collect();
         let log = Log { version, schema: self.log.schema.with(schema)?, jobs, inputs };
-        let manifest = Manifest::new(&added.app, all, added.counters.clone(), added.bad_records);
+        let manifest = Manifest::new(&added.app, all_parts, added.counters.clone(), added.bad_records);
         let manifest = Manifest { job: Some(job.to_string()), ..manifest };
         let bytes = encoded(&manifest, &log);
         if bytes.len() as u64 > MAX_MANIFEST {
@@ -245,7 +250,7 @@ impl Table {
             base: self.digest.clone(),
             version,
             adds: parts.iter().map(|(_, name)| name.clone()).collect(),
-            removes: gone.iter().map(|part| part.name.clone()).collect(),
+            removes: removed.iter().map(|part| part.name.clone()).collect(),
         };
         let table = Self { digest: hex(&bytes), manifest, log };
         Ok(Commit { intent: intent.stored(tag), parts, manifest: bytes, table })
@@ -257,8 +262,8 @@ impl Table {
             let name = &with_records(&manifest.parts).next()?.name;
             let format = OutputFormat::of_part(name).map_or("text", OutputFormat::name);
             let folders = name.split('/').rev().skip(1);
-            let mut columns =
-                Vec::from_iter(folders.map(|folder| folder.split_once('=').map_or("key", |(name, _)| name)));
+            let mut columns: Vec<_> =
+                folders.map(|folder| folder.split_once('=').map_or("key", |(name, _)| name)).collect();
             columns.reverse();
             Some(match &columns[..] {
                 [] => format!("{format} without partitions"),
@@ -266,10 +271,13 @@ impl Table {
             })
         };
 
-        match layout(&self.manifest).zip(layout(added)) {
-            Some((own, other)) if own != other => Err(format!("it has {own}, but the job writes {other}")),
-            _ => Ok(()),
+        if let Some(existing) = layout(&self.manifest)
+            && let Some(written) = layout(added)
+            && existing != written
+        {
+            return Err(format!("it has {existing}, but the job writes {written}"));
         }
+        Ok(())
     }
 
     /// Rejects a commit that would duplicate or drop data that another job has committed meanwhile.

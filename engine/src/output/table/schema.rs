@@ -58,25 +58,26 @@ impl Schema {
 
     fn of_footer(len: u64, tail: Vec<u8>) -> Option<Self> {
         let start = len.checked_sub(tail.len() as u64)?;
-        let read = move |out: &mut [u8], at: u64| {
-            let rest = at.checked_sub(start).and_then(|at| tail.get(at as usize..));
+        let read = move |out: &mut [u8], offset: u64| {
+            let rest = offset.checked_sub(start).and_then(|offset| tail.get(offset as usize..));
             rest.unwrap_or_default().read_exact(out)
         };
-        Self::of_batch(&Reader::open(Arc::new(read), len).ok()?.all_columns()?).ok()
+        let reader = Reader::open(Arc::new(read), len).ok()?;
+        Self::of_batch(&reader.all_columns()?).ok()
     }
 
     fn of_header(name: &str, head: Vec<u8>) -> Option<Self> {
         let mut text = Vec::new();
+        let decoder = decompressed(Path::new(name), Box::new(io::Cursor::new(head))).ok()?;
         // Ignore the error: decompressing a truncated window always ends with one.
-        let _ = decompressed(Path::new(name), Box::new(io::Cursor::new(head)))
-            .ok()?
-            .take(WINDOWS[2])
-            .read_to_end(&mut text);
+        let _ = decoder.take(WINDOWS[2]).read_to_end(&mut text);
+
         let mut rows = csv::Reader::from_reader(&text[..]);
 
         // Strip the quote that `--escape-formulas` adds.
-        let plain = |name: &'_ str| {
-            name.strip_prefix('\'').filter(|rest| rest.starts_with(['=', '+', '-', '@'])).unwrap_or(name).into()
+        let plain = |name: &'_ str| match name.strip_prefix('\'') {
+            Some(rest) if rest.starts_with(['=', '+', '-', '@']) => rest.into(),
+            _ => name.into(),
         };
         let columns = rows.headers().ok()?.iter().map(plain).collect();
 
@@ -100,8 +101,8 @@ impl Schema {
         if self.is_empty() || self == later {
             return Ok(later.clone());
         }
-        if let (Some(own), Some(later)) = (self.batch()?, later.batch()?) {
-            return Self::of_batch(&own.evolved(&later)?);
+        if let (Some(earlier), Some(later)) = (self.batch()?, later.batch()?) {
+            return Self::of_batch(&earlier.evolved(&later)?);
         }
         let known = BTreeSet::from_iter(&self.columns);
         let columns = self.columns.iter().chain(later.columns.iter().filter(|name| !known.contains(name)));
@@ -114,11 +115,9 @@ impl Schema {
         if let Ok(Some(batch)) = self.batch() {
             return batch.typed_columns();
         }
+        let example = self.columns.iter().map(|name| (name.as_bytes().into(), Value::Null)).collect();
         let mut fields = Fields::default();
-        fields.add(
-            &Value::Struct(self.columns.iter().map(|name| (name.as_bytes().into(), Value::Null)).collect()),
-            false,
-        );
+        fields.add(&Value::Struct(example), false);
         Columns::of_rows(fields)
     }
 
