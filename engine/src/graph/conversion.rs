@@ -33,14 +33,17 @@ impl Graph {
     /// This graph, with a final step that converts the output to `format`.
     pub fn with_conversion(&self, format: OutputFormat) -> Self {
         let mut graph = self.own().into_owned();
-        let last = graph.steps.last().map(|last| step(name(format), &last.name, false));
-        graph.steps.extend(last);
+        if let Some(last) = graph.steps.last() {
+            let conversion = step(name(format), &last.name, false);
+            graph.steps.push(conversion);
+        }
         graph
     }
 
     /// The format of the output, if the last step converts it.
     pub fn conversion(&self) -> Option<OutputFormat> {
-        self.steps.last().filter(|_| self.steps.len() > 1).and_then(|last| conversion_of(&last.name))
+        let [_, .., last] = &self.steps[..] else { return None };
+        conversion_of(&last.name)
     }
 
     /// The graph without its conversion.
@@ -52,7 +55,10 @@ impl Graph {
     }
 
     pub(super) fn own_steps(&self) -> &[Step] {
-        &self.steps[..self.steps.len() - usize::from(self.conversion().is_some())]
+        match self.conversion() {
+            Some(_) => &self.steps[..self.steps.len() - 1],
+            None => &self.steps,
+        }
     }
 }
 

@@ -29,7 +29,8 @@ impl Join {
 
     /// Chooses the source to broadcast, given the size of each in memory in bytes. `None` if both must be sorted.
     pub fn broadcast(self, bytes: [u64; 2]) -> Option<usize> {
-        let side = self.only_broadcast().unwrap_or(usize::from(bytes[1] <= bytes[0]));
+        let smaller = if bytes[1] <= bytes[0] { 1 } else { 0 };
+        let side = self.only_broadcast().unwrap_or(smaller);
         (bytes[side] <= knob!(MAX_BROADCAST, 0, 4096)).then_some(side)
     }
 
@@ -51,8 +52,8 @@ impl Join {
             Self::Right => "right",
         };
         let small = self.only_broadcast().map_or("the smaller", |side| names[side]);
-        let most = Size(MAX_BROADCAST);
-        format!("{kind} join of {}: {small} in memory if it takes at most {most}, else both sorted", names.join(", "))
+        let limit = Size(MAX_BROADCAST);
+        format!("{kind} join of {}: {small} in memory if it takes at most {limit}, else both sorted", names.join(", "))
     }
 }
 

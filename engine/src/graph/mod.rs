@@ -133,9 +133,10 @@ impl Graph {
     }
 
     fn check_step(&self, step: &Step, known: &BTreeSet<&str>) -> Result<(), String> {
-        let Some(last) = step.sources.last().filter(|_| step.sources.len() <= MAX_SOURCES) else {
+        if !(1..=MAX_SOURCES).contains(&step.sources.len()) {
             return Err(format!("must read 1 to {MAX_SOURCES} inputs"));
-        };
+        }
+
         for (n, Source { name, maps, .. }) in step.sources.iter().enumerate() {
             if !known.contains(name.as_str()) {
                 let known = Vec::from_iter(known.iter().copied()).join(", ");
@@ -152,23 +153,29 @@ impl Graph {
 
         let is_plain = step.only_mapped().is_some();
         let reads_input = step.sources.iter().any(|source| self.input(&source.name).is_some());
-        match &step.repeat {
-            _ if step.lookup().is_some() && (!is_plain || step.sources.len() > 2 || reads_input) => {
-                Err("looks up keys, so it can map only one result of a step; do the rest in other steps".into())
-            }
-            _ if step.join.is_some() && (step.sources.len() != 2 || is_plain) => {
-                Err("has a join function, so it must read two inputs".into())
-            }
-            Some(_) if step.concatenates() => Err("concatenates, so it cannot be repeated".into()),
-            Some(repeat) if !(1..=MAX_ROUNDS).contains(&repeat.most) => {
-                Err(format!("must have 1 to {MAX_ROUNDS} rounds"))
-            }
-            Some(_) if self.input(&last.name).is_some() => Err(format!(
+        if step.lookup().is_some() && (!is_plain || step.sources.len() > 2 || reads_input) {
+            return Err("looks up keys, so it can map only one result of a step; do the rest in other steps".into());
+        }
+        if step.join.is_some() && (step.sources.len() != 2 || is_plain) {
+            return Err("has a join function, so it must read two inputs".into());
+        }
+
+        let Some(repeat) = &step.repeat else { return Ok(()) };
+        if step.concatenates() {
+            return Err("concatenates, so it cannot be repeated".into());
+        }
+        if !(1..=MAX_ROUNDS).contains(&repeat.most) {
+            return Err(format!("must have 1 to {MAX_ROUNDS} rounds"));
+        }
+        if let Some(last) = step.sources.last()
+            && self.input(&last.name).is_some()
+        {
+            return Err(format!(
                 "is repeated, so its last input must be a step, whose pairs it replaces; parse {} in an earlier step",
                 last.name
-            )),
-            _ => Ok(()),
+            ));
         }
+        Ok(())
     }
 
     /// Checks that no step is a concatenation. If a step that a user wrote by hand looks like a concatenation, the user
@@ -212,13 +219,13 @@ impl Graph {
         }
 
         let flags: Vec<String> = self.inputs.iter().map(|input| format!("--input {}=INPUT", input.name)).collect();
-        let wrong = |what: String| format!("{what}; the job takes {}", flags.join(" "));
+        let with_usage = |problem: String| format!("{problem}; the job takes {}", flags.join(" "));
         if let Some(name) = named.keys().find(|name| self.input(name).is_none()) {
-            return Err(wrong(format!("there is no input {name}")));
+            return Err(with_usage(format!("there is no input {name}")));
         }
 
         let files = |NamedInput { name, .. }: &NamedInput| {
-            named.remove(name).ok_or_else(|| wrong(format!("input {name} is missing")))
+            named.remove(name).ok_or_else(|| with_usage(format!("input {name} is missing")))
         };
         self.inputs.iter().map(files).collect()
     }
@@ -238,7 +245,8 @@ impl std::str::FromStr for Graph {
     fn from_str(text: &str) -> Result<Self, String> {
         let graph: Self =
             serde_json::from_slice(text.as_bytes()).map_err(|e| format!("the steps are described wrongly: {e}"))?;
-        graph.check().map(|()| graph)
+        graph.check()?;
+        Ok(graph)
     }
 }
 
@@ -256,7 +264,10 @@ fn add_name<'n>(known: &mut BTreeSet<&'n str>, name: &'n str) -> Result<(), Stri
              or digit"
         ));
     }
-    if known.insert(name) { Ok(()) } else { Err(format!("two inputs or steps have the name {name}; rename one")) }
+    if !known.insert(name) {
+        return Err(format!("two inputs or steps have the name {name}; rename one"));
+    }
+    Ok(())
 }
 
 impl NamedInput {
@@ -277,9 +288,13 @@ impl Step {
     }
 
     pub(crate) fn refuse_concatenation(&self) -> Result<(), String> {
+        if !self.concatenates() {
+            return Ok(());
+        }
+
         let needed =
             if self.sources.len() > 1 { "a reduce function to join its inputs" } else { "a map or a reduce function" };
-        if self.concatenates() { Err(format!("step {} needs {needed}", self.name.escape_debug())) } else { Ok(()) }
+        Err(format!("step {} needs {needed}", self.name.escape_debug()))
     }
 
     /// The source that is loaded into memory for lookups, if any.
@@ -291,7 +306,8 @@ impl Step {
     /// index. Each round of such a step needs only one pass.
     pub(crate) fn only_mapped(&self) -> Option<usize> {
         let mut others = self.sources.iter().enumerate().filter(|(_, source)| !source.is_lookup);
-        others.next().filter(|(_, source)| source.maps && others.next().is_none()).map(|(n, _)| n)
+        let (n, source) = others.next()?;
+        if source.maps && others.next().is_none() { Some(n) } else { None }
     }
 }
 
@@ -302,12 +318,19 @@ impl std::fmt::Display for Step {
             return f.write_str("convert each part");
         }
 
-        let names = |all: &mut dyn Iterator<Item = &Source>| Vec::from_iter(all.map(|one| &*one.name)).join(", ");
+        let names = |sources: &mut dyn Iterator<Item = &Source>| {
+            sources.map(|source| &*source.name).collect::<Vec<_>>().join(", ")
+        };
         let all = names(&mut self.sources.iter());
-        let mapped = names(&mut self.sources.iter().filter(|one| one.maps));
+        let mapped = names(&mut self.sources.iter().filter(|source| source.maps));
         if !mapped.is_empty() {
-            let with = self.lookup().map(|source| format!(", with {} in memory", source.name)).unwrap_or_default();
-            write!(f, "map {mapped}{with}{}", if self.reduces || self.concatenates() { "; " } else { "" })?;
+            write!(f, "map {mapped}")?;
+            if let Some(lookup) = self.lookup() {
+                write!(f, ", with {} in memory", lookup.name)?;
+            }
+            if self.reduces || self.concatenates() {
+                f.write_str("; ")?;
+            }
         }
 
         match (&self.sources[..], self.join) {
@@ -319,7 +342,8 @@ impl std::fmt::Display for Step {
             _ => write!(f, "sort by key; reduce")?,
         }
 
-        let (Some(Repeat { most, until }), Some(last)) = (&self.repeat, self.sources.last()) else { return Ok(()) };
+        let Some(Repeat { most, until }) = &self.repeat else { return Ok(()) };
+        let Some(last) = self.sources.last() else { return Ok(()) };
         write!(f, "; repeat with the result in place of {}", last.name)?;
         match until {
             None => write!(f, ", for {most} rounds"),

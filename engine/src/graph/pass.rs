@@ -78,7 +78,10 @@ impl Pass {
 
     /// The index in [`Pass::reads`] of the dataset that is looked up, if the pass is a [`Work::Probe`].
     pub fn broadcast(&self) -> Option<usize> {
-        (self.work == Work::Probe).then_some(usize::from(self.source == 0))
+        if self.work != Work::Probe {
+            return None;
+        }
+        Some(if self.source == 0 { 1 } else { 0 })
     }
 
     /// The flag that makes an app build the job of this pass.

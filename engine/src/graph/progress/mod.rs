@@ -166,7 +166,9 @@ impl Progress {
 
     /// Hands over this run's datasets, which are in `folder`, to a later run that resumes from this state.
     pub fn bequeath(&mut self, folder: &str) {
-        self.inherited.extend(std::mem::take(&mut self.stored).into_iter().map(|name| (name, folder.into())));
+        for name in std::mem::take(&mut self.stored) {
+            self.inherited.insert(name, folder.into());
+        }
     }
 
     /// The folder of each dataset inherited from an earlier run.
@@ -190,15 +192,19 @@ impl Progress {
             *sum = sum.saturating_add(*n);
         }
 
-        self.input_bytes.extend(input.map(|n| (graph.inputs[n].name.clone(), outcome.input_bytes)));
+        if let Some(n) = *input {
+            self.input_bytes.insert(graph.inputs[n].name.clone(), outcome.input_bytes);
+        }
+
         if pass.writes == Writes::Dataset || folder == ROWS {
             self.stored.insert(folder.clone());
             if graph.steps.iter().any(|step| step.join.is_some()) {
                 let more = outcome.counters.get(Join::MORE_BYTES).map_or(0, |n| n.unsigned_abs());
-                let copied = pass.reads.iter().filter(|_| step.concatenates() && pass.work == Work::Reduce);
-                let copied =
-                    copied.filter_map(|name| self.sizes.get(name)).fold(0, |sum, size| size.saturating_add(sum));
-                let size = Multimap::size(outcome.records, outcome.bytes).saturating_add(more).max(copied);
+                let mut size = Multimap::size(outcome.records, outcome.bytes).saturating_add(more);
+                if step.concatenates() && pass.work == Work::Reduce {
+                    let source_sizes = pass.reads.iter().filter_map(|name| self.sizes.get(name));
+                    size = size.max(source_sizes.copied().fold(0, u64::saturating_add));
+                }
                 self.sizes.insert(folder.clone(), size);
             }
         }
@@ -223,8 +229,10 @@ impl Progress {
             self.end_round(step, pass.writes, pass.step + 1 == graph.own_steps().len());
             // A single stored record may hold a batch of many rows. So report the conversion's row count as the number
             // of records of the step before it.
-            if let ([.., own, converted], true) = (&mut self.steps[..], pass.converts()) {
-                own.records = converted.records;
+            if pass.converts()
+                && let [.., previous, converted] = &mut self.steps[..]
+            {
+                previous.records = converted.records;
             }
         }
     }
@@ -241,8 +249,11 @@ impl Progress {
             let name = step.name.clone();
             let rounds = before.saturating_add(1);
             self.steps.push(StepReport { name, rounds, records, bytes, broadcast });
+
             let needs_text = writes == Writes::Dataset && (is_last || self.keeps);
-            self.step += usize::from(!needs_text);
+            if !needs_text {
+                self.step += 1;
+            }
         }
     }
 
@@ -260,7 +271,10 @@ impl Progress {
             _ => None,
         };
 
-        self.notes.extend(note.map(|note| (self.step, note)));
+        if let Some(note) = note {
+            self.notes.insert(self.step, note);
+        }
+
         round < *most && !has_converged
     }
 
@@ -268,13 +282,23 @@ impl Progress {
     pub fn take_obsolete(&mut self, graph: &Graph) -> Vec<String> {
         // Keep every dataset that the current round reads or writes. This also keeps the constant sources that later
         // rounds read.
-        let of_round = self.calls(graph).into_iter().flat_map(|call| call.pass.reads.into_iter().chain([call.folder]));
-        let later = graph.steps.iter().skip(self.step.saturating_add(1)).flat_map(|step| &step.sources);
-        let mut ended =
-            BTreeMap::from_iter(self.steps.iter().enumerate().map(|(n, report)| (&report.name, (n, report.rounds))));
-        let results = later.filter_map(|source| ended.remove(&source.name)).map(|(n, rounds)| result(n, rounds));
         let mut needed = BTreeSet::new();
-        needed.extend(of_round.chain(results));
+        for call in self.calls(graph) {
+            needed.extend(call.pass.reads);
+            needed.insert(call.folder);
+        }
+
+        let mut ended = BTreeMap::new();
+        for (n, report) in self.steps.iter().enumerate() {
+            ended.insert(&report.name, (n, report.rounds));
+        }
+        let later_steps = graph.steps.iter().skip(self.step.saturating_add(1));
+        for source in later_steps.flat_map(|step| &step.sources) {
+            if let Some((n, rounds)) = ended.remove(&source.name) {
+                needed.insert(result(n, rounds));
+            }
+        }
+
         self.sizes.retain(|name, _| needed.contains(name));
         self.inherited.retain(|name, _| needed.contains(name));
         self.stored.extract_if(.., |name| !needed.contains(name)).collect()
@@ -286,7 +310,9 @@ impl Progress {
         let Some(step) = graph.steps.get(self.step) else { return Vec::new() };
         let is_last = self.step + 1 == graph.own_steps().len();
         let mut calls = Calls { graph, progress: self, all: Vec::new() };
-        if let Some(format) = graph.conversion().filter(|_| self.step == graph.own_steps().len()) {
+        if self.step == graph.own_steps().len()
+            && let Some(format) = graph.conversion()
+        {
             calls.add_conversion(format, &step.name);
             return calls.all;
         }
@@ -295,12 +321,15 @@ impl Progress {
             let result = result(self.step, report.rounds);
             let label = format!("step {}, as text", step.name);
             let writes = if is_last { Writes::Output } else { Writes::Kept };
-            calls.add((0, label), (Work::Write, 0), &[Data::Dataset(result)], (writes, step.name.clone()));
+            let plan = Plan { label, round: 0, work: Work::Write, source: 0, writes, folder: step.name.clone() };
+            calls.add(plan, &[Data::Dataset(result)]);
             return calls.all;
         }
 
-        let mut sources = Vec::from_iter(step.sources.iter().map(|source| self.source(graph, &source.name)));
-        if let Some(last) = sources.last_mut().filter(|_| self.round.before > 0) {
+        let mut sources: Vec<_> = step.sources.iter().map(|source| self.source(graph, &source.name)).collect();
+        if self.round.before > 0
+            && let Some(last) = sources.last_mut()
+        {
             *last = Data::Dataset(result(self.step, self.round.before));
         }
 
@@ -331,72 +360,118 @@ struct Calls<'c> {
     all: Vec<Call>,
 }
 
+/// The fields of a [`Call`] that do not follow from the data that it reads.
+struct Plan {
+    label: String,
+    round: u64,
+    work: Work,
+    source: usize,
+    writes: Writes,
+    folder: String,
+}
+
 impl Calls<'_> {
     fn add_round(&mut self, round: u64, mut sources: Vec<Data>, writes: Writes) {
         let step = &self.graph.steps[self.progress.step];
         let folder = result(self.progress.step, round);
-        let label = |round: u64, more: &str| match step.repeat {
-            Some(_) if round > 0 => (round, format!("step {}, round {round}{more}", step.name)),
-            _ => (round, format!("step {}{more}", step.name)),
+        let label = |round: u64, suffix: &str| match step.repeat {
+            Some(_) if round > 0 => format!("step {}, round {round}{suffix}", step.name),
+            _ => format!("step {}{suffix}", step.name),
         };
-        let before = sources.last().cloned();
-        let work = match step.only_mapped() {
-            Some(source) => (if step.reduces { Work::MapReduce } else { Work::Map }, source),
+        let previous = sources.last().cloned();
+        let (mut work, mut source) = match step.only_mapped() {
+            Some(source) if step.reduces => (Work::MapReduce, source),
+            Some(source) => (Work::Map, source),
             None => (Work::Reduce, 0),
         };
 
-        let joined = step.sources.iter().enumerate().filter(|(_, source)| source.maps && work.0 == Work::Reduce);
-        for (n, source) in joined {
+        for (n, joined) in step.sources.iter().enumerate() {
+            if work != Work::Reduce || !joined.maps {
+                continue;
+            }
+
             let is_constant = n + 1 < sources.len();
-            let of_round = if is_constant { 0 } else { round };
-            let mapped = format!("{}-map{n}", result(self.progress.step, of_round));
+            let map_round = if is_constant { 0 } else { round };
+            let mapped = format!("{}-map{n}", result(self.progress.step, map_round));
             let unmapped = std::mem::replace(&mut sources[n], Data::Dataset(mapped.clone()));
             if round == 1 || !is_constant {
-                let label = label(of_round, &format!(", map of {}", source.name));
-                self.add(label, (Work::Map, n), &[unmapped], (Writes::Dataset, mapped));
+                let label = label(map_round, &format!(", map of {}", joined.name));
+                let plan = Plan {
+                    label,
+                    round: map_round,
+                    work: Work::Map,
+                    source: n,
+                    writes: Writes::Dataset,
+                    folder: mapped,
+                };
+                self.add(plan, &[unmapped]);
             }
         }
 
-        let (work, with) = match self.broadcast(step, &sources, writes) {
-            Some(side) => ((Work::Probe, 1 - side), format!(", with {} in memory", step.sources[side].name)),
-            None => (work, String::new()),
-        };
-        self.add(label(round, &with), work, &sources, (writes, folder.clone()));
-        if let (Some(Repeat { until: Some(Until::Converged), .. }), Some(before)) = (&step.repeat, before) {
-            let changes = (Writes::Dataset, format!("{folder}-changes"));
-            self.add(label(round, ", comparison"), (Work::Compare, 0), &[before, Data::Dataset(folder)], changes);
+        let mut suffix = String::new();
+        if let Some(side) = self.broadcast(step, &sources, writes) {
+            work = Work::Probe;
+            source = 1 - side;
+            suffix = format!(", with {} in memory", step.sources[side].name);
+        }
+        let plan = Plan { label: label(round, &suffix), round, work, source, writes, folder: folder.clone() };
+        self.add(plan, &sources);
+
+        if let Some(Repeat { until: Some(Until::Converged), .. }) = &step.repeat
+            && let Some(previous) = previous
+        {
+            let plan = Plan {
+                label: label(round, ", comparison"),
+                round,
+                work: Work::Compare,
+                source: 0,
+                writes: Writes::Dataset,
+                folder: format!("{folder}-changes"),
+            };
+            self.add(plan, &[previous, Data::Dataset(folder)]);
         }
     }
 
     fn add_conversion(&mut self, format: OutputFormat, name: &str) {
         let mut data = vec![Data::Dataset(ROWS.into())];
         if format != OutputFormat::Jsonl {
-            self.add(
-                (0, format!("step {name}, columns")),
-                (Work::MapReduce, 0),
-                &data,
-                (Writes::Dataset, COLUMNS.into()),
-            );
+            let plan = Plan {
+                label: format!("step {name}, columns"),
+                round: 0,
+                work: Work::MapReduce,
+                source: 0,
+                writes: Writes::Dataset,
+                folder: COLUMNS.into(),
+            };
+            self.add(plan, &data);
             data.push(Data::Dataset(COLUMNS.into()));
         }
-        self.add((1, format!("step {name}")), (Work::Map, 0), &data, (Writes::Output, String::new()));
+
+        let plan = Plan {
+            label: format!("step {name}"),
+            round: 1,
+            work: Work::Map,
+            source: 0,
+            writes: Writes::Output,
+            folder: String::new(),
+        };
+        self.add(plan, &data);
     }
 
     /// The source that a join broadcasts. `None` if the join sorts, or if a source is not mapped yet.
     fn broadcast(&self, step: &Step, sources: &[Data], writes: Writes) -> Option<usize> {
         let Progress { sizes, has_reducers, .. } = self.progress;
-        let join = step.join.filter(|_| !(*has_reducers && writes == Writes::Output))?;
+        let join = step.join?;
+        if *has_reducers && writes == Writes::Output {
+            return None;
+        }
+
         let [Data::Dataset(left), Data::Dataset(right)] = sources else { return None };
         join.broadcast([*sizes.get(left)?, *sizes.get(right)?])
     }
 
-    fn add(
-        &mut self,
-        (round, label): (u64, String),
-        (work, source): (Work, usize),
-        data: &[Data],
-        (writes, folder): (Writes, String),
-    ) {
+    fn add(&mut self, plan: Plan, data: &[Data]) {
+        let Plan { label, round, work, source, writes, folder } = plan;
         let mut input = None;
         let mut reads = Vec::new();
         for data in data {
