@@ -16,16 +16,16 @@ pub(super) struct Blocks<'s> {
     compressed: Compressed<'s>,
     unpack: Unpack,
     /// Bytes of the current block's content that are not decompressed yet.
-    left: u64,
+    remaining: u64,
     piece: Vec<u8>,
     content: Vec<u8>,
     /// Number of bytes of `content` that the caller has already read.
-    given: usize,
+    position: usize,
 }
 
 impl<'s> Blocks<'s> {
     pub(super) fn new(compressed: Compressed<'s>, unpack: Unpack) -> Self {
-        Self { compressed, unpack, left: 0, piece: Vec::new(), content: Vec::new(), given: 0 }
+        Self { compressed, unpack, remaining: 0, piece: Vec::new(), content: Vec::new(), position: 0 }
     }
 
     fn length(&mut self) -> io::Result<u64> {
@@ -41,19 +41,20 @@ impl<'s> Blocks<'s> {
         }
 
         self.piece.clear();
-        if (self.compressed.by_ref().take(len).read_to_end(&mut self.piece)? as u64) < len {
+        let read = self.compressed.by_ref().take(len).read_to_end(&mut self.piece)?;
+        if (read as u64) < len {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
 
         self.content.clear();
-        self.given = 0;
-        let most = self.left.min(PIECE_MAX) as usize;
-        (self.unpack)(&self.piece, most, &mut self.content).map_err(corrupt)?;
+        self.position = 0;
+        let max_len = self.remaining.min(PIECE_MAX) as usize;
+        (self.unpack)(&self.piece, max_len, &mut self.content).map_err(corrupt)?;
         if self.content.is_empty() {
             return Err(corrupt("a piece without content".into()));
         }
 
-        self.left -= self.content.len() as u64;
+        self.remaining -= self.content.len() as u64;
         Ok(())
     }
 }
@@ -64,22 +65,22 @@ impl<'s> Codec<'s> for Blocks<'s> {
     }
 
     fn open_frame(&mut self) -> io::Result<()> {
-        self.left = self.length()?;
+        self.remaining = self.length()?;
         Ok(())
     }
 
     fn read_frame(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        if self.given == self.content.len() {
-            if self.left == 0 {
+        if self.position == self.content.len() {
+            if self.remaining == 0 {
                 return Ok(0);
             }
             self.next_piece()?;
         }
 
-        let ready = &self.content[self.given..];
+        let ready = &self.content[self.position..];
         let len = ready.len().min(out.len());
         out[..len].copy_from_slice(&ready[..len]);
-        self.given += len;
+        self.position += len;
         Ok(len)
     }
 }
@@ -88,17 +89,17 @@ fn corrupt(cause: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, cause)
 }
 
-pub(super) fn snappy(piece: &[u8], most: usize, content: &mut Vec<u8>) -> Result<(), String> {
+pub(super) fn snappy(piece: &[u8], max_len: usize, content: &mut Vec<u8>) -> Result<(), String> {
     let len = snap::raw::decompress_len(piece).map_err(|e| e.to_string())?;
-    if len > most {
-        return Err(format!("a piece holds {len} bytes where its block has {most} left"));
+    if len > max_len {
+        return Err(format!("a piece holds {len} bytes where its block has {max_len} left"));
     }
     content.resize(len, 0);
     snap::raw::Decoder::new().decompress(piece, content).map(drop).map_err(|e| e.to_string())
 }
 
-pub(super) fn lz4(piece: &[u8], most: usize, content: &mut Vec<u8>) -> Result<(), String> {
-    content.resize(most, 0);
+pub(super) fn lz4(piece: &[u8], max_len: usize, content: &mut Vec<u8>) -> Result<(), String> {
+    content.resize(max_len, 0);
     let len = lz4_flex::block::decompress_into(piece, content).map_err(|e| e.to_string())?;
     content.truncate(len);
     Ok(())

@@ -30,9 +30,18 @@ impl Encoding {
         const MAX_PAIRS: usize = 32;
         let pairs = head.as_chunks::<2>().0;
         let pairs = &pairs[..pairs.len().min(MAX_PAIRS)];
-        let nul_at =
-            |at: usize| pairs.len() >= MIN_PAIRS && pairs.iter().all(|pair| pair[at] == 0 && pair[1 - at] != 0);
-        if nul_at(1) { Some(Self(UTF_16LE)) } else { nul_at(0).then_some(Self(UTF_16BE)) }
+        if pairs.len() < MIN_PAIRS {
+            return None;
+        }
+
+        let nul_at = |index: usize| pairs.iter().all(|pair| pair[index] == 0 && pair[1 - index] != 0);
+        if nul_at(1) {
+            Some(Self(UTF_16LE))
+        } else if nul_at(0) {
+            Some(Self(UTF_16BE))
+        } else {
+            None
+        }
     }
 
     pub(crate) fn is_utf8(self) -> bool {
@@ -71,7 +80,7 @@ pub(crate) struct Recoded<R> {
     start: usize,
     text: Vec<u8>,
     /// Number of bytes of `text` that the caller has already read.
-    given: usize,
+    position: usize,
     ended: bool,
     /// This input's number, and a shared atomic that records the lowest-numbered input with bytes that are invalid in
     /// its encoding.
@@ -83,27 +92,31 @@ impl<R: Read> Recoded<R> {
         let decoder = encoding.0.new_decoder_with_bom_removal();
         let raw = Vec::new();
         let text = Vec::new();
-        Self { inner, decoder, raw, start: 0, text, given: 0, ended: false, malformed }
+        Self { inner, decoder, raw, start: 0, text, position: 0, ended: false, malformed }
     }
 
     fn convert_more(&mut self) -> io::Result<()> {
         if self.start == self.raw.len() {
             self.raw.clear();
             self.start = 0;
-            self.ended = self.inner.by_ref().take(BLOCK as u64).read_to_end(&mut self.raw)? == 0;
+            let read = self.inner.by_ref().take(BLOCK as u64).read_to_end(&mut self.raw)?;
+            self.ended = read == 0;
         }
 
         self.text.resize(BLOCK, 0);
-        self.given = 0;
+        self.position = 0;
         let (result, read, written, malformed) =
             self.decoder.decode_to_utf8(&self.raw[self.start..], &mut self.text, self.ended);
         self.text.truncate(written);
         self.start += read;
 
         // If the buffer was too small, the decoder has more output and must be called again.
-        self.ended &= result == CoderResult::InputEmpty;
+        if result != CoderResult::InputEmpty {
+            self.ended = false;
+        }
         if malformed {
-            self.malformed.1.fetch_min(self.malformed.0, Ordering::Relaxed);
+            let (input, first_malformed) = &self.malformed;
+            first_malformed.fetch_min(*input, Ordering::Relaxed);
         }
         Ok(())
     }
@@ -111,17 +124,17 @@ impl<R: Read> Recoded<R> {
 
 impl<R: Read> Read for Recoded<R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        while self.given == self.text.len() {
+        while self.position == self.text.len() {
             if self.ended || out.is_empty() {
                 return Ok(0);
             }
             self.convert_more()?;
         }
 
-        let ready = &self.text[self.given..];
+        let ready = &self.text[self.position..];
         let len = ready.len().min(out.len());
         out[..len].copy_from_slice(&ready[..len]);
-        self.given += len;
+        self.position += len;
         Ok(len)
     }
 }

@@ -114,13 +114,17 @@ pub fn detect(name: &Path, head: &[u8]) -> Result<Option<Compression>, Foreign> 
         return Ok(Some(kind));
     }
 
-    let begins = |at: usize, mark: &[u8]| head.get(at..).is_some_and(|rest| rest.starts_with(mark));
+    let begins = |offset: usize, mark: &[u8]| head.get(offset..).is_some_and(|rest| rest.starts_with(mark));
     let extension = name.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
-    let foreign = FOREIGN_NAMES.iter().find(|(name, ..)| extension.eq_ignore_ascii_case(name));
-    if let Some(&(_, mark, format, unpacker)) = FOREIGN.iter().find(|(at, mark, ..)| begins(*at, mark)) {
+    let by_extension = FOREIGN_NAMES.iter().find(|(name, ..)| extension.eq_ignore_ascii_case(name));
+    if let Some(&(_, mark, format, unpacker)) = FOREIGN.iter().find(|(offset, mark, ..)| begins(*offset, mark)) {
         // Spreadsheets such as .xlsx are zip archives, so prefer the format that the extension indicates.
-        let named = foreign.filter(|_| mark == ZIP_MAGIC).map(|&(_, format, unpacker)| Foreign { format, unpacker });
-        return Err(named.unwrap_or(Foreign { format, unpacker }));
+        if mark == ZIP_MAGIC
+            && let Some(&(_, format, unpacker)) = by_extension
+        {
+            return Err(Foreign { format, unpacker });
+        }
+        return Err(Foreign { format, unpacker });
     }
 
     if let Some((_, foreign)) = LETTERS.iter().find(|(mark, _)| begins(0, mark) && !is_text(head)) {
@@ -139,7 +143,7 @@ pub fn detect(name: &Path, head: &[u8]) -> Result<Option<Compression>, Foreign> 
         return Err(XZ);
     }
 
-    match (Compression::of(name), foreign) {
+    match (Compression::of(name), by_extension) {
         // pzstd writes a skippable frame before each compressed frame.
         (None, None) if matches!(head, [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..]) => Ok(Some(Compression::Zstd)),
         (None, None) => Ok(None),
@@ -181,8 +185,8 @@ fn marked(head: &[u8]) -> Option<Compression> {
 pub(crate) fn may_be_marked(head: &[u8]) -> bool {
     let marks = [GZIP_MAGIC, ZSTD_MAGIC, LZ4_MAGIC, LZ4_LEGACY_MAGIC, LZW_MAGIC, BZIP2_MAGIC, b"\x78\x9c"];
     let begins = |mark: &[u8]| mark.starts_with(&head[..head.len().min(mark.len())]);
-    head.len() < 10
-        && marks.into_iter().chain([&b"PAR1"[..]]).chain(FOREIGN.iter().filter(|f| f.0 == 0).map(|f| f.1)).any(begins)
+    let foreign_marks = FOREIGN.iter().filter(|(offset, ..)| *offset == 0).map(|(_, mark, ..)| *mark);
+    head.len() < 10 && marks.into_iter().chain([&b"PAR1"[..]]).chain(foreign_marks).any(begins)
 }
 
 /// Whether `head` looks like text: UTF-8, a legacy encoding, or UTF-16 with a byte order mark. Except in UTF-16, the

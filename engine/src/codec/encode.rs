@@ -72,13 +72,13 @@ impl<W: Write> Encoder<W> {
         match &mut self.0 {
             Stream::Gzip(encoder) => encoder.try_finish()?,
             Stream::Zlib(blocks) => {
-                blocks.pass()?;
+                blocks.write_block()?;
                 blocks.encoder.try_finish()?;
             }
             Stream::Bzip2(encoder) => encoder.try_finish()?,
             Stream::Zstd(encoder) => encoder.do_finish()?,
         }
-        self.gate().0.take().ok_or_else(shut)
+        self.gate().0.take().ok_or_else(detached)
     }
 
     fn gate(&mut self) -> &mut Gate<W> {
@@ -124,7 +124,7 @@ struct ZlibBlocks<W: Write> {
 }
 
 impl<W: Write> ZlibBlocks<W> {
-    fn pass(&mut self) -> io::Result<()> {
+    fn write_block(&mut self) -> io::Result<()> {
         self.encoder.write_all(&self.block)?;
         self.block.clear();
         Ok(())
@@ -136,13 +136,13 @@ impl<W: Write> Write for ZlibBlocks<W> {
         let len = bytes.len().min(ZLIB_BLOCK - self.block.len());
         self.block.extend_from_slice(&bytes[..len]);
         if self.block.len() == ZLIB_BLOCK {
-            self.pass()?;
+            self.write_block()?;
         }
         Ok(len)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.pass()?;
+        self.write_block()?;
         self.encoder.flush()
     }
 }
@@ -152,14 +152,14 @@ struct Gate<W>(Option<W>);
 
 impl<W: Write> Write for Gate<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.as_mut().ok_or_else(shut)?.write(bytes)
+        self.0.as_mut().ok_or_else(detached)?.write(bytes)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.0.as_mut().ok_or_else(shut)?.flush()
+        self.0.as_mut().ok_or_else(detached)?.flush()
     }
 }
 
-fn shut() -> io::Error {
+fn detached() -> io::Error {
     io::Error::new(io::ErrorKind::BrokenPipe, "the encoder has no writer any more")
 }

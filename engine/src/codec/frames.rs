@@ -67,17 +67,17 @@ impl<'s> Codec<'s> for Zlib<'s> {
         while !self.ended {
             let input = self.compressed.fill_buf()?;
             let at_end = input.is_empty();
-            let taken = self.decoder.total_in();
-            let given = self.decoder.total_out();
+            let in_before = self.decoder.total_in();
+            let out_before = self.decoder.total_out();
             let status = self.decoder.decompress(input, out, FlushDecompress::None);
             let status = status.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
 
             // Both counts are bounded by the lengths of `input` and `out`, so they fit in a `usize`.
-            self.compressed.consume((self.decoder.total_in() - taken) as usize);
+            self.compressed.consume((self.decoder.total_in() - in_before) as usize);
             self.ended = status == Status::StreamEnd;
-            let given = self.decoder.total_out() - given;
-            if given > 0 {
-                return Ok(given as usize);
+            let written = self.decoder.total_out() - out_before;
+            if written > 0 {
+                return Ok(written as usize);
             }
             if at_end && !self.ended {
                 return Err(io::ErrorKind::UnexpectedEof.into());
@@ -112,11 +112,8 @@ fn zstd_window(header: &[u8]) -> u64 {
 impl<'s> Zstd<'s> {
     fn new(compressed: Compressed<'s>, windows: Option<Windows>) -> io::Result<Self> {
         let mut decoder = raw::Decoder::new()?;
-        decoder.set_parameter(DParameter::WindowLogMax(if windows.is_none() {
-            super::ZSTD_WINDOW_LOG_MAX
-        } else {
-            LONGEST_WINDOW_LOG
-        }))?;
+        let window_log = if windows.is_none() { super::ZSTD_WINDOW_LOG_MAX } else { LONGEST_WINDOW_LOG };
+        decoder.set_parameter(DParameter::WindowLogMax(window_log))?;
         Ok(Self { decoder, compressed, ended: true, windows: windows.unwrap_or_default(), window: 0, decoded: 0 })
     }
 }
@@ -127,7 +124,9 @@ impl<'s> Codec<'s> for Zstd<'s> {
     }
 
     fn open_frame(&mut self) -> io::Result<()> {
-        (self.ended, self.window, self.decoded) = (false, zstd_window(self.compressed.peek(6)?), 0);
+        self.window = zstd_window(self.compressed.peek(6)?);
+        self.ended = false;
+        self.decoded = 0;
         self.decoder.reinit()
     }
 
@@ -139,6 +138,7 @@ impl<'s> Codec<'s> for Zstd<'s> {
             self.compressed.consume(step.bytes_read);
             self.ended = step.remaining == 0;
             self.decoded += step.bytes_written as u64;
+
             if !self.windows.grow(self.decoded.min(self.window)) {
                 return Err(io::ErrorKind::OutOfMemory.into());
             }
@@ -167,11 +167,11 @@ impl<'s> Bzip2<'s> {
     /// Makes one call to the decoder. Returns the number of compressed bytes read, the number of bytes written, and the
     /// status.
     fn step(decoder: &mut bzip2::Decompress, input: &[u8], out: &mut [u8]) -> io::Result<(u64, u64, bzip2::Status)> {
-        let taken = decoder.total_in();
-        let given = decoder.total_out();
+        let in_before = decoder.total_in();
+        let out_before = decoder.total_out();
         let status =
             decoder.decompress(input, out).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-        Ok((decoder.total_in() - taken, decoder.total_out() - given, status))
+        Ok((decoder.total_in() - in_before, decoder.total_out() - out_before, status))
     }
 }
 
@@ -190,16 +190,16 @@ impl<'s> Codec<'s> for Bzip2<'s> {
         while !self.ended {
             let input = self.compressed.fill_buf()?;
             let at_end = input.is_empty();
-            let (taken, given, status) = Self::step(&mut self.decoder, input, out)?;
+            let (consumed, written, status) = Self::step(&mut self.decoder, input, out)?;
 
             // Both counts are bounded by the lengths of `input` and `out`, so they fit in a `usize`.
-            self.compressed.consume(taken as usize);
+            self.compressed.consume(consumed as usize);
             self.ended = status == bzip2::Status::StreamEnd;
             if status == bzip2::Status::MemNeeded {
                 return Err(io::ErrorKind::OutOfMemory.into());
             }
-            if given > 0 {
-                return Ok(given as usize);
+            if written > 0 {
+                return Ok(written as usize);
             }
             if at_end && !self.ended {
                 return Err(io::ErrorKind::UnexpectedEof.into());

@@ -139,7 +139,7 @@ impl<const SIZE: usize> Table<SIZE> {
     /// longer than one bit.
     pub(super) fn fill(&mut self, lengths: &[u8], entry: impl Fn(usize) -> Entry) -> bool {
         let mut counts = [0usize; LONGEST + 1];
-        for len in lengths.iter() {
+        for len in lengths {
             counts[usize::from(*len)] += 1;
         }
 
@@ -165,7 +165,10 @@ impl<const SIZE: usize> Table<SIZE> {
 
         self.first[0] = Entry::INVALID;
         self.second.clear();
-        self.code.0.iter_mut().flatten().for_each(Vec::clear);
+        for symbols in self.code.0.iter_mut().flatten() {
+            symbols.clear();
+        }
+
         let mut symbols = ordered.into_iter().map(usize::from);
 
         for len in 1..=LONGEST {

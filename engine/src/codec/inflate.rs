@@ -97,10 +97,10 @@ impl Inflater {
             let input = compressed.at_least(LOOKAHEAD)?;
             // Pad the end of the file with zeros, so that its last codes are decoded like all others.
             let len = input.len();
-            let last_bytes = (input.len() < LOOKAHEAD).then(|| [input, &[0; 16]].concat());
+            let last_bytes = if len < LOOKAHEAD { Some([input, &[0; 16]].concat()) } else { None };
             let mut bits = Bits::at(last_bytes.as_deref().unwrap_or(input), self.used_bits);
             let step = match self.next {
-                Next::Stored(left) => self.stored(&mut bits, left),
+                Next::Stored(remaining) => self.stored(&mut bits, remaining),
                 #[cfg(target_arch = "x86_64")]
                 // SAFETY: an `Isa` is only created on machines that support it.
                 Next::Codes if self.isa >= Isa::Avx2 => unsafe { self.codes_avx2(&mut bits) },
@@ -115,7 +115,8 @@ impl Inflater {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
 
-            compressed.consume(if step == Ok(Next::End) { used.div_ceil(8) } else { used / 8 });
+            let used_bytes = if step == Ok(Next::End) { used.div_ceil(8) } else { used / 8 };
+            compressed.consume(used_bytes);
             self.next = step.map_err(|cause| io::Error::new(io::ErrorKind::InvalidData, cause))?;
             self.used_bits = used % 8;
         }
@@ -135,6 +136,7 @@ impl Inflater {
 
     fn header(&mut self, bits: &mut Bits<'_>) -> Step {
         self.is_last = bits.take(1) == 1;
+
         let mut lengths = [0; 288 + 32];
         let kind = bits.take(2);
         let (literals, distances) = match kind {
@@ -142,11 +144,10 @@ impl Inflater {
                 bits.take(bits.count % 8);
                 let len = bits.take(16);
                 let complement = bits.take(16);
-                return if len ^ complement == 0xffff {
-                    Ok(Next::Stored(len))
-                } else {
-                    Err("invalid length of a block")
-                };
+                if len ^ complement != 0xffff {
+                    return Err("invalid length of a block");
+                }
+                return Ok(Next::Stored(len));
             }
             // The tables already hold the fixed codes. Not rebuilding them matters for logs that are flushed after each
             // line, which have one such block per line.
@@ -179,12 +180,12 @@ impl Inflater {
         Ok(Next::Codes)
     }
 
-    fn stored(&mut self, bits: &mut Bits<'_>, left: usize) -> Step {
-        let n = left.min(FULL - self.len).min(bits.input.len());
+    fn stored(&mut self, bits: &mut Bits<'_>, remaining: usize) -> Step {
+        let n = remaining.min(FULL - self.len).min(bits.input.len());
         self.buffer[self.len..][..n].copy_from_slice(&bits.input[..n]);
         self.len += n;
         *bits = Bits::at(bits.input, 8 * n);
-        Ok(if n < left { Next::Stored(left - n) } else { self.after_block() })
+        Ok(if n < remaining { Next::Stored(remaining - n) } else { self.after_block() })
     }
 
     #[cfg(target_arch = "x86_64")]
@@ -203,8 +204,10 @@ impl Inflater {
         let mut len = self.len;
         let buffer = &mut **buffer;
         let Some(end) = bits.input.len().checked_sub(8) else { return Ok(Next::Codes) };
+
         bits.refill();
         let mut phrase = phrases.get(bits.word);
+
         let step = loop {
             if len >= FULL || bits.loaded > end {
                 break Ok(Some(Next::Codes));
@@ -224,7 +227,7 @@ impl Inflater {
                 bits.skip(phrase.bits());
                 buffer[len..][..2].copy_from_slice(&phrase.literals());
                 buffer.copy_within(len - distance..len - distance + WORD, to);
-                len = len + phrase.length();
+                len += phrase.length();
                 phrase = next;
                 continue;
             }
@@ -290,30 +293,34 @@ fn code_lengths<'l>(
     const ORDER: [usize; 19] = [16, 17, 18, 0, 8, 7, 9, 6, 10, 5, 11, 4, 12, 3, 13, 2, 14, 1, 15];
     let literals = 257 + bits.take(5);
     let distances = 1 + bits.take(5);
-    let given = 4 + bits.take(4);
-    let mut own_lengths = [0; ORDER.len()];
-    for symbol in ORDER[..given].iter() {
-        own_lengths[*symbol] = bits.take(3) as u8;
+    let header_symbols = 4 + bits.take(4);
+    let mut header_lengths = [0; ORDER.len()];
+    for symbol in &ORDER[..header_symbols] {
+        header_lengths[*symbol] = bits.take(3) as u8;
     }
 
-    if literals > 286 || distances > 30 || !table.fill(&own_lengths, Entry::plain) {
+    if literals > 286 || distances > 30 || !table.fill(&header_lengths, Entry::plain) {
         return None;
     }
 
     let lengths = &mut lengths[..literals + distances];
-    let mut at = 0usize;
-    while at < lengths.len() {
+    let mut filled = 0usize;
+    while filled < lengths.len() {
         bits.refill();
-        let (_, symbol) = Some(bits.symbol(table, low_bits)).filter(|(entry, _)| !entry.is_rare())?;
+        let (entry, symbol) = bits.symbol(table, low_bits);
+        if entry.is_rare() {
+            return None;
+        }
+
         let (times, len) = match symbol {
-            16 => (3 + bits.take(2), lengths[at.checked_sub(1)?]),
+            16 => (3 + bits.take(2), lengths[filled.checked_sub(1)?]),
             17 => (3 + bits.take(3), 0),
             18 => (11 + bits.take(7), 0),
             len => (1, len as u8),
         };
 
-        lengths.get_mut(at..at + times)?.fill(len);
-        at += times;
+        lengths.get_mut(filled..filled + times)?.fill(len);
+        filled += times;
     }
     Some(lengths.split_at(literals))
 }

@@ -47,7 +47,11 @@ impl<'s> Compressed<'s> {
     /// Like [`Compressed::peek`], but returns all buffered bytes, which may be more than `len`.
     pub(super) fn at_least(&mut self, len: usize) -> io::Result<&[u8]> {
         debug_assert!(len <= BUFFER_LEN);
-        while self.end - self.start < len && self.refill()? > 0 {}
+        while self.end - self.start < len {
+            if self.refill()? == 0 {
+                break;
+            }
+        }
         Ok(&self.buffer[self.start..self.end])
     }
 
@@ -74,6 +78,7 @@ impl<'s> Compressed<'s> {
         self.buffer.copy_within(self.start..self.end, 0);
         self.end -= self.start;
         self.start = 0;
+
         loop {
             match self.inner.read(&mut self.buffer[self.end..]) {
                 Ok(n) => {

@@ -93,7 +93,7 @@ struct Walker<'s> {
     compressed: Compressed<'s>,
     field: Field,
     /// Number of unread bytes in the current field.
-    left: u64,
+    remaining: u64,
     /// The last four bytes read. Once a field is complete, they hold its little-endian value.
     value: [u8; 4],
     block_checksums: bool,
@@ -102,20 +102,27 @@ struct Walker<'s> {
 
 impl<'s> Walker<'s> {
     fn new(compressed: Compressed<'s>) -> Self {
-        Self { compressed, field: Field::Done, left: 0, value: [0; 4], block_checksums: false, content_checksum: false }
+        Self {
+            compressed,
+            field: Field::Done,
+            remaining: 0,
+            value: [0; 4],
+            block_checksums: false,
+            content_checksum: false,
+        }
     }
 
     fn enter(&mut self, field: Field, len: u64) {
         self.field = field;
-        self.left = len;
+        self.remaining = len;
     }
 
-    fn pass(&mut self, bytes: &[u8]) {
+    fn advance(&mut self, bytes: &[u8]) {
         for &byte in &bytes[bytes.len().saturating_sub(4)..] {
             self.value = [self.value[1], self.value[2], self.value[3], byte];
         }
-        self.left -= bytes.len() as u64;
-        while self.left == 0 && self.field != Field::Done {
+        self.remaining -= bytes.len() as u64;
+        while self.remaining == 0 && self.field != Field::Done {
             self.next_field();
         }
     }
@@ -152,9 +159,9 @@ impl<'s> Walker<'s> {
 
 impl Read for Walker<'_> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        let limit = usize::try_from(self.left).map_or(out.len(), |left| left.min(out.len()));
+        let limit = usize::try_from(self.remaining).map_or(out.len(), |remaining| remaining.min(out.len()));
         let len = self.compressed.read(&mut out[..limit])?;
-        self.pass(&out[..len]);
+        self.advance(&out[..len]);
         Ok(len)
     }
 }

@@ -18,60 +18,57 @@ const BATCH: usize = 16 << 10;
 pub(super) struct Lzw<'s> {
     compressed: Compressed<'s>,
     /// Maximum size of this file's codes, in bits.
-    most: u32,
+    max_bits: u32,
     clears: bool,
     bits: u32,
     /// The code table. A code expands to the string of its entry in `prefixes`, followed by its entry in `last_bytes`.
     prefixes: Vec<u16>,
     last_bytes: Vec<u8>,
     /// The previous code and the first byte of its string.
-    before: Option<(u16, u8)>,
+    previous: Option<(u16, u8)>,
     /// The current group of up to eight codes, still packed, and the number of codes already read from it.
     group: Vec<u8>,
-    taken: usize,
+    codes_read: usize,
     content: Vec<u8>,
     /// Number of bytes of `content` that the caller has already read.
-    given: usize,
+    position: usize,
 }
 
 impl<'s> Lzw<'s> {
     pub(super) fn new(compressed: Compressed<'s>) -> Self {
-        let most = BITS_MAX;
-        let bits = BITS_MIN;
-        let (prefixes, last_bytes, group, content) = Default::default();
         Self {
             compressed,
-            most,
+            max_bits: BITS_MAX,
             clears: false,
-            bits,
-            prefixes,
-            last_bytes,
-            before: None,
-            group,
-            taken: 0,
-            content,
-            given: 0,
+            bits: BITS_MIN,
+            prefixes: Vec::new(),
+            last_bytes: Vec::new(),
+            previous: None,
+            group: Vec::new(),
+            codes_read: 0,
+            content: Vec::new(),
+            position: 0,
         }
     }
 
-    fn empty_table(&mut self) {
-        let first = usize::from(CLEAR) + usize::from(self.clears);
+    fn clear_table(&mut self) {
+        let first = if self.clears { usize::from(CLEAR) + 1 } else { usize::from(CLEAR) };
         self.prefixes.resize(first, 0);
         self.last_bytes = (0..first).map(|byte| byte as u8).collect();
-        self.before = None;
+        self.previous = None;
         self.resize(BITS_MIN);
     }
 
     fn resize(&mut self, bits: u32) {
         self.bits = bits;
         self.group.clear();
-        self.taken = 0;
+        self.codes_read = 0;
     }
 
     /// The next code; `None` at the end of the file.
     fn code(&mut self) -> io::Result<Option<u16>> {
         let bits = self.bits as usize;
-        if (self.taken + 1) * bits > self.group.len() * 8 {
+        if (self.codes_read + 1) * bits > self.group.len() * 8 {
             // Only the last group of a file can be short.
             if !self.group.is_empty() && self.group.len() < bits {
                 return Ok(None);
@@ -83,46 +80,47 @@ impl<'s> Lzw<'s> {
             }
         }
 
-        let at = self.taken * bits;
-        self.taken += 1;
-        let bytes = self.group[at / 8..].iter().take(3).rev().fold(0u32, |sum, byte| sum << 8 | u32::from(*byte));
-        Ok(Some((bytes >> (at % 8) & ((1 << bits) - 1)) as u16))
+        let bit_offset = self.codes_read * bits;
+        self.codes_read += 1;
+        let bytes =
+            self.group[bit_offset / 8..].iter().take(3).rev().fold(0u32, |sum, byte| sum << 8 | u32::from(*byte));
+        Ok(Some((bytes >> (bit_offset % 8) & ((1 << bits) - 1)) as u16))
     }
 
     /// Appends the string of a code, and adds the next code to the table.
     fn expand(&mut self, code: u16) -> io::Result<()> {
-        let from = self.content.len();
+        let start = self.content.len();
         let known = self.prefixes.len();
-        let mut at = code;
-        match self.before {
+        let mut current = code;
+        match self.previous {
             // The code is not in the table yet: its string is the previous string, followed by that string's first
             // byte.
-            Some((before, first)) if usize::from(code) == known => {
+            Some((previous, first)) if usize::from(code) == known => {
                 self.content.push(first);
-                at = before;
+                current = previous;
             }
-            _ if usize::from(code) >= known || (self.before.is_none() && code >= CLEAR) => {
+            _ if usize::from(code) >= known || (self.previous.is_none() && code >= CLEAR) => {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, format!("code {code} is not defined")));
             }
             _ => {}
         }
 
-        while at >= CLEAR {
-            self.content.push(self.last_bytes[usize::from(at)]);
-            at = self.prefixes[usize::from(at)];
+        while current >= CLEAR {
+            self.content.push(self.last_bytes[usize::from(current)]);
+            current = self.prefixes[usize::from(current)];
         }
 
-        let first = at as u8;
+        let first = current as u8;
         self.content.push(first);
-        self.content[from..].reverse();
-        if let Some((before, _)) = self.before
-            && known < 1 << self.most
+        self.content[start..].reverse();
+        if let Some((previous, _)) = self.previous
+            && known < 1 << self.max_bits
         {
-            self.prefixes.push(before);
+            self.prefixes.push(previous);
             self.last_bytes.push(first);
         }
 
-        self.before = Some((code, first));
+        self.previous = Some((code, first));
         Ok(())
     }
 }
@@ -136,37 +134,37 @@ impl<'s> Codec<'s> for Lzw<'s> {
         let mut header = [0; 3];
         self.compressed.read_exact(&mut header)?;
         let flags = header[2];
-        self.most = u32::from(flags & 31);
+        self.max_bits = u32::from(flags & 31);
         self.clears = flags & 0x80 != 0;
-        if !header.starts_with(LZW_MAGIC) || !(BITS_MIN..=BITS_MAX).contains(&self.most) || flags & 0x60 != 0 {
+        if !header.starts_with(LZW_MAGIC) || !(BITS_MIN..=BITS_MAX).contains(&self.max_bits) || flags & 0x60 != 0 {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "invalid header"));
         }
 
         self.prefixes.clear();
-        self.empty_table();
+        self.clear_table();
         Ok(())
     }
 
     fn read_frame(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        if self.given == self.content.len() {
+        if self.position == self.content.len() {
             self.content.clear();
-            self.given = 0;
+            self.position = 0;
             while self.content.len() < BATCH {
-                if self.prefixes.len() >= 1 << self.bits && self.bits < self.most {
+                if self.prefixes.len() >= 1 << self.bits && self.bits < self.max_bits {
                     self.resize(self.bits + 1);
                 }
                 match self.code()? {
                     None => break,
-                    Some(CLEAR) if self.clears => self.empty_table(),
+                    Some(CLEAR) if self.clears => self.clear_table(),
                     Some(code) => self.expand(code)?,
                 }
             }
         }
 
-        let ready = &self.content[self.given..];
+        let ready = &self.content[self.position..];
         let len = ready.len().min(out.len());
         out[..len].copy_from_slice(&ready[..len]);
-        self.given += len;
+        self.position += len;
         Ok(len)
     }
 }

@@ -80,8 +80,8 @@ impl Compression {
             ("z", Compression::Lzw),
         ];
         let extension = path.extension()?;
-        let of = EXTENSIONS.iter().find(|(name, _)| extension.eq_ignore_ascii_case(OsStr::new(name)));
-        of.map(|(_, kind)| *kind)
+        let (_, kind) = EXTENSIONS.iter().find(|(name, _)| extension.eq_ignore_ascii_case(OsStr::new(name)))?;
+        Some(*kind)
     }
 
     /// The extension of files written with this codec, without the dot.

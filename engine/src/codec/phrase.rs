@@ -25,10 +25,10 @@ impl Phrase {
         Self((literals << 16 | length << 10 | bits) as u32 | Self::LITERALS)
     }
 
-    /// `before` is the number of bits that encode the match's length.
-    fn of_match(before: usize, length: usize, distance: Entry) -> Self {
-        let bits = before + usize::from(distance.bits());
-        let codes = before + distance.code_bits();
+    /// `length_bits` is the number of bits that encode the match's length.
+    fn of_match(length_bits: usize, length: usize, distance: Entry) -> Self {
+        let bits = length_bits + usize::from(distance.bits());
+        let codes = length_bits + distance.code_bits();
         Self((distance.base() << 16 | length << 10 | codes << 6 | bits) as u32)
     }
 
@@ -106,11 +106,13 @@ impl Phrases {
             }
 
             for (bits, entry) in first.numbers(code_bits) {
-                let before = usize::from(entry.bits());
-                for (next, distance) in distances.numbers(len.saturating_sub(before)) {
-                    for (extra, length) in (entry.base()..=LONGEST_MATCH).take(1 << (before - code_bits)).enumerate() {
-                        self.0[bits | extra << code_bits | next << before] =
-                            Phrase::of_match(before, length, *distance);
+                let length_bits = usize::from(entry.bits());
+                for (next, distance) in distances.numbers(len.saturating_sub(length_bits)) {
+                    for (extra, length) in
+                        (entry.base()..=LONGEST_MATCH).take(1 << (length_bits - code_bits)).enumerate()
+                    {
+                        self.0[bits | extra << code_bits | next << length_bits] =
+                            Phrase::of_match(length_bits, length, *distance);
                     }
                 }
             }

@@ -12,42 +12,45 @@ const FREE: u64 = 1 << ZSTD_WINDOW_LOG_MAX;
 /// A decoder's share of the job's memory budget for windows larger than `FREE`.
 #[derive(Debug, Default)]
 pub(crate) struct Windows {
-    left: Arc<AtomicU64>,
-    own: u64,
+    available: Arc<AtomicU64>,
+    share: u64,
 }
 
 impl Windows {
     pub(crate) fn new(bytes: u64) -> Self {
-        Self { left: Arc::new(bytes.into()), own: 0 }
+        Self { available: Arc::new(bytes.into()), share: 0 }
     }
 
     /// The largest window that this decoder could currently get, in bytes.
-    pub(super) fn most(&self) -> u64 {
-        FREE.max(self.own + self.left.load(Ordering::Relaxed))
+    pub(super) fn limit(&self) -> u64 {
+        FREE.max(self.share + self.available.load(Ordering::Relaxed))
     }
 
     /// Grows this decoder's share to `bytes`. Returns false if the budget has too little left.
     pub(super) fn grow(&mut self, bytes: u64) -> bool {
-        if bytes <= FREE.max(self.own) {
+        if bytes <= FREE.max(self.share) {
             return true;
         }
-        let taken =
-            self.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(bytes - self.own));
-        self.own = if taken.is_ok() { bytes } else { self.own };
-        taken.is_ok()
+
+        let take = |available: u64| available.checked_sub(bytes - self.share);
+        if self.available.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_err() {
+            return false;
+        }
+        self.share = bytes;
+        true
     }
 }
 
 /// A clone draws on the same budget, and starts with an empty share.
 impl Clone for Windows {
     fn clone(&self) -> Self {
-        Self { left: self.left.clone(), own: 0 }
+        Self { available: self.available.clone(), share: 0 }
     }
 }
 
 impl Drop for Windows {
     fn drop(&mut self) {
-        self.left.fetch_add(self.own, Ordering::Relaxed);
+        self.available.fetch_add(self.share, Ordering::Relaxed);
     }
 }
 

@@ -25,7 +25,7 @@ impl<R: Read> Decoder<R> {
     /// Raises liblzma's memory limit until the next dictionary fits. Fails if the window budget does not allow that.
     fn make_room(&mut self) -> io::Result<()> {
         let mut limits = std::iter::successors(Some(1u64 << 20), |limit| limit.checked_add(limit / 4));
-        let fits = limits.find(|limit| *limit > self.windows.most() || self.stream.set_memlimit(*limit).is_ok());
+        let fits = limits.find(|limit| *limit > self.windows.limit() || self.stream.set_memlimit(*limit).is_ok());
         if fits.is_some_and(|limit| self.windows.grow(limit)) {
             return Ok(());
         }
@@ -35,15 +35,19 @@ impl<R: Read> Decoder<R> {
 
 impl<R: Read> Read for Decoder<R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        let invalid = |what: String| io::Error::new(io::ErrorKind::InvalidData, what + "; check the file with 'xz -t'");
+        let invalid =
+            |message: String| io::Error::new(io::ErrorKind::InvalidData, message + "; check the file with 'xz -t'");
         while !self.has_ended && !out.is_empty() {
             let input = self.packed.fill_buf()?;
-            let before = (self.stream.total_in(), self.stream.total_out());
+            let in_before = self.stream.total_in();
+            let out_before = self.stream.total_out();
             let is_last = input.is_empty();
-            let status = self.stream.process(input, out, if is_last { Action::Finish } else { Action::Run });
-            self.packed.consume((self.stream.total_in() - before.0) as usize);
+            let action = if is_last { Action::Finish } else { Action::Run };
+            let status = self.stream.process(input, out, action);
+
             let offset = self.stream.total_in();
-            let len = (self.stream.total_out() - before.1) as usize;
+            self.packed.consume((offset - in_before) as usize);
+            let len = (self.stream.total_out() - out_before) as usize;
             match status {
                 Ok(Status::StreamEnd) => self.has_ended = true,
                 Ok(_) if is_last && len == 0 => {

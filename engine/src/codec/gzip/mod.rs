@@ -99,7 +99,8 @@ fn skip_header(compressed: &mut Compressed<'_>) -> io::Result<()> {
 
 fn next<const N: usize>(compressed: &mut Compressed<'_>) -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
-    compressed.read_exact(&mut bytes).map(|()| bytes)
+    compressed.read_exact(&mut bytes)?;
+    Ok(bytes)
 }
 
 fn corrupt(cause: &str) -> io::Error {
