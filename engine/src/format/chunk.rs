@@ -54,8 +54,20 @@ impl<'c> Chunk<'c> {
     }
 
     pub(crate) fn new_with(bytes: &'c [u8], format: Format, input: InputId, name: &'c str, isa: Isa) -> Self {
-        let (offset, header, rows, warnings, is_for_rows, typed) = Default::default();
-        Self { bytes, format, isa, input, name, offset, begins_input: true, header, rows, warnings, is_for_rows, typed }
+        Self {
+            bytes,
+            format,
+            isa,
+            input,
+            name,
+            offset: 0,
+            begins_input: true,
+            header: &[],
+            rows: 0,
+            warnings: None,
+            is_for_rows: false,
+            typed: None,
+        }
     }
 
     /// Sets the chunk's offset in its input. Drops a byte order mark at the start of the input.
@@ -101,12 +113,18 @@ impl<'c> Chunk<'c> {
 
     /// Raises warnings if the row that was detected as the header of a CSV input may not be the real header.
     pub(crate) fn check_header(&self, csv: Csv) {
-        let Some(warnings) = self.warnings.filter(|_| self.begins_input) else { return };
+        let Some(warnings) = self.warnings else { return };
+        if !self.begins_input {
+            return;
+        }
+
         let row = Self { bytes: self.rows(), ..*self }.records().next().unwrap_or_default();
         let is_title = |row: &[u8]| !self.follows_header(row) && !self.is_header(row) && !csv.is_blank(row);
         let has_titles = self.records().find(|row| !row.starts_with(b"sep=")).is_some_and(is_title);
-        let titles = (has_titles && csv.guesses_header()).then_some(InputWarning::Titles);
-        for warning in titles.into_iter().chain(csv.warning(self.header, row)) {
+        if has_titles && csv.guesses_header() {
+            warnings.raise_at(InputWarning::Titles, self.input, self.header);
+        }
+        if let Some(warning) = csv.warning(self.header, row) {
             warnings.raise_at(warning, self.input, self.header);
         }
 
@@ -117,7 +135,10 @@ impl<'c> Chunk<'c> {
 
     /// Warns if the inputs use different separators. This matters for apps that copy rows to the output unchanged.
     pub(crate) fn check_separator(&self, csv: Csv) {
-        if let Some((warnings, separator)) = self.warnings.zip(csv.separator()).filter(|_| self.begins_input) {
+        if self.begins_input
+            && let Some(warnings) = self.warnings
+            && let Some(separator) = csv.separator()
+        {
             warnings.add_separator(self.input, separator);
         }
     }
@@ -134,14 +155,14 @@ impl<'c> Chunk<'c> {
 
     /// Records a warning about the input, for a note at the job's end.
     pub(crate) fn raise(&self, warning: InputWarning) {
-        for warnings in self.warnings {
+        if let Some(warnings) = self.warnings {
             warnings.raise(warning, self.input);
         }
     }
 
     /// Like [`Chunk::raise`] for a warning with a detail.
     pub(crate) fn raise_at(&self, warning: InputWarning, detail: &[u8]) {
-        for warnings in self.warnings {
+        if let Some(warnings) = self.warnings {
             warnings.raise_at(warning, self.input, detail);
         }
     }
@@ -205,9 +226,9 @@ impl<'c> Chunk<'c> {
 
     #[inline(always)]
     pub(crate) fn runs(&self, class: Class<'_>, mut f: impl FnMut(&'c [u8])) {
-        let left = if self.separates(class) { words::runs(self.isa, class, self.bytes, &mut f) } else { self.bytes };
-        if !left.is_empty() {
-            self.runs_of_each_record(left, class, &mut f);
+        let rest = if self.separates(class) { words::runs(self.isa, class, self.bytes, &mut f) } else { self.bytes };
+        if !rest.is_empty() {
+            self.runs_of_each_record(rest, class, &mut f);
         }
     }
 
@@ -227,8 +248,8 @@ impl<'c> Chunk<'c> {
     /// Finds the runs in each record separately. This is rarely needed, so it is kept out of the inlined fast path.
     #[cold]
     #[inline(never)]
-    pub(crate) fn runs_of_each_record(&self, left: &'c [u8], class: Class<'_>, f: &mut dyn FnMut(&'c [u8])) {
-        for record in self.part(left).records() {
+    pub(crate) fn runs_of_each_record(&self, rest: &'c [u8], class: Class<'_>, f: &mut dyn FnMut(&'c [u8])) {
+        for record in self.part(rest).records() {
             words::runs_bytewise(class, record, f);
         }
     }
@@ -281,9 +302,9 @@ impl<'c> Iterator for Records<'c> {
 
         // The last line may lack its line feed. In that case, a trailing carriage return is kept.
         let Some(end) = self.separators.next() else { return Some(std::mem::take(&mut self.rest)) };
-        let at = end - (self.separators.bytes.len() - self.rest.len());
-        let record = &self.rest[..at];
-        self.rest = &self.rest[at + 1..];
+        let len = end - (self.separators.bytes.len() - self.rest.len());
+        let record = &self.rest[..len];
+        self.rest = &self.rest[len + 1..];
         match record {
             [line @ .., b'\r'] if self.separators.wanted == [b'\n'] => Some(line),
             _ => Some(record),

@@ -74,11 +74,12 @@ impl Delimiter {
     /// The start of the first record that begins at `start` or later, and before `end`.
     fn record_from(self, input: &[u8], start: usize, end: usize) -> Option<usize> {
         if start == 0 {
-            return (end > 0).then_some(0);
+            return if end > 0 { Some(0) } else { None };
         }
         let from = self.uncrossed(input, start);
-        let ends = memmem::find_iter(&input[from..end.max(from)], self.as_bytes());
-        ends.map(|at| from + at + self.as_bytes().len()).find(|at| *at >= start).filter(|at| *at < end)
+        let matches = memmem::find_iter(&input[from..end.max(from)], self.as_bytes());
+        let mut record_starts = matches.map(|offset| from + offset + self.as_bytes().len());
+        record_starts.find(|offset| *offset >= start).filter(|offset| *offset < end)
     }
 
     /// Finds an offset before `start` that is not inside any match of the delimiter. A search for records must begin at

@@ -19,8 +19,11 @@ pub(crate) fn needs_lines(name: &str, head: &[u8]) -> bool {
     // instead of incomplete input, so trim these characters.
     let whole = text.len() - text.iter().rev().take_while(|byte| b"+-.eE".contains(byte)).count();
     let mut values = serde_json::Deserializer::from_slice(&text[..whole]).into_iter::<IgnoredAny>();
-    let is_valid = matches!(text.first(), Some(b'[' | b'{'));
-    match values.next().filter(|_| is_valid) {
+    if !matches!(text.first(), Some(b'[' | b'{')) {
+        return false;
+    }
+
+    match values.next() {
         None => false,
         // Invalid JSON: treat the file as JSON Lines whose first record is bad.
         Some(Err(e)) if !e.is_eof() => false,
@@ -70,16 +73,22 @@ enum State {
 impl<R: Read> Relined<R> {
     pub(crate) fn new(name: &str, mut text: R) -> io::Result<Self> {
         let mut start = Vec::new();
-        let mut read = |start: &mut Vec<u8>| text.by_ref().take(start.len().max(4096) as u64).read_to_end(start);
-
         // Read past the first line, to tell a file that is one array from JSON Lines whose records are arrays.
-        while read(&mut start)? > 0 && !start.trim_ascii().contains(&b'\n') && (start.len() as u64) < FIRST_LINE {}
+        loop {
+            let limit = start.len().max(4096) as u64;
+            let read = text.by_ref().take(limit).read_to_end(&mut start)?;
+            if read == 0 || start.trim_ascii().contains(&b'\n') || start.len() as u64 >= FIRST_LINE {
+                break;
+            }
+        }
+
         let first = start.strip_prefix(super::MARK).unwrap_or(&start).trim_ascii();
         let line = first.split(|byte| *byte == b'\n').next().unwrap_or_default();
         let is_one_line = line.len() == first.len();
-        let is_lines = match is_one_line {
-            true => first.starts_with(b"[") && !is_table(name, first),
-            false => serde_json::from_slice::<IgnoredAny>(line).is_ok(),
+        let is_lines = if is_one_line {
+            first.starts_with(b"[") && !is_table(name, first)
+        } else {
+            serde_json::from_slice::<IgnoredAny>(line).is_ok()
         };
 
         let is_array = !is_lines && first.starts_with(b"[");
@@ -129,26 +138,31 @@ impl<R: Read> Read for Relined<R> {
             return if self.depth == 0 { Ok(0) } else { Err(invalid("the file ends within a JSON value")) };
         }
 
-        let mut taken = 0;
+        let mut consumed = 0;
         let mut len = 0;
-        while let Some(byte) = self.text.buffer().get(taken).copied().filter(|_| len < out.len()) {
+        while len < out.len()
+            && let Some(&byte) = self.text.buffer().get(consumed)
+        {
             if self.state == State::AfterValue {
-                (out[len], self.state) = (b'\n', State::Outside);
-                taken += usize::from(byte.is_ascii_whitespace());
+                out[len] = b'\n';
+                self.state = State::Outside;
+                if byte.is_ascii_whitespace() {
+                    consumed += 1;
+                }
             } else {
                 out[len] = self.convert(byte)?;
-                taken += 1;
+                consumed += 1;
             }
             len += 1;
         }
 
-        self.text.consume(taken);
+        self.text.consume(consumed);
         Ok(len)
     }
 }
 
-fn invalid(what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what)
+fn invalid(message: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
 #[cfg(test)]

@@ -94,7 +94,7 @@ fn escape(out: &mut Vec<u8>, Range { start, end }: Range<usize>) {
         out.copy_within(at + 1..end, at + 1 + extra);
         out[at + extra - 1..][..2].copy_from_slice(&[ESCAPE, code]);
         end = at;
-        extra = extra - 1;
+        extra -= 1;
     }
 }
 
@@ -115,11 +115,15 @@ pub(crate) fn read(bytes: &[u8], mut f: impl FnMut(&[u8]) -> Option<()>) -> Opti
     let mut specials = Separators::of([END, ESCAPE], bytes);
     let mut start = 0;
     let mut unescaped = Vec::new();
+
     while let Some(at) = specials.next() {
-        let mut record = bytes.get(std::mem::replace(&mut start, at + 1)..at)?;
+        let mut record = bytes.get(start..at)?;
+        start = at + 1;
         if bytes[at] == ESCAPE {
             unescaped.extend_from_slice(record);
-            unescaped.push(*[END, ESCAPE].get(usize::from(*bytes.get(start)?))?);
+            let code = *bytes.get(start)?;
+            let byte = *[END, ESCAPE].get(usize::from(code))?;
+            unescaped.push(byte);
             start += 1;
             continue;
         }
@@ -132,7 +136,10 @@ pub(crate) fn read(bytes: &[u8], mut f: impl FnMut(&[u8]) -> Option<()>) -> Opti
         f(record)?;
         unescaped.clear();
     }
-    (start == bytes.len() && unescaped.is_empty()).then_some(())
+    if start != bytes.len() || !unescaped.is_empty() {
+        return None;
+    }
+    Some(())
 }
 
 /// Reads records that arrive in blocks.
@@ -146,15 +153,21 @@ impl Reader {
     /// Calls `f` with each record that ends in this block. Returns `None` if the bytes are damaged, or if `f` returns
     /// `None`.
     pub fn push(&mut self, mut block: &[u8], mut f: impl FnMut(&[u8]) -> Option<()>) -> Option<()> {
-        let cut = block.split_off(memchr::memrchr(END, block).map_or(0, |end| end + 1)..)?;
+        let complete = memchr::memrchr(END, block).map_or(0, |end| end + 1);
+        let cut = block.split_off(complete..)?;
         if !self.cut.is_empty() && !block.is_empty() {
-            self.cut.extend_from_slice(block.split_off(..=memchr::memchr(END, block)?)?);
+            let first_end = memchr::memchr(END, block)?;
+            self.cut.extend_from_slice(block.split_off(..=first_end)?);
             read(&self.cut, &mut f)?;
             self.cut.clear();
         }
+
         read(block, &mut f)?;
         self.cut.extend_from_slice(cut);
-        (self.cut.len() <= LONGEST).then_some(())
+        if self.cut.len() > LONGEST {
+            return None;
+        }
+        Some(())
     }
 
     /// Whether the bytes so far end with a whole record.

@@ -82,17 +82,23 @@ struct Variants(Mutex<BTreeMap<Vec<u8>, u32>>);
 
 impl Variants {
     fn add(&self, input: u32, variant: Vec<u8>) {
-        let mut all = lock(&self.0);
-        all.entry(variant).and_modify(|first| *first = input.min(*first)).or_insert(input);
-        if let Some(last) = all.values().max().copied().filter(|_| all.len() > 2) {
-            all.retain(|_, first| *first != last);
+        let mut variants = lock(&self.0);
+        variants.entry(variant).and_modify(|first| *first = input.min(*first)).or_insert(input);
+        if variants.len() > 2
+            && let Some(&last) = variants.values().max()
+        {
+            variants.retain(|_, first| *first != last);
         }
     }
 
     fn second(&self) -> Option<(Vec<u8>, u32)> {
-        let all = lock(&self.0);
-        let last = all.iter().max_by_key(|(_, input)| **input).filter(|_| all.len() > 1);
-        last.map(|(variant, input)| (variant.clone(), *input))
+        let variants = lock(&self.0);
+        if variants.len() < 2 {
+            return None;
+        }
+
+        let (variant, input) = variants.iter().max_by_key(|(_, input)| **input)?;
+        Some((variant.clone(), *input))
     }
 }
 
@@ -139,12 +145,11 @@ impl InputWarnings {
 
     /// The notes for the user. `names` are the names of all inputs.
     pub(crate) fn notes(&self, names: &[String]) -> Vec<String> {
-        for (warning, all) in
-            [(InputWarning::OtherHeader, &self.headers), (InputWarning::OtherSeparator, &self.separators)]
-        {
-            for (variant, input) in all.second() {
-                self.raise_at(warning, input, &variant);
-            }
+        if let Some((header, input)) = self.headers.second() {
+            self.raise_at(InputWarning::OtherHeader, input, &header);
+        }
+        if let Some((separator, input)) = self.separators.second() {
+            self.raise_at(InputWarning::OtherSeparator, input, &separator);
         }
 
         let details = lock(&self.details);

@@ -54,11 +54,17 @@ impl Window<'_> {
                 _ => start > 0,
             };
 
-        let records = is_clear.then(|| format.cut_known(None, bytes, start, bytes.len()))?;
-        match records.is_empty() {
-            true => (self.from + bytes.len() as u64 == self.len).then_some(self.len),
-            false => Some(self.from + records.start as u64),
+        if !is_clear {
+            return None;
         }
+
+        let records = format.cut_known(None, bytes, start, bytes.len());
+        if !records.is_empty() {
+            return Some(self.from + records.start as u64);
+        }
+
+        let reaches_end = self.from + bytes.len() as u64 == self.len;
+        reaches_end.then_some(self.len)
     }
 
     fn cut_fixed(&self, size: u64, range: Range<u64>) -> Option<Range<usize>> {
@@ -69,7 +75,10 @@ impl Window<'_> {
             return Some(0..0);
         }
         let is_whole = start >= self.from && end <= self.from + self.bytes.len() as u64;
-        is_whole.then(|| (start - self.from) as usize..(end - self.from) as usize)
+        if !is_whole {
+            return None;
+        }
+        Some((start - self.from) as usize..(end - self.from) as usize)
     }
 }
 

@@ -155,7 +155,8 @@ impl Edges {
         if self.n % 2 == 1 {
             // The previous batch ended inside a run. Make that run's start the new base.
             self.base += self.valid()[self.n - 1] as usize;
-            (self.found[0], self.n) = (MaybeUninit::new(0), 1);
+            self.found[0] = MaybeUninit::new(0);
+            self.n = 1;
         } else {
             self.base = self.done;
             self.n = 0;
@@ -201,7 +202,7 @@ impl Edges {
             self.found[self.n].write((self.done - self.base) as u32);
             self.n += (now ^ self.inside) as usize;
             self.inside = now;
-            self.done = self.done + 1;
+            self.done += 1;
         }
     }
 
@@ -422,8 +423,12 @@ mod x86 {
             /// bytes after `edges.done`.
             #[target_feature(enable = $features)]
             pub(crate) unsafe fn $name(edges: &mut Edges, set: &$set, bytes: &[u8], end: usize) {
-                let (found, base) = (&mut edges.found, edges.base);
-                let (mut n, mut done, mut inside) = (edges.n, edges.done, edges.inside);
+                let found = &mut edges.found;
+                let base = edges.base;
+                let mut n = edges.n;
+                let mut done = edges.done;
+                let mut inside = edges.inside;
+
                 while done < end {
                     // SAFETY: the 64 bytes at `done` are within the slice, or else the remaining bytes are copied to a
                     // buffer. `found` has room for one edge per byte of this batch, one edge carried over from the
@@ -445,10 +450,14 @@ mod x86 {
                     }
                     done += 64;
                 }
-                (edges.n, edges.done, edges.inside) = (n, done, inside);
+
+                edges.n = n;
+                edges.done = done;
+                edges.inside = inside;
             }
         };
     }
+
     finder!(words_sse2, (), "sse2", alnum_sse2, positions);
     finder!(words_avx2, (), "avx2,bmi1,bmi2,lzcnt,popcnt", alnum_avx2, positions_avx2);
     finder!(

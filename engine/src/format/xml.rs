@@ -47,10 +47,10 @@ impl Marks {
         let overlap = |a: &[u8], b: &[u8]| {
             memmem::find(a, b).is_some() || (1..a.len().min(b.len())).any(|n| a[a.len() - n..] == b[..n])
         };
-        match overlap(begin, end) || overlap(end, begin) {
-            true => Err("the begin and end marks of records must not overlap or contain each other".into()),
-            false => Ok(marks),
+        if overlap(begin, end) || overlap(end, begin) {
+            return Err("the begin and end marks of records must not overlap or contain each other".into());
         }
+        Ok(marks)
     }
 
     /// The elements with this name.
@@ -58,11 +58,12 @@ impl Marks {
     /// # Errors
     /// Fails if this is not a valid name, or if it is too long.
     pub fn element(name: &str) -> Result<Self, String> {
-        let wrong = |c: char| c.is_whitespace() || c.is_control() || "<>/=&'\"!?".contains(c);
-        if name.is_empty() || name.contains(wrong) {
+        let is_forbidden = |c: char| c.is_whitespace() || c.is_control() || "<>/=&'\"!?".contains(c);
+        if name.is_empty() || name.contains(is_forbidden) {
             return Err(format!("write the name of an element as in xml:page, not '{name}'"));
         }
-        let [begin, end] = [format!("<{name}"), format!("</{name}>")];
+        let begin = format!("<{name}");
+        let end = format!("</{name}>");
         Ok(Self { begin: Delimiter::new(begin.as_bytes())?, end: Delimiter::new(end.as_bytes())?, tags: true })
     }
 
@@ -82,8 +83,8 @@ impl Marks {
 
     /// The first begin mark from `at` on.
     fn begin_from(&self, text: &[u8], at: usize) -> Option<Mark> {
-        let all = memmem::find_iter(text.get(at..)?, self.begin.as_bytes());
-        all.map(|n| at + n).find_map(|at| self.begin_at(text, at))
+        let matches = memmem::find_iter(text.get(at..)?, self.begin.as_bytes());
+        matches.map(|n| at + n).find_map(|at| self.begin_at(text, at))
     }
 
     /// Offset after the record that begins with `mark`.
@@ -118,21 +119,26 @@ impl Marks {
         loop {
             let from = at.saturating_sub(size);
             let within = |mark: &[u8]| from..text.len().min(at + mark.len() - 1);
-            let end = self.end.as_bytes();
-            let end = memmem::rfind(&text[within(end)], end).map(|n| from + n);
-            let end = end.map(|at| Mark { at, after: at + self.end.as_bytes().len(), ends: true });
-            let begin = self.begin.as_bytes();
-            let mut to = within(begin);
-            let begin = std::iter::from_fn(|| {
-                let found = from + memmem::rfind(&text[to.clone()], begin)?;
-                to.end = found + begin.len() - 1;
-                Some(found)
-            });
 
-            let mut begin = begin.take_while(|at| end.as_ref().is_none_or(|end| end.at < *at));
-            let begin = begin.find_map(|at| self.begin_at(text, at));
-            if begin.is_some() || end.is_some() || from == 0 || size > LONGEST {
-                return begin.or(end);
+            let end_mark = self.end.as_bytes();
+            let end_at = memmem::rfind(&text[within(end_mark)], end_mark).map(|n| from + n);
+            let end = end_at.map(|at| Mark { at, after: at + end_mark.len(), ends: true });
+
+            let begin_mark = self.begin.as_bytes();
+            let mut unsearched = within(begin_mark);
+            while let Some(n) = memmem::rfind(&text[unsearched.clone()], begin_mark) {
+                let found = from + n;
+                if end_at.is_some_and(|end_at| end_at >= found) {
+                    break;
+                }
+                if let Some(begin) = self.begin_at(text, found) {
+                    return Some(begin);
+                }
+                unsearched.end = found + begin_mark.len() - 1;
+            }
+
+            if end.is_some() || from == 0 || size > LONGEST {
+                return end;
             }
             size = size.saturating_mul(4);
         }
@@ -163,7 +169,10 @@ impl Marks {
     pub(crate) fn cut(&self, text: &[u8], start: usize, end: usize, record: Option<usize>) -> Range<usize> {
         let end = end.min(text.len());
         let from = record.unwrap_or_else(|| self.record_from(text, start));
-        from..if from < end { self.record_from(text, end) } else { from }
+        if from >= end {
+            return from..from;
+        }
+        from..self.record_from(text, end)
     }
 
     /// See [`Format::complete`](super::Format::complete). Includes the text between records.

@@ -9,7 +9,7 @@ use super::{Csv, ONE_COLUMN};
 #[derive(Clone, Debug)]
 pub struct Cells<'r> {
     csv: Csv,
-    left: Option<&'r [u8]>,
+    rest: Option<&'r [u8]>,
 }
 
 impl<'r> Cells<'r> {
@@ -17,12 +17,14 @@ impl<'r> Cells<'r> {
     /// of the quoted section at the start of the cell, or 0 if it has none.
     fn next_raw(&mut self) -> Option<(&'r [u8], usize)> {
         let csv = self.csv;
-        let rest = self.left?;
-        let rest = &rest[rest.iter().take_while(|byte| csv.spaced && **byte == b' ').count()..];
+        let rest = self.rest?;
+        let spaces = rest.iter().take_while(|byte| csv.spaced && **byte == b' ').count();
+        let rest = &rest[spaces..];
+
         let quoted = csv.quoted(rest);
         let separator = csv.separator.unwrap_or(ONE_COLUMN);
         let end = rest[quoted..].iter().position(|byte| *byte == separator).map(|n| quoted + n);
-        self.left = end.map(|end| &rest[end + 1..]);
+        self.rest = end.map(|end| &rest[end + 1..]);
         Some((&rest[..end.unwrap_or(rest.len())], quoted))
     }
 }
@@ -39,7 +41,7 @@ impl<'r> Iterator for Cells<'r> {
 impl Csv {
     /// The cells of a row. `row` must not include its line end.
     pub(crate) fn cells(self, row: &[u8]) -> Cells<'_> {
-        Cells { csv: self, left: Some(row) }
+        Cells { csv: self, rest: Some(row) }
     }
 
     /// Number of cells of a row.
@@ -51,7 +53,7 @@ impl Csv {
     /// This dialect, with `spaced` set if a space follows each separator in `header`.
     pub(crate) fn spaced_as(self, header: &[u8]) -> Self {
         let mut cells = Self { spaced: true, ..self }.cells(header);
-        let mut after_separators = std::iter::from_fn(|| cells.next_raw().and(cells.left)).peekable();
+        let mut after_separators = std::iter::from_fn(|| cells.next_raw().and(cells.rest)).peekable();
         let is_spaced = after_separators.peek().is_some() && after_separators.all(|rest| rest.starts_with(b" "));
         Self { spaced: is_spaced && self.separator != Some(b' '), ..self }
     }
@@ -129,7 +131,10 @@ impl Csv {
             Ok(text) => text.trim().into(),
             Err(_) => name.trim_ascii().to_vec(),
         };
-        self.has_names().then(|| self.cells(without_end(header)).map(trimmed).collect())
+        if !self.has_names() {
+            return None;
+        }
+        Some(self.cells(without_end(header)).map(trimmed).collect())
     }
 
     /// Whether a row has only white space, or only separators, which is how spreadsheets write empty rows. A row with a

@@ -110,22 +110,23 @@ impl FromStr for Csv {
 impl fmt::Display for Csv {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.separator {
-            None => f.write_str("csv"),
-            Some(b'\t') => f.write_str("csv:\\t"),
-            Some(separator) => write!(f, "csv:{}", char::from(separator)),
-        }?;
-
+            None => f.write_str("csv")?,
+            Some(b'\t') => f.write_str("csv:\\t")?,
+            Some(separator) => write!(f, "csv:{}", char::from(separator))?,
+        }
         match self.header {
-            HeaderRow::Guessed => Ok(()),
-            HeaderRow::None => f.write_str(",header=none"),
-            HeaderRow::Number(n) => write!(f, ",header={n}"),
-        }?;
-
+            HeaderRow::Guessed => {}
+            HeaderRow::None => f.write_str(",header=none")?,
+            HeaderRow::Number(n) => write!(f, ",header={n}")?,
+        }
         match self.quote {
-            Some(b'"') => Ok(()),
-            Some(_) => f.write_str(",quote=single"),
-            None => f.write_str(",quote=none"),
-        }?;
-        f.write_str(if self.backslash { ",escape=backslash" } else { "" })
+            Some(b'"') => {}
+            Some(_) => f.write_str(",quote=single")?,
+            None => f.write_str(",quote=none")?,
+        }
+        if self.backslash {
+            f.write_str(",escape=backslash")?;
+        }
+        Ok(())
     }
 }

@@ -36,7 +36,11 @@ impl Csv {
 
         match self.header {
             HeaderRow::Guessed => return self.guess(start, at),
-            HeaderRow::Number(n) => (above + 1..n).for_each(|_| at = self.row_at(start, at).end),
+            HeaderRow::Number(n) => {
+                for _ in above + 1..n {
+                    at = self.row_at(start, at).end;
+                }
+            }
             HeaderRow::None => {}
         }
 
@@ -69,21 +73,22 @@ impl Csv {
             }
 
             let csv = self.detect(row);
-            let whole = || Header { csv, row: csv.row_at(start, at) };
+            let candidate = || Header { csv, row: csv.row_at(start, at) };
             let has_names = csv.cells(row).skip(1).any(|cell| !cell.trim_ascii().is_empty());
 
             // Most rows must have as many cells as this row. After an empty line, exactly half suffices, so that a
             // title followed by a header without data rows is recognised.
-            let usual = || csv.balance(text, 2 * rows + FIRST_ROWS, csv.width(row)) + isize::from(after_empty) > 0;
-            let follows_titles = || usual() && !csv.cells(row).all(|cell| is_number(&cell));
+            let min_balance = if after_empty { 0 } else { 1 };
+            let has_usual_width = || csv.balance(text, 2 * rows + FIRST_ROWS, csv.width(row)) >= min_balance;
+            let follows_titles = || has_usual_width() && !csv.cells(row).all(|cell| is_number(&cell));
             let is_comment = csv.is_comment(row, &text[end..]);
             if has_names && !is_comment && (first.is_none() || follows_titles()) {
-                return whole();
+                return candidate();
             }
 
-            first.get_or_insert_with(whole);
+            first.get_or_insert_with(candidate);
             at = end;
-            rows = rows + 1;
+            rows += 1;
             after_empty = false;
         }
         first.unwrap_or(Header { csv: self.detect(b""), row: at..at })
@@ -104,7 +109,8 @@ impl Csv {
 
     /// A prefix of the file that is long enough for [`Csv::header`] to find the same header as in the whole file.
     pub(crate) fn start(self, file: &[u8]) -> &[u8] {
-        &file[..self.header(file).row.end.max(START).min(file.len())]
+        let header_end = self.header(file).row.end;
+        &file[..header_end.max(START).min(file.len())]
     }
 
     /// Whether the first bytes of a stream, `start`, are enough to find its whole header.
@@ -117,10 +123,12 @@ impl Csv {
     fn detect(self, row: &[u8]) -> Self {
         let row = without_end(row);
         let with = |separator: &u8| Self { separator: Some(*separator), ..self }.spaced_as(row);
-        let all = self.separator.as_ref().map_or(SEPARATORS, std::slice::from_ref).iter().map(with);
+        let separators = self.separator.as_ref().map_or(SEPARATORS, std::slice::from_ref);
         // Of several maxima, `max_by_key` returns the last.
-        let best = all.max_by_key(|csv| csv.width(row)).filter(|csv| self.separator.is_some() || csv.width(row) > 1);
-        best.unwrap_or(Self { separator: Some(ONE_COLUMN), ..self })
+        match separators.iter().map(with).max_by_key(|csv| csv.width(row)) {
+            Some(best) if self.separator.is_some() || best.width(row) > 1 => best,
+            _ => Self { separator: Some(ONE_COLUMN), ..self },
+        }
     }
 
     /// Returns a warning if `header` does not look like the header for `row`, the row after it.
@@ -138,13 +146,19 @@ impl Csv {
         let n = names.len();
         names.sort_unstable();
         names.dedup();
-        (self.has_names() && (names.len() < n || self.filled(row).len() > n)).then_some(InputWarning::OddHeader)
+        let has_duplicates = names.len() < n;
+        if self.has_names() && (has_duplicates || self.filled(row).len() > n) {
+            return Some(InputWarning::OddHeader);
+        }
+        None
     }
 
     /// The cells of a row, trimmed of white space, without any trailing empty cells.
     pub(crate) fn filled(self, row: &[u8]) -> Vec<Vec<u8>> {
         let mut cells: Vec<_> = self.cells(without_end(row)).map(|cell| cell.trim_ascii().to_vec()).collect();
-        while cells.pop_if(|last| last.is_empty()).is_some() {}
+        while cells.last().is_some_and(Vec::is_empty) {
+            cells.pop();
+        }
         cells
     }
 }
@@ -161,7 +175,8 @@ fn is_number(cell: &[u8]) -> bool {
 
 /// A row without its line end.
 pub(super) fn without_end(row: &[u8]) -> &[u8] {
-    &row[..row.iter().rposition(|byte| !matches!(byte, b'\n' | b'\r')).map_or(0, |last| last + 1)]
+    let len = row.iter().rposition(|byte| !matches!(byte, b'\n' | b'\r')).map_or(0, |last| last + 1);
+    &row[..len]
 }
 
 #[cfg(test)]

@@ -43,7 +43,8 @@ pub(crate) enum BadQuote {
 impl Csv {
     /// Whether the quote at `at` starts a quoted cell, assuming that `at` is not inside one.
     fn opens(self, text: &[u8], at: usize) -> bool {
-        let before = &text[..at - text[..at].iter().rev().take_while(|byte| self.spaced && **byte == b' ').count()];
+        let spaces = text[..at].iter().rev().take_while(|byte| self.spaced && **byte == b' ').count();
+        let before = &text[..at - spaces];
         let row = before.strip_suffix(MARK).unwrap_or(before);
         match before.last() {
             Some(byte) if self.separator.map_or(SEPARATORS.contains(byte), |separator| separator == *byte) => true,
@@ -73,8 +74,8 @@ impl Csv {
     ) -> Result<Option<usize>, usize> {
         let Some(quote) = self.quote else { return Ok(None) };
         loop {
-            let most = open.map_or(end, |first| end.min(first + LONGEST_CELL));
-            let found = text.get(at..most).and_then(|rest| match open {
+            let limit = open.map_or(end, |first| end.min(first + LONGEST_CELL));
+            let found = text.get(at..limit).and_then(|rest| match open {
                 Some(_) if self.backslash => memchr::memchr2(quote, b'\\', rest),
                 _ => memchr::memchr(quote, rest),
             });
@@ -165,7 +166,10 @@ impl Csv {
     pub(crate) fn cut(self, text: &[u8], start: usize, end: usize, row: Option<usize>) -> Range<usize> {
         let end = end.min(text.len());
         let from = row.unwrap_or_else(|| self.row_from(text, start, None));
-        from..if from < end { self.row_from(text, end, Some(from)) } else { from }
+        if from >= end {
+            return from..from;
+        }
+        from..self.row_from(text, end, Some(from))
     }
 
     /// See [`Format::complete`](super::Format::complete).
@@ -219,7 +223,11 @@ impl Csv {
                 stray.get_or_insert((cell.start, BadQuote::TextAfter));
             }
         });
-        stray.or(open.unwrap_or_else(Some).map(|quote| (quote, BadQuote::Unclosed)))
+        let unclosed = match open {
+            Ok(open) => open,
+            Err(quote) => Some(quote),
+        };
+        stray.or(unclosed.map(|quote| (quote, BadQuote::Unclosed)))
     }
 
     /// Whether `rows` contains a quoted cell that exceeds the maximum length, which suggests a missing closing quote.
