@@ -40,7 +40,8 @@ impl Folder {
             }
             options.open(&path)
         };
-        open().map(|file| Box::new(file) as _).map_err(Error::at(action, &path))
+        let file = open().map_err(Error::at(action, &path))?;
+        Ok(Box::new(file))
     }
 
     fn walk(&self, below: &str, found: &mut Vec<(String, u64)>) -> io::Result<()> {
@@ -69,10 +70,13 @@ impl Scratch for Folder {
     fn create(&self, name: &str) -> Result<Box<dyn Write + Send>, Error> {
         let create = || self.open("create", name, File::options().write(true).create_new(true));
         // Replace an existing file instead of truncating it, because it may be mapped, or hard-linked into a store.
-        create().or_else(|e| match e.source.kind() {
-            io::ErrorKind::AlreadyExists => self.remove(name).and_then(|()| create()),
-            _ => Err(e),
-        })
+        match create() {
+            Err(e) if e.source.kind() == io::ErrorKind::AlreadyExists => {
+                self.remove(name)?;
+                create()
+            }
+            result => result,
+        }
     }
 
     fn append(&self, name: &str) -> Result<Box<dyn Write + Send>, Error> {
@@ -86,25 +90,35 @@ impl Scratch for Folder {
 
     fn mapped(&self, write: &mut Fill<'_>) -> Result<Arc<dyn Mapping>, Error> {
         let mut file = tempfile::tempfile_in(&self.dir).map_err(Error::at("create a file in", &self.dir))?;
-        write(&mut file).and_then(|()| map_open(file, None, false)).map_err(Error::at("write to", &self.dir))
+        write(&mut file).map_err(Error::at("write to", &self.dir))?;
+        map_open(file, None, false).map_err(Error::at("write to", &self.dir))
     }
 
     fn map(&self, name: &str) -> Result<Arc<dyn Mapping>, Error> {
         let path = self.dir.join(name);
-        check_name(name).and_then(|()| map_open(File::open(&path)?, Some(&path), true)).map_err(Error::at("map", &path))
+        let map = || {
+            check_name(name)?;
+            map_open(File::open(&path)?, Some(&path), true)
+        };
+        map().map_err(Error::at("map", &path))
     }
 
     fn remove(&self, name: &str) -> Result<(), Error> {
         let path = self.dir.join(name);
-        match check_name(name).and_then(|()| fs::remove_file(&path)) {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => Err(Error::at("remove", path)(e)),
-            _ => {
-                // Also remove the folders above it, as long as they are empty.
-                let above = Path::new(name).ancestors().skip(1).filter(|p| !p.as_os_str().is_empty());
-                above.map_while(|folder| fs::remove_dir(self.dir.join(folder)).ok()).for_each(drop);
-                Ok(())
+        let removed = check_name(name).and_then(|()| fs::remove_file(&path));
+        if let Err(e) = removed
+            && e.kind() != io::ErrorKind::NotFound
+        {
+            return Err(Error::at("remove", path)(e));
+        }
+
+        // Also remove the folders above it, as long as they are empty.
+        for folder in Path::new(name).ancestors().skip(1) {
+            if folder.as_os_str().is_empty() || fs::remove_dir(self.dir.join(folder)).is_err() {
+                break;
             }
         }
+        Ok(())
     }
 
     fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, Error> {
@@ -140,6 +154,7 @@ impl Write for Unnamed {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.write(bytes)
     }
+
     fn flush(&mut self) -> io::Result<()> {
         self.0.flush()
     }
@@ -170,21 +185,24 @@ struct Mapped {
 pub fn remove_folder(path: &Path) -> io::Result<()> {
     let removed = match fs::remove_dir_all(path) {
         Err(e) if e.kind() == io::ErrorKind::PermissionDenied => {
-            open_up(path);
+            grant_access(path);
             fs::remove_dir_all(path)
         }
         removed => removed,
     };
-    removed.or_else(|e| if e.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(e) })
+    match removed {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
 }
 
 /// Makes all folders below `path` readable and writable, as far as this user is allowed to.
-fn open_up(path: &Path) {
+fn grant_access(path: &Path) {
     // The recursion is bounded by the maximum length of a path. Symbolic links are not followed.
-    if fs::symlink_metadata(path).is_ok_and(|at| at.is_dir()) {
+    if fs::symlink_metadata(path).is_ok_and(|meta| meta.is_dir()) {
         let _ = fs::set_permissions(path, fs::Permissions::from_mode(0o700));
         for entry in fs::read_dir(path).into_iter().flatten().flatten() {
-            open_up(&entry.path());
+            grant_access(&entry.path());
         }
     }
 }
@@ -235,7 +253,8 @@ impl Mapping for Mapped {
     }
 
     fn file(&self) -> Option<&Path> {
-        self.named.as_ref().filter(|_| self.is_final).map(|(path, _)| &**path)
+        let (path, _) = self.named.as_ref()?;
+        if self.is_final { Some(path) } else { None }
     }
 
     fn release(&self, range: Range<usize>) {

@@ -65,7 +65,12 @@ impl Memory {
     }
 
     fn hook(&self, op: Op, name: &str) -> io::Result<()> {
-        self.fault.as_ref().and_then(|fault| fault(op, name)).map_or(Ok(()), Err)
+        if let Some(fault) = &self.fault
+            && let Some(e) = fault(op, name)
+        {
+            return Err(e);
+        }
+        Ok(())
     }
 
     fn get(&self, op: Op, name: &str) -> io::Result<Arc<Vec<u8>>> {

@@ -68,8 +68,11 @@ impl Slice {
 
     /// Like [`Slice::new`], within this slice.
     pub fn part(&self, offset: u64, len: u64) -> Option<Self> {
-        let is_within = offset.checked_add(len)? <= self.range.len() as u64;
-        is_within.then(|| Self::new(self.mapping.clone(), self.range.start as u64 + offset, len))?
+        let end = offset.checked_add(len)?;
+        if end > self.range.len() as u64 {
+            return None;
+        }
+        Self::new(self.mapping.clone(), self.range.start as u64 + offset, len)
     }
 }
 
@@ -77,11 +80,15 @@ impl Mapping for Slice {
     fn bytes(&self) -> &[u8] {
         &self.mapping.bytes()[self.range.clone()]
     }
+
     fn is_intact(&self) -> bool {
         self.mapping.is_intact()
     }
+
     fn release(&self, range: Range<usize>) {
-        self.mapping.release(self.range.start + range.start..self.range.end.min(self.range.start + range.end));
+        let start = self.range.start + range.start;
+        let end = self.range.end.min(self.range.start + range.end);
+        self.mapping.release(start..end);
     }
 }
 

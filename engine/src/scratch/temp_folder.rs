@@ -63,7 +63,8 @@ impl TempFolder {
         };
         let user = rustix::process::geteuid().as_raw();
 
-        for entry in fs::read_dir(parent).into_iter().flatten().flatten().filter(|entry| is_ours(&entry.file_name())) {
+        let Ok(entries) = fs::read_dir(parent) else { return };
+        for entry in entries.flatten().filter(|entry| is_ours(&entry.file_name())) {
             if entry.metadata().is_ok_and(|meta| meta.is_dir() && meta.uid() == user)
                 && let Ok(lock) = File::open(entry.path())
                 && lock.try_lock().is_ok()
