@@ -174,7 +174,10 @@ impl Error {
         };
 
         let text = self.to_string();
-        text.rsplit_once(setting).map_or_else(|| text.clone(), |(before, after)| format!("{before}{flag}{after}"))
+        match text.rsplit_once(setting) {
+            Some((before, after)) => format!("{before}{flag}{after}"),
+            None => text,
+        }
     }
 
     /// Removes the advice to skip a bad record from the error, for jobs that cannot skip any.
@@ -226,8 +229,10 @@ pub struct CodeFailed {
 /// Formats the last line of standard error as a suffix for an error message. Returns an empty string if the description
 /// `what` already begins with that line, as it does for Python.
 pub(crate) fn last_words(what: &str, words: &[String]) -> String {
-    let last = words.last().filter(|last| last.is_empty() || !what.starts_with(last.as_str()));
-    last.map_or(String::new(), |last| format!("; last line of stderr: {last}"))
+    match words.last() {
+        Some(last) if last.is_empty() || !what.starts_with(last.as_str()) => format!("; last line of stderr: {last}"),
+        _ => String::new(),
+    }
 }
 
 impl Error {
