@@ -32,12 +32,12 @@ pub fn add(counters: &mut Counters, mut name: String, n: i64) {
 /// [`Error::Counters`] names the bound that is exceeded.
 pub fn check(names: impl IntoIterator<Item = impl AsRef<str>>) -> Result<(), Error> {
     let mut bytes = 0;
-    for (before, name) in names.into_iter().enumerate() {
+    for (index, name) in names.into_iter().enumerate() {
         let name = name.as_ref();
         bytes += name.bytes().map(bytes_in_json).sum::<usize>();
         let what = if name.len() > MAX_NAME_BYTES {
             format!("a counter whose name has more than {} bytes", grouped(MAX_NAME_BYTES as u64))
-        } else if before == MAX_COUNTERS {
+        } else if index == MAX_COUNTERS {
             format!("more than {} counters", grouped(MAX_COUNTERS as u64))
         } else if bytes > MAX_NAMES_BYTES {
             format!("counters whose names have more than {} together", Size(MAX_NAMES_BYTES as u64))
@@ -71,9 +71,11 @@ pub fn from_bits(counters: BTreeMap<String, u64>) -> Counters {
 /// Converts the values of a map. Avoids `collect`, which sorts the entries and so would compile another copy of the
 /// sort for each type.
 fn cast<A, B>(counters: BTreeMap<String, A>, cast: fn(A) -> B) -> BTreeMap<String, B> {
-    let mut all = BTreeMap::new();
-    all.extend(counters.into_iter().map(|(name, n)| (name, cast(n))));
-    all
+    let mut converted = BTreeMap::new();
+    for (name, n) in counters {
+        converted.insert(name, cast(n));
+    }
+    converted
 }
 
 #[cfg(test)]

@@ -27,15 +27,15 @@ pub(crate) struct Heaviest {
     /// At most [`OF_A_PART`] keys, each with its number of values, heaviest first.
     kept: Vec<(u64, Vec<u8>)>,
     /// Only keys with more values than this are kept.
-    bar: u64,
+    threshold: u64,
     /// Whether the app reports heavy keys itself, because it emits keys in an encoding that users would not recognise.
-    said: bool,
+    is_reported_by_app: bool,
 }
 
 impl Default for Heaviest {
     fn default() -> Self {
         // Keys with a single value are not reported.
-        Self { kept: Vec::new(), bar: 1, said: false }
+        Self { kept: Vec::new(), threshold: 1, is_reported_by_app: false }
     }
 }
 
@@ -51,15 +51,15 @@ impl Heaviest {
     /// Whether [`Heaviest::see`] would keep a key with this many values.
     #[inline(always)]
     pub(crate) fn would_keep(&self, values: u64) -> bool {
-        values > self.bar && !self.said
+        values > self.threshold && !self.is_reported_by_app
     }
 
     /// Records the number of values of a key that the app reports itself. `key` is called only if the key is kept.
     /// After the first call, `see` has no effect.
     #[inline]
     pub(crate) fn say<K: AsRef<[u8]>>(&mut self, key: impl FnOnce() -> K, values: u64) {
-        self.said = true;
-        if values > self.bar {
+        self.is_reported_by_app = true;
+        if values > self.threshold {
             self.keep(key().as_ref(), values);
         }
     }
@@ -67,11 +67,11 @@ impl Heaviest {
     #[cold]
     #[inline(never)]
     fn keep(&mut self, key: &[u8], values: u64) {
-        let at = self.kept.partition_point(|(kept, _)| *kept >= values);
+        let index = self.kept.partition_point(|(kept, _)| *kept >= values);
         self.kept.truncate(OF_A_PART - 1);
-        self.kept.insert(at, (values, key[..key.len().min(KEY_BYTES)].to_vec()));
+        self.kept.insert(index, (values, key[..key.len().min(KEY_BYTES)].to_vec()));
         if let Some((least, _)) = self.kept.get(OF_A_PART - 1) {
-            self.bar = *least;
+            self.threshold = *least;
         }
     }
 
@@ -80,10 +80,13 @@ impl Heaviest {
     pub(crate) fn add_to(self, part: u32, job: &mut Vec<HeavyKey>) {
         job.extend(self.kept.into_iter().map(|(values, key)| HeavyKey { key, values, part }));
         job.sort_by(|a, b| b.values.cmp(&a.values).then(a.part.cmp(&b.part)).then_with(|| a.key.cmp(&b.key)));
-        let mut of_part = 0;
+        let mut keys_in_part = 0;
         job.retain(|heavy| {
-            of_part += usize::from(heavy.part == part);
-            heavy.part != part || of_part <= OF_A_PART
+            if heavy.part != part {
+                return true;
+            }
+            keys_in_part += 1;
+            keys_in_part <= OF_A_PART
         });
         job.truncate(OF_A_JOB);
     }

@@ -47,7 +47,10 @@ impl Tally {
         if self.bad.len() <= MAX_BAD {
             let at = (record.as_ptr() as usize).wrapping_sub(chunk.bytes().as_ptr() as usize);
             let at = if at <= chunk.bytes().len() { at } else { 0 };
-            let record = chunk.typed.map_or_else(|| record.to_vec(), |rows| rows.json(at));
+            let record = match chunk.typed {
+                Some(rows) => rows.json(at),
+                None => record.to_vec(),
+            };
             self.bad.push(Bad { at, reason: reason.to_string(), record });
         }
     }
