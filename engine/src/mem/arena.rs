@@ -174,11 +174,14 @@ impl Arena {
     /// Starts a new block of at least `len` bytes.
     #[cold]
     fn add_block(&mut self, len: usize) {
-        let block = self.spare.take_if(|spare| len <= spare.bytes()).unwrap_or_else(|| {
-            let size = self.held.clamp(FIRST_BLOCK, LARGEST_BLOCK).max(len);
-            self.held += size;
-            Pages::zeroed(size)
-        });
+        let block = match self.spare.take_if(|spare| len <= spare.bytes()) {
+            Some(spare) => spare,
+            None => {
+                let size = self.held.clamp(FIRST_BLOCK, LARGEST_BLOCK).max(len);
+                self.held += size;
+                Pages::zeroed(size)
+            }
+        };
         self.end = block.bytes();
         self.blocks.push(block);
     }

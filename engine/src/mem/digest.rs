@@ -36,11 +36,11 @@ impl FromStr for Digest {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let plain = text.len() == 32 && text.bytes().all(|b| b.is_ascii_hexdigit());
-        let number = plain.then(|| u128::from_str_radix(text, 16).ok()).flatten();
-        number
-            .map(|n| Self(n.to_be_bytes()))
-            .ok_or_else(|| format!("'{text}' is not a digest of 32 hexadecimal digits"))
+        let is_hex = text.len() == 32 && text.bytes().all(|b| b.is_ascii_hexdigit());
+        if is_hex && let Ok(number) = u128::from_str_radix(text, 16) {
+            return Ok(Self(number.to_be_bytes()));
+        }
+        Err(format!("'{text}' is not a digest of 32 hexadecimal digits"))
     }
 }
 

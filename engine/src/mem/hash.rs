@@ -140,8 +140,8 @@ impl Placing {
         let part = (part as usize).min(self.starts.len() - 2);
         let start = self.starts[part];
         let end = self.starts[part + 1];
-        let at = (u128::from(hash) * u128::from(end - start)) >> u64::BITS;
-        (start + at as u64) << (u64::BITS - HASH_BITS)
+        let offset = (u128::from(hash) * u128::from(end - start)) >> u64::BITS;
+        (start + offset as u64) << (u64::BITS - HASH_BITS)
     }
 }
 

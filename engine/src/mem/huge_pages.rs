@@ -29,7 +29,7 @@ pub(crate) fn prefer_huge_pages(bytes: &mut Vec<u8>) {
     }
 }
 
-enum Ground {
+enum Backing {
     /// Kept only to be unmapped on drop.
     Mapped(#[expect(dead_code, reason = "unmapped when dropped")] memmap2::MmapMut),
     Allocated(*mut u8, Layout),
@@ -40,7 +40,7 @@ enum Ground {
 pub(crate) struct Pages<T> {
     start: *mut T,
     len: usize,
-    ground: Ground,
+    backing: Backing,
     owns: PhantomData<T>,
 }
 
@@ -70,7 +70,7 @@ impl<T> Pages<T> {
 
         // SAFETY: the mapping is longer than `skip`, which is less than one huge page.
         let start = unsafe { map.as_mut_ptr().add(skip) };
-        Self { start: start.cast(), len, ground: Ground::Mapped(map), owns: PhantomData }
+        Self { start: start.cast(), len, backing: Backing::Mapped(map), owns: PhantomData }
     }
 
     /// Allocates `len` uninitialised values on the heap. Meant for memory that may be short-lived and only partly used.
@@ -86,7 +86,7 @@ impl<T> Pages<T> {
             handle_alloc_error(layout);
         }
         let start = block.wrapping_add(block.addr().wrapping_neg() % LINE);
-        Self { start: start.cast(), len, ground: Ground::Allocated(block, layout), owns: PhantomData }
+        Self { start: start.cast(), len, backing: Backing::Allocated(block, layout), owns: PhantomData }
     }
 
     fn layout(len: usize) -> Layout {
@@ -100,7 +100,7 @@ impl<T> Pages<T> {
     /// the kernel maps a shared page of zeros, and it must interrupt all threads to replace that page at the first
     /// write.
     pub(crate) fn touch(&mut self) {
-        if let Ground::Mapped(_) = self.ground {
+        if let Backing::Mapped(_) = self.backing {
             for at in (0..self.bytes()).step_by(HUGE) {
                 // SAFETY: `at` is within the allocation, whose bytes are already zero.
                 unsafe { self.start.cast::<u8>().add(at).write_volatile(0) }
@@ -121,8 +121,8 @@ impl<T> Pages<T> {
     pub(crate) fn into_bytes(self) -> Pages<u8> {
         let whole = std::mem::ManuallyDrop::new(self);
         // SAFETY: `whole` is not dropped, so the allocation keeps a single owner.
-        let ground = unsafe { std::ptr::read(&whole.ground) };
-        Pages { start: whole.start.cast(), len: whole.bytes(), ground, owns: PhantomData }
+        let backing = unsafe { std::ptr::read(&whole.backing) };
+        Pages { start: whole.start.cast(), len: whole.bytes(), backing, owns: PhantomData }
     }
 
     /// Replaces the memory by zeroed memory.
@@ -148,7 +148,7 @@ impl<T> DerefMut for Pages<T> {
 
 impl<T> Drop for Pages<T> {
     fn drop(&mut self) {
-        if let Ground::Allocated(start, layout) = self.ground {
+        if let Backing::Allocated(start, layout) = self.backing {
             // SAFETY: allocated by `from_heap` with the same layout.
             unsafe { dealloc(start, layout) }
         }

@@ -17,10 +17,10 @@ impl Isa {
     /// The best instruction set of this machine. `GRISTMILL_ISA` (portable, sse2, avx2, avx512) selects a less capable
     /// one, so that results or speed can be compared.
     pub fn best() -> Self {
-        let all = Self::available();
-        let best = all.last().copied().unwrap_or(Self::Portable);
-        let asked = std::env::var("GRISTMILL_ISA").unwrap_or_default();
-        all.into_iter().find(|isa| format!("{isa:?}").eq_ignore_ascii_case(&asked)).unwrap_or(best)
+        let available = Self::available();
+        let best = available.last().copied().unwrap_or(Self::Portable);
+        let requested = std::env::var("GRISTMILL_ISA").unwrap_or_default();
+        available.into_iter().find(|isa| format!("{isa:?}").eq_ignore_ascii_case(&requested)).unwrap_or(best)
     }
 
     /// All instruction sets of this machine, from the least to the most capable.

@@ -35,20 +35,27 @@ fn limit(root: &Path) -> Option<u64> {
 /// then in the topmost folder.
 fn groups(root: &Path) -> Vec<PathBuf> {
     let base = root.join("sys/fs/cgroup");
-    let mut all = vec![base.join("memory.max"), base.join("memory/memory.limit_in_bytes")];
+    let mut files = vec![base.join("memory.max"), base.join("memory/memory.limit_in_bytes")];
+
     let text = fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
     for line in text.lines() {
         let mut fields = line.splitn(3, ':').skip(1);
-        let (Some(controllers), Some(group)) = (fields.next(), fields.next()) else { continue };
+        let Some(controllers) = fields.next() else { continue };
+        let Some(group) = fields.next() else { continue };
         let (base, file) = match controllers {
             "" => (base.clone(), "memory.max"),
             other if other.split(',').any(|c| c == "memory") => (base.join("memory"), "memory.limit_in_bytes"),
             _ => continue,
         };
-        let names = Path::new(group).ancestors().map(|a| a.strip_prefix("/").unwrap_or(a));
-        all.extend(names.filter(|a| !a.as_os_str().is_empty()).map(|a| base.join(a).join(file)));
+
+        for ancestor in Path::new(group).ancestors() {
+            let relative = ancestor.strip_prefix("/").unwrap_or(ancestor);
+            if !relative.as_os_str().is_empty() {
+                files.push(base.join(relative).join(file));
+            }
+        }
     }
-    all
+    files
 }
 
 /// The number after `label` in a file of /proc, converted from KiB to bytes.

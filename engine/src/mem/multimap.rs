@@ -102,14 +102,16 @@ impl Multimap {
             *n = (seeded_hash(key, self.seed) as usize & mask) as u32;
         }
 
-        for n in numbers.iter_mut() {
+        for n in &mut numbers {
             *n = self.buckets.get(*n as usize).copied().unwrap_or(NONE);
         }
 
         let entries = numbers.map(|n| self.entries.get(n as usize).map(|entry| (entry.start, entry.next)));
         for (start, next) in entries.into_iter().flatten() {
-            self.bytes.get(start as usize).into_iter().for_each(touch);
-            for entry in self.entries.get(next as usize) {
+            if let Some(byte) = self.bytes.get(start as usize) {
+                touch(byte);
+            }
+            if let Some(entry) = self.entries.get(next as usize) {
                 touch(&entry.hash);
             }
         }

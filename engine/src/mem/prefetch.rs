@@ -52,15 +52,17 @@ pub(crate) fn touch_bytes<'b, const N: usize>(items: impl Iterator<Item = [&'b u
     let mut n = 0;
     for (bytes, item) in bytes.iter_mut().zip(items) {
         *bytes = item;
-        n = n + 1;
+        n += 1;
     }
     touch_all(&bytes[..n]);
 }
 
 #[inline(never)]
 fn touch_all<const N: usize>(bytes: &[[&u8; N]]) {
-    for some in bytes.iter() {
-        some.iter().copied().for_each(touch);
+    for item in bytes {
+        for byte in item {
+            touch(*byte);
+        }
     }
 }
 
