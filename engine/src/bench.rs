@@ -125,13 +125,13 @@ fn reduce<A: App, M: Gather<A> + Send>(app: &A, exec: &dyn Exec, mappers: &[Mapp
 /// Reduces the key groups of all parts sequentially. Returns the size of the output in bytes.
 fn each_group<T: Copy>(
     mut scattered: Scattered<T>,
-    each: usize,
+    group_size: usize,
     reduce: impl Fn(&mut crate::sort::scatter::Group<'_, T>, &mut Output<'_>),
 ) -> u64 {
     let scratch = Memory::default();
     let mut out = Output::new(&[], Some(b'\n'), None, &scratch);
     let mut bytes = 0;
-    for mut group in scattered.groups(each) {
+    for mut group in scattered.groups(group_size) {
         reduce(&mut group, &mut out);
         bytes += out.buf.len() as u64;
         out.buf.clear();
@@ -153,12 +153,12 @@ pub struct Logged<'i> {
 impl<'i> Logged<'i> {
     /// Maps all of `input` into a sort buffer. The buffer's key ranges are chosen from a sample of the keys.
     pub fn map<A: App>(app: &A, format: Format, input: &'i [u8]) -> Self {
-        let one = Self::in_ranges(app, format, input, Ranges::one());
+        let unsplit = Self::in_ranges(app, format, input, Ranges::one());
         // SAFETY: sort buffer and input are alive.
-        let keys = one.log.entries().step_by(64).map(|e| unsafe { one.known.key(e) }.to_vec());
+        let keys = unsplit.log.entries().step_by(64).map(|e| unsafe { unsplit.known.key(e) }.to_vec());
         let mut sample: Vec<Vec<u8>> = keys.collect();
         sample.sort_unstable();
-        Self::in_ranges(app, format, input, Ranges::fit(&sample, one.found() as usize, RANGE))
+        Self::in_ranges(app, format, input, Ranges::fit(&sample, unsplit.found() as usize, RANGE))
     }
 
     fn in_ranges<A: App>(app: &A, format: Format, input: &'i [u8], ranges: Ranges) -> Self {
@@ -167,10 +167,8 @@ impl<'i> Logged<'i> {
         let shapes = Shapes::default();
         for range in cuts(format, input, CHUNK) {
             let chunk = Chunk::new(&input[range.clone()], format, 0, "").at(range.start as u64);
-            app.map(
-                &chunk,
-                &mut SortBufferEmitter::new(&mut log, &mut tally, &ranges, &shapes, &chunk, Stable::of(input)),
-            );
+            let mut emitter = SortBufferEmitter::new(&mut log, &mut tally, &ranges, &shapes, &chunk, Stable::of(input));
+            app.map(&chunk, &mut emitter);
         }
         Self { log, ranges, known: shapes.known(), input: PhantomData }
     }

@@ -62,7 +62,9 @@ impl Exec for Inline {
     }
 
     fn run(&self, n: usize, slice: &(dyn Fn(usize) + Sync)) {
-        (0..n).for_each(slice);
+        for i in 0..n {
+            slice(i);
+        }
     }
 }
 

@@ -54,13 +54,16 @@ pub fn record(bytes: &[u8]) -> Option<Vec<u8>> {
     type Record = Vec<Result<(String, Option<char>, bool, i16), (f32, std::ffi::CString, Vec<u128>)>>;
     let record: Record = binary::decode(bytes).ok()?;
     let mut again = Vec::new();
-    binary::encode(&record, &mut again).ok().map(|()| again)
+    binary::encode(&record, &mut again).ok()?;
+    Some(again)
 }
 
 /// Converts JSON of any layout to JSON Lines; `None` if a string or bracket is not closed.
 pub fn json_lines(text: &[u8]) -> Option<Vec<u8>> {
     let mut lines = Vec::new();
-    Relined::new("fuzz.json", text).and_then(|mut text| text.read_to_end(&mut lines)).ok().map(|_| lines)
+    let mut relined = Relined::new("fuzz.json", text).ok()?;
+    relined.read_to_end(&mut lines).ok()?;
+    Some(lines)
 }
 
 /// Converts a stored row to JSON; `None` if the row is damaged or JSON cannot represent it.
@@ -68,7 +71,8 @@ pub fn row_as_json(stored: &[u8]) -> Option<Vec<u8>> {
     let row = row::Value::decode(stored)?;
     let mut json = Vec::new();
     row::schema::Fields::default().add(&row, true);
-    row.json(&mut json).ok().map(|()| json)
+    row.json(&mut json).ok()?;
+    Some(json)
 }
 
 /// Builds a segment from `blocks`, with valid checksums. `totals` goes into the footer: the number of records, the

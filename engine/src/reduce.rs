@@ -43,18 +43,18 @@ impl<A: App> Reduce<A> for CombineOnly<'_, A> {
     /// matter how its input was divided among threads and spills. The bytes may still vary if the result of the app's
     /// `combine` depends on how values were grouped earlier. If such a map task is rerun, all reduce tasks restart.
     fn reduce<V: Values<A::Value>>(self, key: &[u8], values: &mut V, out: &mut Output<'_>) {
-        let mut held = None;
+        let mut accumulator = None;
         while let Some(value) = values.next() {
-            let at = out.buf.len();
+            let start = out.buf.len();
             A::Value::encode(value, &mut out.buf);
             let stored = match A::SHUFFLE {
                 Shuffle::Sort => None,
-                Shuffle::Fold | Shuffle::Group => A::Value::decode_stored(&out.buf[at..]),
+                Shuffle::Fold | Shuffle::Group => A::Value::decode_stored(&out.buf[start..]),
             };
-            out.buf.truncate(at);
-            match (&mut held, stored) {
+            out.buf.truncate(start);
+            match (&mut accumulator, stored) {
                 (_, None) => out.framed(key, |buf| A::Value::encode(value, buf)),
-                (None, Some(stored)) => held = Some(stored),
+                (None, Some(stored)) => accumulator = Some(stored),
                 (Some(acc), Some(stored)) => {
                     if !self.0.combine(acc, stored) {
                         write::<A>(key, &std::mem::replace(acc, stored), out);
@@ -63,7 +63,7 @@ impl<A: App> Reduce<A> for CombineOnly<'_, A> {
             }
         }
 
-        if let Some(acc) = held {
+        if let Some(acc) = accumulator {
             write::<A>(key, &acc, out);
         }
     }

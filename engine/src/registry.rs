@@ -54,7 +54,7 @@ impl Entry {
         name: &'static str,
         build: impl Fn(F) -> Result<Box<dyn Job>, String> + Send + Sync + 'static,
     ) -> Self {
-        Self::made::<F>(name, move |flags, _| build(flags), None)
+        Self::from_builder::<F>(name, move |flags, _| build(flags), None)
     }
 
     /// An app of several steps, which `build` adds to a [`Chain`]. `F` provides the flags and the help, as for
@@ -84,17 +84,17 @@ impl Entry {
         build: impl Fn(F, Files<'_>) -> Result<Box<dyn Job>, String> + Send + Sync + 'static,
         named: impl Fn(&F) -> Result<Vec<String>, String> + Send + Sync + 'static,
     ) -> Self {
-        let named: Named = Arc::new(move |matches| named(&F::from_arg_matches(matches)?).map_err(of_usage));
-        Self::made::<F>(name, build, Some(named))
+        let named: Named = Arc::new(move |matches| named(&F::from_arg_matches(matches)?).map_err(usage_error));
+        Self::from_builder::<F>(name, build, Some(named))
     }
 
-    fn made<F: Args + 'static>(
+    fn from_builder<F: Args + 'static>(
         name: &'static str,
         build: impl Fn(F, Files<'_>) -> Result<Box<dyn Job>, String> + Send + Sync + 'static,
         named: Option<Named>,
     ) -> Self {
         let build: Build =
-            Arc::new(move |matches, files| build(F::from_arg_matches(matches)?, files).map_err(of_usage));
+            Arc::new(move |matches, files| build(F::from_arg_matches(matches)?, files).map_err(usage_error));
         let command = F::augment_args(Command::new(name));
         let example = "INPUT -o out/".into();
         Self { command, example, build, named, paths: Vec::new() }
@@ -102,22 +102,22 @@ impl Entry {
 
     /// Adds `--columns` and `--output-format` to a built-in app.
     pub(crate) fn with_rows(self) -> Self {
-        let own = self.build;
+        let build_app = self.build;
         let build: Build = Arc::new(move |matches, files| {
             let flags = RowFlags::from_arg_matches(matches)?;
             let pass = matches.get_one::<Pass>("pass").cloned();
-            let job = own(matches, files)?;
+            let job = build_app(matches, files)?;
             if flags.are_unset() {
                 return Ok(job);
             }
 
-            let own = own.clone();
+            let build_app = build_app.clone();
             let matches = matches.clone();
             let build: convert::Build = Arc::new(move |rows, _| {
-                let job = own(&matches, Files::Elsewhere).map_err(|e| e.to_string())?;
+                let job = build_app(&matches, Files::Elsewhere).map_err(|e| e.to_string())?;
                 job.with_rows(rows).ok_or_else(|| "this app has no rows".into())
             });
-            flags.job(pass, &build).map_err(of_usage)
+            flags.job(pass, &build).map_err(usage_error)
         });
 
         let pass = Arg::new("pass").long("pass").hide(true).value_parser(value_parser!(Pass));
@@ -164,7 +164,10 @@ impl Entry {
     /// # Errors
     /// Fails if flags contradict each other.
     pub fn files(&self, matches: &ArgMatches) -> Result<Vec<String>, clap::Error> {
-        self.named.as_ref().map_or(Ok(Vec::new()), |named| named(matches))
+        match &self.named {
+            Some(named) => named(matches),
+            None => Ok(Vec::new()),
+        }
     }
 
     /// The paths that the [`Dataset`] reads, if the app was converted from one.
@@ -185,6 +188,6 @@ impl<T: Item + ?Sized> From<Dataset<T>> for Entry {
     }
 }
 
-fn of_usage(e: String) -> clap::Error {
+fn usage_error(e: String) -> clap::Error {
     clap::Error::raw(clap::error::ErrorKind::ValueValidation, format!("{e}\n"))
 }

@@ -70,52 +70,63 @@ pub trait Observer: Sync {
     fn step(&self, label: &str) {
         let _ = label;
     }
+
     /// Called when a job with steps begins, and after each of its passes.
     fn steps(&self, graph: &Graph, progress: &Progress) {
         let _ = (graph, progress);
     }
+
     /// Called when a phase begins. The phase has about `total` units of work, which are bytes of input or groups of
     /// keys.
     fn phase(&self, phase: Phase, total: u64) {
         let _ = (phase, total);
     }
+
     /// Called when `n` more units of the current phase's work are done.
     fn advance(&self, n: u64) {
         let _ = n;
     }
+
     /// A message for the user.
     fn note(&self, message: &str) {
         let _ = message;
     }
+
     /// A line that the user code of a task wrote to standard error.
     fn log(&self, task: &str, line: &str) {
         let _ = (task, line);
     }
+
     /// Called when user code issues a warning. `text` is the message for the user. `data` is a machine-readable form
     /// for the program that started the job.
     fn warning(&self, text: &str, data: &str) {
         let _ = data;
         self.note(text);
     }
+
     /// Called when the user code of a task fails with an exception. `earlier` is the number of previous attempts at the
     /// task on this machine. `data` is a machine-readable form of the exception for the program that started the job.
     fn exception(&self, task: &str, earlier: u32, data: &str) {
         let _ = (task, earlier, data);
     }
+
     /// Reports that the user code of a task has processed `records` records so far. `share` is the fraction of the
     /// whole job's input that these records make up, if known.
     fn records(&self, task: &str, records: u64, share: Option<f64>) {
         let _ = (task, records, share);
     }
+
     /// Reports the current counters and the latest status message of a running task's user code. The final counters are
     /// in the job's report.
     fn so_far(&self, task: &str, counters: &BTreeMap<String, i64>, status: Option<&str>) {
         let _ = (task, counters, status);
     }
+
     /// The journal of the task, if it runs on a cluster and its job has a checkpoint.
     fn journal(&self) -> Option<Arc<dyn Journal>> {
         None
     }
+
     /// For a map task on a cluster, its share of the job's `concurrency` limit, as (units assigned to this task, total
     /// units of the job).
     fn share(&self) -> Option<(u32, u32)> {

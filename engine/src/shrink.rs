@@ -1,19 +1,24 @@
 //! Shrinks a failing input by delta debugging (Zeller and Hildebrandt, IEEE TSE 2002).
 
-/// Removes items as long as `fails` returns true for the remaining ones. Calls `fails` at most `most_runs` times.
+/// Removes items as long as `fails` returns true for the remaining ones. Calls `fails` at most `max_runs` times.
 /// Unless that limit is reached, the result is minimal: no single item can be removed from it.
-pub fn smallest<T: Clone>(mut items: Vec<T>, most_runs: usize, mut fails: impl FnMut(&[T]) -> bool) -> Vec<T> {
+pub fn smallest<T: Clone>(mut items: Vec<T>, max_runs: usize, mut fails: impl FnMut(&[T]) -> bool) -> Vec<T> {
     let mut size = items.len().div_ceil(2);
     let mut runs = 0;
     while size > 0 {
-        let before = items.len();
-        let mut at = 0;
-        while at < items.len() && runs < most_runs {
+        let len_before = items.len();
+        let mut start = 0;
+        while start < items.len() && runs < max_runs {
             runs += 1;
-            let rest = [&items[..at], &items[items.len().min(at + size)..]].concat();
-            if fails(&rest) { items = rest } else { at += size }
+            let rest = [&items[..start], &items[items.len().min(start + size)..]].concat();
+            if fails(&rest) { items = rest } else { start += size }
         }
-        size = if size == 1 { usize::from(items.len() < before) } else { size.div_ceil(2) };
+
+        if size > 1 {
+            size = size.div_ceil(2);
+        } else if items.len() == len_before {
+            break;
+        }
     }
     items
 }

@@ -68,12 +68,14 @@ pub fn grouped(n: u64) -> String {
 
 /// Like [`grouped`], for a number that may be negative.
 pub fn signed(n: i64) -> String {
-    format!("{}{}", if n < 0 { "-" } else { "" }, grouped(n.unsigned_abs()))
+    let sign = if n < 0 { "-" } else { "" };
+    format!("{sign}{}", grouped(n.unsigned_abs()))
 }
 
 /// A count followed by its noun in singular or plural: `1 part`, `2 parts`.
 pub fn counted(n: u64, thing: &str) -> String {
-    format!("{} {thing}{}", grouped(n), if n == 1 { "" } else { "s" })
+    let plural = if n == 1 { "" } else { "s" };
+    format!("{} {thing}{plural}", grouped(n))
 }
 
 #[cfg(test)]

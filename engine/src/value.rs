@@ -83,8 +83,8 @@ impl Stable {
     /// Whether `bytes` lies entirely within this range. An empty slice must point at a byte of the range.
     #[inline(always)]
     pub(crate) fn holds(self, bytes: &[u8]) -> bool {
-        let at = (bytes.as_ptr() as usize).wrapping_sub(self.start);
-        at < self.len && bytes.len() <= self.len - at
+        let offset = (bytes.as_ptr() as usize).wrapping_sub(self.start);
+        offset < self.len && bytes.len() <= self.len - offset
     }
 }
 
@@ -109,16 +109,19 @@ impl<T: Fixed> Value for T {
     fn store(value: T, _: Stable, _: &mut Arena) -> T {
         value
     }
+
     #[inline(always)]
     unsafe fn load<'a>(stored: &T) -> Self::Ref<'a> {
         *stored
     }
+
     #[inline]
     fn encode(value: T, out: &mut Vec<u8>) {
-        let at = out.len();
-        out.resize(at + T::SIZE, 0);
-        value.write(&mut out[at..]);
+        let start = out.len();
+        out.resize(start + T::SIZE, 0);
+        value.write(&mut out[start..]);
     }
+
     #[inline(always)]
     fn with_encoded(value: T, buffer: &mut Vec<u8>, f: impl FnOnce(&[u8])) {
         let mut on_stack = [0; 32];
@@ -129,10 +132,12 @@ impl<T: Fixed> Value for T {
         value.write(bytes);
         f(bytes);
     }
+
     #[inline]
     fn decode(bytes: &[u8]) -> Option<T> {
         (bytes.len() == T::SIZE).then(|| T::read(bytes))
     }
+
     fn decode_stored(bytes: &[u8]) -> Option<T> {
         Self::decode(bytes)
     }
@@ -170,6 +175,7 @@ impl<A: Fixed, B: Fixed> Fixed for (A, B) {
         self.0.write(a);
         self.1.write(b);
     }
+
     fn read(bytes: &[u8]) -> Self {
         let (a, b) = bytes.split_at(A::SIZE);
         (A::read(a), B::read(b))
@@ -190,24 +196,30 @@ impl Value for Bytes {
     fn store(value: &[u8], stable: Stable, arena: &mut Arena) -> Span {
         if stable.holds(value) { Span::of(value) } else { arena.put(value) }
     }
+
     #[inline(always)]
     unsafe fn load<'a>(stored: &Span) -> Self::Ref<'a> {
         // SAFETY: guaranteed by the caller.
         unsafe { stored.bytes() }
     }
+
     #[inline(always)]
     fn prefetch(stored: &Span) {
         stored.prefetch();
     }
+
     fn encode(value: &[u8], out: &mut Vec<u8>) {
         out.extend_from_slice(value);
     }
+
     fn decode(bytes: &[u8]) -> Option<&[u8]> {
         Some(bytes)
     }
+
     fn decode_stored(_: &[u8]) -> Option<Span> {
         None
     }
+
     #[inline(always)]
     fn place<'a>(value: Self::Ref<'a>) -> Option<&'a [u8]> {
         Some(value)
@@ -224,21 +236,25 @@ impl<A: Value> Value for (A, Bytes) {
     fn store((a, bytes): Self::Ref<'_>, stable: Stable, arena: &mut Arena) -> Self::Stored {
         (A::store(a, stable, arena), Bytes::store(bytes, stable, arena))
     }
+
     #[inline(always)]
     unsafe fn load<'a>((a, bytes): &Self::Stored) -> Self::Ref<'a> {
         // SAFETY: guaranteed by the caller.
         unsafe { (A::load(a), Bytes::load(bytes)) }
     }
+
     #[inline]
     fn encode((a, bytes): Self::Ref<'_>, out: &mut Vec<u8>) {
         prefixed::put_with(out, |out| A::encode(a, out));
         out.extend_from_slice(bytes);
     }
+
     #[inline]
     fn decode(bytes: &[u8]) -> Option<Self::Ref<'_>> {
         let (a, bytes) = prefixed::split(bytes)?;
         Some((A::decode(a)?, bytes))
     }
+
     fn decode_stored(_: &[u8]) -> Option<Self::Stored> {
         None
     }
