@@ -24,7 +24,7 @@ impl Client {
     /// Returns a client that sends this token, such as one from `gristmill token create`. It is not renewed.
     pub fn with_token(self, token: &str) -> Result<Self, Error> {
         let bearer = Bearer::default();
-        bearer.show(token)?;
+        bearer.set(token)?;
         Ok(Self { bearer, ..self })
     }
 
@@ -52,10 +52,10 @@ fn label() -> String {
     let user = ["USER", "LOGNAME"].into_iter().find_map(|name| std::env::var(name).ok());
     let user = user.unwrap_or_else(|| rustix::process::getuid().as_raw().to_string());
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    cut(format!("{user}@{host}"))
+    sanitise(format!("{user}@{host}"))
 }
 
-fn cut(mut label: String) -> String {
+fn sanitise(mut label: String) -> String {
     label.retain(|c| !c.is_control());
     label.truncate(label.floor_char_boundary(LABEL));
     label
@@ -67,9 +67,9 @@ mod tests {
 
     #[test]
     fn session_labels_are_truncated_without_control_characters() {
-        assert_eq!(cut("ann@host\n\x1b".into()), "ann@host");
-        assert_eq!(cut("é".repeat(100)).len(), 128);
-        assert_eq!(cut(format!("x{}", "é".repeat(100))).len(), 127);
+        assert_eq!(sanitise("ann@host\n\x1b".into()), "ann@host");
+        assert_eq!(sanitise("é".repeat(100)).len(), 128);
+        assert_eq!(sanitise(format!("x{}", "é".repeat(100))).len(), 127);
         assert!(label().contains('@'));
     }
 }

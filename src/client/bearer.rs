@@ -25,14 +25,14 @@ const FILE: &str = "GRISTMILL_TOKEN_FILE";
 /// A token that expires sooner than this is renewed when the client connects.
 const MIN_VALIDITY: Duration = Duration::from_secs(60);
 /// In the background, a token is renewed this long before it expires.
-const EARLY: Duration = Duration::from_secs(5 * 60);
+const RENEW_AHEAD: Duration = Duration::from_secs(5 * 60);
 /// Interval between checks whether the token must be renewed. Shorter than `MIN_VALIDITY`, so that no token expires
 /// between two checks.
-const LOOK: Duration = Duration::from_secs(30);
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a refresh is retried while the cluster has no leader.
-const PATIENCE: Duration = Duration::from_secs(3);
+const RETRY_FOR: Duration = Duration::from_secs(3);
 /// Pause between these attempts.
-const AGAIN: Duration = Duration::from_millis(200);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The `authorization` header of calls. Clones share the token.
 #[derive(Debug, Clone, Default)]
@@ -46,10 +46,10 @@ impl Bearer {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    pub(super) fn show(&self, token: &str) -> Result<(), Error> {
-        let none = |_| Error::settings("the token contains invalid characters; copy it again, or run login");
+    pub(super) fn set(&self, token: &str) -> Result<(), Error> {
+        let invalid = |_| Error::settings("the token contains invalid characters; copy it again, or run login");
         let text = Zeroizing::new(format!("Bearer {token}"));
-        let mut value = AsciiMetadataValue::try_from(text.as_str()).map_err(none)?;
+        let mut value = AsciiMetadataValue::try_from(text.as_str()).map_err(invalid)?;
         value.set_sensitive(true);
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(value);
         Ok(())
@@ -69,24 +69,28 @@ pub(crate) fn from_environment() -> Result<Option<Zeroizing<String>>, Error> {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
     match (variable(VARIABLE), variable(FILE)) {
         (Some(token), _) => {
-            let none = |_| Error::settings(format!("{VARIABLE} is not a token: it is not valid UTF-8"));
-            Ok(Some(first_line(&Zeroizing::new(token.into_string().map_err(none)?))))
+            let invalid = |_| Error::settings(format!("{VARIABLE} is not a token: it is not valid UTF-8"));
+            let token = Zeroizing::new(token.into_string().map_err(invalid)?);
+            Ok(Some(first_line(&token)))
         }
-        (None, Some(path)) => in_file(Path::new(&path)).map(Some),
+        (None, Some(path)) => read_token(Path::new(&path)).map(Some),
         (None, None) => Ok(None),
     }
 }
 
 /// The file that GRISTMILL_TOKEN_FILE names, if the token comes from there.
-fn given_file() -> Option<PathBuf> {
+fn token_file() -> Option<PathBuf> {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
-    variable(FILE).filter(|_| variable(VARIABLE).is_none()).map(PathBuf::from)
+    if variable(VARIABLE).is_some() {
+        return None;
+    }
+    variable(FILE).map(PathBuf::from)
 }
 
 /// Reads a token from a file.
-fn in_file(path: &Path) -> Result<Zeroizing<String>, Error> {
-    let none = || Error::settings(format!("{FILE} names {}, which does not exist", path.display()));
-    Ok(first_line(&read_secret(path)?.ok_or_else(none)?))
+fn read_token(path: &Path) -> Result<Zeroizing<String>, Error> {
+    let missing = || Error::settings(format!("{FILE} names {}, which does not exist", path.display()));
+    Ok(first_line(&read_secret(path)?.ok_or_else(missing)?))
 }
 
 fn first_line(text: &str) -> Zeroizing<String> {
@@ -98,7 +102,7 @@ impl Client {
     /// if there is one.
     pub(crate) async fn with_saved_login(self, address: &str) -> Result<Self, Error> {
         let (token, source) = if let Some(token) = from_environment()? {
-            (Some(token), given_file().map(Source::File))
+            (Some(token), token_file().map(Source::File))
         } else if let Ok(store) = Store::new() {
             let address = masters::login_address(&store, address, &self).await?;
             let user = store.get(&address)?.map(|entry| entry.user.clone()).unwrap_or_default();
@@ -111,7 +115,7 @@ impl Client {
 
         let Some(token) = token else { return Ok(self) };
         let client = self.with_token(&token)?;
-        for source in source {
+        if let Some(source) = source {
             client.keep_renewing(source);
         }
         Ok(client)
@@ -119,7 +123,7 @@ impl Client {
 
     /// Renews the token in the background, until the client and its clones are dropped.
     pub(super) fn keep_renewing(&self, source: Source) {
-        tokio::spawn(source.keep(self.refresher(), Arc::downgrade(&self.bearer.0)));
+        tokio::spawn(source.renew_periodically(self.refresher(), Arc::downgrade(&self.bearer.0)));
     }
 
     fn refresher(&self) -> Refresher {
@@ -139,35 +143,41 @@ pub(super) enum Source {
 }
 
 impl Source {
-    /// The current token, refreshed if it expires within `least`; `None` once the session has ended.
-    async fn token(&mut self, refresher: &Refresher, least: Duration) -> Result<Option<Zeroizing<String>>, Error> {
+    /// The current token, refreshed if it expires within `margin`; `None` once the session has ended.
+    async fn token(&mut self, refresher: &Refresher, margin: Duration) -> Result<Option<Zeroizing<String>>, Error> {
         let entry = match self {
-            Self::File(path) => return in_file(path).map(Some),
+            Self::File(path) => return read_token(path).map(Some),
             Self::Saved { store, address, user } => match store.get(address)?.filter(|entry| entry.user == *user) {
-                Some(entry) if !entry.holds(least) => {
-                    let held = store.lock().await?;
+                Some(entry) if !entry.is_valid_for(margin) => {
+                    let lock = store.lock().await?;
                     // Read the entry again: another process may have refreshed the session while this one waited for
                     // the lock.
                     let Some(entry) = store.get(address)?.filter(|entry| entry.user == *user) else { return Ok(None) };
-                    let renewed = refresher.renewed(&entry, least).await;
+                    let renewed = refresher.renewed(&entry, margin).await;
                     if renewed.as_ref().is_none_or(|renewed| renewed.refresh_token != entry.refresh_token) {
-                        store.put(&held, address, renewed.clone())?;
+                        store.put(&lock, address, renewed.clone())?;
                     }
                     renewed
                 }
-                kept => kept,
+                stored => stored,
             },
-            Self::Memory(entry) => refresher.renewed(entry, least).await.inspect(|renewed| entry.clone_from(renewed)),
+            Self::Memory(entry) => {
+                let renewed = refresher.renewed(entry, margin).await;
+                if let Some(renewed) = &renewed {
+                    entry.clone_from(renewed);
+                }
+                renewed
+            }
         };
         Ok(entry.map(|entry| Zeroizing::new(entry.access_token.clone())))
     }
 
-    async fn keep(mut self, refresher: Refresher, shown: Weak<SharedToken>) {
+    async fn renew_periodically(mut self, refresher: Refresher, shared: Weak<SharedToken>) {
         loop {
-            tokio::time::sleep(LOOK).await;
-            let Some(bearer) = shown.upgrade().map(Bearer) else { return };
-            match self.token(&refresher, EARLY).await {
-                Ok(Some(token)) => drop(bearer.show(&token)),
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            let Some(bearer) = shared.upgrade().map(Bearer) else { return };
+            match self.token(&refresher, RENEW_AHEAD).await {
+                Ok(Some(token)) => drop(bearer.set(&token)),
                 // The session has ended, or its user was removed.
                 Ok(None) => return,
                 // Keep the current token, which may still be valid, and try again at the next check.
@@ -185,17 +195,19 @@ struct Refresher {
 }
 
 impl Refresher {
-    /// The session, refreshed if its token expires within `least`; `None` once it has ended. Retries are safe after a
+    /// The session, refreshed if its token expires within `margin`; `None` once it has ended. Retries are safe after a
     /// lost answer: for a short time the cluster accepts the same refresh token again.
-    async fn renewed(&self, entry: &Entry, least: Duration) -> Option<Entry> {
+    async fn renewed(&self, entry: &Entry, margin: Duration) -> Option<Entry> {
         let begun = Instant::now();
-        while !entry.holds(least) {
+        while !entry.is_valid_for(margin) {
             let refresh = api::RefreshRequest { refresh_token: entry.refresh_token.clone() };
             let mut client = AccessClient::new(self.channel.clone());
             match tokio::time::timeout(self.within, client.refresh(request(refresh))).await {
                 Ok(Ok(answer)) => return Some(Entry::of(answer.into_inner())),
                 Ok(Err(status)) if status.code() == Code::Unauthenticated => return None,
-                Ok(Err(status)) if passes(&status) && begun.elapsed() < PATIENCE => tokio::time::sleep(AGAIN).await,
+                Ok(Err(status)) if is_transient(&status) && begun.elapsed() < RETRY_FOR => {
+                    tokio::time::sleep(RETRY_PAUSE).await
+                }
                 // Give up silently: the client's next call will fail for the same reason and report the error.
                 _ => break,
             }
@@ -205,7 +217,7 @@ impl Refresher {
 }
 
 /// Whether a retry a moment later may succeed.
-fn passes(status: &Status) -> bool {
+fn is_transient(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::Aborted | Code::Unknown)
 }
 
@@ -218,10 +230,10 @@ mod tests {
         let (bearer, mut headers) = (Bearer::default(), HeaderMap::new());
         bearer.sign(&mut headers);
         assert!(headers.is_empty());
-        bearer.clone().show("abc").unwrap();
+        bearer.clone().set("abc").unwrap();
         bearer.sign(&mut headers);
         assert_eq!(headers["authorization"], "Bearer abc");
         assert!(!format!("{bearer:?} {headers:?}").contains("abc"), "{bearer:?} {headers:?}");
-        assert!(bearer.show("a\nb").is_err());
+        assert!(bearer.set("a\nb").is_err());
     }
 }

@@ -30,11 +30,19 @@ pub(crate) struct Contexts {
 
 /// Path of the file.
 pub(crate) fn path() -> Result<PathBuf, Error> {
-    let set = |name| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    let home = || set("HOME").map(|home| home.join(".config"));
-    let folder = || set("XDG_CONFIG_HOME").or_else(home).map(|folder| folder.join("gristmill/config.json"));
-    let none = || Error::settings(format!("cannot locate the contexts file; set HOME or {VARIABLE}"));
-    set(VARIABLE).or_else(folder).ok_or_else(none)
+    let variable = |name| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    if let Some(path) = variable(VARIABLE) {
+        return Ok(path);
+    }
+
+    let folder = if let Some(folder) = variable("XDG_CONFIG_HOME") {
+        folder
+    } else if let Some(home) = variable("HOME") {
+        home.join(".config")
+    } else {
+        return Err(Error::settings(format!("cannot locate the contexts file; set HOME or {VARIABLE}")));
+    };
+    Ok(folder.join("gristmill/config.json"))
 }
 
 impl Contexts {
@@ -46,12 +54,12 @@ impl Contexts {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Self { path, ..Self::default() }),
             Err(source) => return Err(Error::file("read", path, source)),
         };
-        let wrong = |e| {
+        let invalid = |e| {
             Error::settings(format!("cannot read the contexts in {}: {e}; correct or remove the file", path.display()))
         };
 
-        let read: Self = serde_json::from_slice(&text).map_err(wrong)?;
-        Ok(Self { path, ..read })
+        let contexts: Self = serde_json::from_slice(&text).map_err(invalid)?;
+        Ok(Self { path, ..contexts })
     }
 
     /// Replaces the file atomically. Only its owner can read it.
@@ -73,12 +81,12 @@ impl Contexts {
     pub(crate) fn get(&self, name: &str) -> Result<Target, Error> {
         self.contexts.get(name).cloned().ok_or_else(|| {
             let known: Vec<&str> = self.contexts.keys().map(String::as_str).collect();
-            let known = if known.is_empty() {
+            let advice = if known.is_empty() {
                 "create one with context add".into()
             } else {
                 format!("use one of: {}", known.join(", "))
             };
-            Error::settings(format!("context '{name}' does not exist; {known}"))
+            Error::settings(format!("context '{name}' does not exist; {advice}"))
         })
     }
 

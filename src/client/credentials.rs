@@ -27,7 +27,7 @@ const LOCKED_WITHIN: Duration = Duration::from_secs(60);
 const LOCK_EVERY: Duration = Duration::from_millis(20);
 /// Upper bound on the assumed remaining lifetime of an access token. If the cluster's clock is ahead of the local one,
 /// the reported expiry time is too late.
-const LONGEST: Duration = Duration::from_secs(30 * 60);
+const MAX_VALIDITY: Duration = Duration::from_secs(30 * 60);
 
 /// A user's session with a cluster. Its tokens are zeroed when it is dropped. It has no `Debug`, so that they are never
 /// printed.
@@ -54,9 +54,9 @@ impl Drop for Entry {
 }
 
 impl Entry {
-    /// The session in a response that has just arrived. Its access token expires at most [`LONGEST`] from now.
+    /// The session in a response that has just arrived. Its access token expires at most [`MAX_VALIDITY`] from now.
     pub(crate) fn of(answer: api::TokenResponse) -> Self {
-        let latest = now_ms().saturating_add(LONGEST.as_millis() as u64);
+        let latest = now_ms().saturating_add(MAX_VALIDITY.as_millis() as u64);
         Self {
             user: answer.user,
             access_token: answer.access_token,
@@ -67,8 +67,8 @@ impl Entry {
     }
 
     /// Whether the access token is valid for at least this long.
-    pub(crate) fn holds(&self, least: Duration) -> bool {
-        now_ms().saturating_add(least.as_millis() as u64) < self.expires_ms
+    pub(crate) fn is_valid_for(&self, duration: Duration) -> bool {
+        now_ms().saturating_add(duration.as_millis() as u64) < self.expires_ms
     }
 }
 
@@ -88,14 +88,14 @@ pub(crate) fn read_secret(path: &Path) -> Result<Option<Zeroizing<String>>, Erro
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
         opened => opened.map_err(failed)?,
     };
-    let about = file.metadata().map_err(failed)?;
-    if about.permissions().mode() & 0o077 != 0 {
-        let what = format!("other users have access to it; restrict it to yourself: chmod 600 {}", path.display());
-        return Err(failed(io::Error::new(io::ErrorKind::PermissionDenied, what)));
+    let metadata = file.metadata().map_err(failed)?;
+    if metadata.permissions().mode() & 0o077 != 0 {
+        let message = format!("other users have access to it; restrict it to yourself: chmod 600 {}", path.display());
+        return Err(failed(io::Error::new(io::ErrorKind::PermissionDenied, message)));
     }
 
     // Allocate room for the whole file: a reallocation would leave a copy of the secrets in freed memory.
-    let mut text = Zeroizing::new(String::with_capacity(usize::try_from(about.len()).unwrap_or(0) + 1));
+    let mut text = Zeroizing::new(String::with_capacity(usize::try_from(metadata.len()).unwrap_or(0) + 1));
     file.read_to_string(&mut text).map_err(failed)?;
     Ok(Some(text))
 }
@@ -120,8 +120,8 @@ impl Store {
         if let Some(path) = std::env::var_os(VARIABLE).filter(|path| !path.is_empty()) {
             return Ok(Self { path: path.into() });
         }
-        let none = |_| Error::settings(format!("cannot locate the credentials file; set HOME or {VARIABLE}"));
-        Ok(Self { path: context::path().map_err(none)?.with_file_name("credentials.json") })
+        let no_home = |_| Error::settings(format!("cannot locate the credentials file; set HOME or {VARIABLE}"));
+        Ok(Self { path: context::path().map_err(no_home)?.with_file_name("credentials.json") })
     }
 
     /// Path of another file of the user, in the same folder.
@@ -131,32 +131,34 @@ impl Store {
 
     /// Atomically replaces a file in the same folder with `value` as JSON.
     pub(crate) fn replace_beside(&self, name: &str, value: &impl serde::Serialize) -> std::io::Result<()> {
-        let file = tempfile::NamedTempFile::new_in(self.make_folder().map_err(std::io::Error::other)?)?;
+        let folder = self.make_folder().map_err(std::io::Error::other)?;
+        let file = tempfile::NamedTempFile::new_in(folder)?;
         serde_json::to_writer_pretty(&file, value)?;
-        Ok(file.persist(self.beside(name)).map(drop)?)
+        file.persist(self.beside(name))?;
+        Ok(())
     }
 
     /// Creates the folder if it does not exist. Only its owner has access.
     pub(crate) fn make_folder(&self) -> Result<&Path, Error> {
         let folder = self.path.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."));
-        let made = DirBuilder::new().recursive(true).mode(0o700).create(folder);
-        made.map_err(|source| Error::file("create", folder, source))?;
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(folder);
+        created.map_err(|source| Error::file("create", folder, source))?;
         Ok(folder)
     }
 
     fn load(&self) -> Result<SavedCredentials, Error> {
         let Some(text) = read_secret(&self.path)? else { return Ok(SavedCredentials::default()) };
         // Report only the position of the error: serde's message may quote a token.
-        let at = |e: serde_json::Error| format!("line {}, column {}", e.line(), e.column());
+        let position = |e: serde_json::Error| format!("line {}, column {}", e.line(), e.column());
         let path = self.path.display();
-        let wrong = |e| Error::settings(format!("{path} is invalid at {}; remove it and log in again", at(e)));
-        serde_json::from_str(&text).map_err(wrong)
+        let invalid = |e| Error::settings(format!("{path} is invalid at {}; remove it and log in again", position(e)));
+        serde_json::from_str(&text).map_err(invalid)
     }
 
-    fn write(&self, kept: &SavedCredentials) -> Result<(), Error> {
+    fn write(&self, saved: &SavedCredentials) -> Result<(), Error> {
         let folder = self.make_folder()?;
         let write = || {
-            let text = Zeroizing::new(serde_json::to_string_pretty(kept)?);
+            let text = Zeroizing::new(serde_json::to_string_pretty(saved)?);
             let mut file = tempfile::NamedTempFile::new_in(folder)?;
             file.as_file().set_permissions(fs::Permissions::from_mode(0o600))?;
             file.write_all(text.as_bytes())?;
@@ -175,12 +177,12 @@ impl Store {
 
     /// Stores the session with a cluster, or removes it.
     pub(crate) fn put(&self, _held: &Lock, address: &str, entry: Option<Entry>) -> Result<(), Error> {
-        let mut kept = self.load()?;
+        let mut saved = self.load()?;
         match entry {
-            Some(entry) => kept.clusters.insert(address.into(), entry),
-            None => kept.clusters.remove(address),
+            Some(entry) => saved.clusters.insert(address.into(), entry),
+            None => saved.clusters.remove(address),
         };
-        self.write(&kept)
+        self.write(&saved)
     }
 
     /// Takes the lock, and stores or removes a session.
@@ -282,10 +284,10 @@ mod tests {
     #[test]
     fn a_token_is_valid_until_it_expires() {
         let entry = entry("ann", now_ms() + 90_000);
-        assert!(entry.holds(Duration::from_secs(60)) && !entry.holds(Duration::from_secs(120)));
+        assert!(entry.is_valid_for(Duration::from_secs(60)) && !entry.is_valid_for(Duration::from_secs(120)));
         let answer = api::TokenResponse { expires_ms: u64::MAX, ..Default::default() };
         assert!(
-            !Entry::of(answer).holds(LONGEST + Duration::from_secs(1)),
+            !Entry::of(answer).is_valid_for(MAX_VALIDITY + Duration::from_secs(1)),
             "the expiry must not depend on the cluster's clock"
         );
     }

@@ -31,16 +31,16 @@ impl Client {
     /// one response.
     pub async fn list(&self, pattern: &str) -> Result<api::ListDataResponse, Error> {
         let mut data = DataClient::new(self.clone());
-        let mut all = api::ListDataResponse::default();
+        let mut listing = api::ListDataResponse::default();
         let mut request = api::ListDataRequest { pattern: pattern.into(), page_size: PAGE_SIZE, ..Default::default() };
         loop {
             let call = data.list(grpc_status::request(request.clone(), LISTED_WITHIN));
             let page = answered_within(LISTED_WITHIN + self.wait, call).await?;
-            all.files.extend(page.files);
-            all.left_out.extend(page.left_out);
+            listing.files.extend(page.files);
+            listing.left_out.extend(page.left_out);
             request.page_token = page.next_page_token;
             if request.page_token.is_empty() {
-                return Ok(all);
+                return Ok(listing);
             }
         }
     }
@@ -74,7 +74,10 @@ impl Client {
 
         // The thread is never joined, because a read may block forever. It sends its error before it closes the stream,
         // so the error is available when the call returns.
-        let reading = move || drop(report.send(read(reader, begin, &send)));
+        let reading = move || {
+            let result = read(reader, begin, &send);
+            let _ = report.send(result);
+        };
         std::thread::Builder::new().spawn(reading).map_err(unreadable)?;
         let stored = DataClient::new(self.clone()).put(ReceiverStream::new(messages)).await;
         match outcome.try_recv() {
@@ -111,19 +114,19 @@ impl Client {
 
 /// Sends a file in pieces. Ends early, without an error, when the receiver is gone.
 fn read(mut reader: impl Read, begin: api::PutBegin, send: &mpsc::Sender<api::PutRequest>) -> io::Result<()> {
-    let tell = |part| send.blocking_send(api::PutRequest { part: Some(part) }).is_ok();
+    let send_part = |part| send.blocking_send(api::PutRequest { part: Some(part) }).is_ok();
     let mut end = api::PutEnd::default();
-    let mut more = tell(Part::Begin(begin));
-    while more {
+    let mut is_open = send_part(Part::Begin(begin));
+    while is_open {
         let mut piece = Vec::with_capacity(PIECE);
-        let got = reader.by_ref().take(PIECE as u64).read_to_end(&mut piece)?;
-        if got == 0 {
-            tell(Part::End(end));
+        let length = reader.by_ref().take(PIECE as u64).read_to_end(&mut piece)?;
+        if length == 0 {
+            send_part(Part::End(end));
             break;
         }
-        end.bytes += got as u64;
+        end.bytes += length as u64;
         end.crc32c = crc32c::crc32c_append(end.crc32c, &piece);
-        more = tell(Part::Content(piece.into()));
+        is_open = send_part(Part::Content(piece.into()));
     }
     Ok(())
 }
@@ -154,13 +157,13 @@ impl Download {
 
     /// The rest of the content in memory. Fails with [`Limit`](ErrorKind::Limit) if it has more than `max_bytes`.
     pub async fn bytes(mut self, max_bytes: u64) -> Result<Vec<u8>, Error> {
-        let mut all = Vec::new();
+        let mut content = Vec::new();
         while let Some(piece) = self.next().await? {
-            if (all.len() + piece.len()) as u64 > max_bytes {
+            if (content.len() + piece.len()) as u64 > max_bytes {
                 return Err(Error::new(ErrorKind::Limit, format!("the download has more than {max_bytes} bytes")));
             }
-            all.extend_from_slice(&piece);
+            content.extend_from_slice(&piece);
         }
-        Ok(all)
+        Ok(content)
     }
 }

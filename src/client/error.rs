@@ -150,9 +150,10 @@ fn why_it_ended(job: &api::JobStatus) -> String {
 
     // A retry would run the job's old code, so advise resubmitting instead. The text is replaced here because on the
     // masters it is part of the replicated state and cannot change.
-    let next_step = match has_code {
-        true => next_step.replacen("retry the job", "submit it again (a retry runs the old code)", 1),
-        false => next_step.clone(),
+    let next_step = if has_code {
+        next_step.replacen("retry the job", "submit it again (a retry runs the old code)", 1)
+    } else {
+        next_step.clone()
     };
     if next_step.is_empty() { message.clone() } else { format!("{message}; {next_step}") }
 }

@@ -16,10 +16,10 @@ use super::error::Cause;
 use super::{Client, Error, ErrorKind, WITHIN, api, request};
 
 /// Text of the error for an app that no worker offers.
-const NOBODY: &str = "no worker offers";
-/// Minimum time for which a submission is retried after the `NOBODY` error, because a worker that offers the app may be
-/// starting.
-const UNOFFERED: Duration = Duration::from_secs(5);
+const NO_WORKER: &str = "no worker offers";
+/// Minimum time for which a submission is retried after the `NO_WORKER` error, because a worker that offers the app may
+/// be starting.
+const NO_WORKER_GRACE: Duration = Duration::from_secs(5);
 /// Pause between two attempts to submit.
 const SUBMIT_PAUSE: Duration = Duration::from_millis(200);
 /// Maximum number of consecutive attempts to reconnect while watching a job.
@@ -48,7 +48,8 @@ impl Client {
             return Ok(());
         }
 
-        let level = match self.answered(ClusterClient::new(self.clone()).status(request(api::StatusRequest {}))).await {
+        let mut cluster = ClusterClient::new(self.clone());
+        let level = match self.answered(cluster.status(request(api::StatusRequest {}))).await {
             Ok(status) => status.feature_level,
             Err(error) if error.kind == ErrorKind::Unreachable => return Err(error),
             // The user may lack the right to read the status. Any other error will recur in the submission, which
@@ -56,8 +57,13 @@ impl Client {
             Err(_) => return Ok(()),
         };
         self.level.fetch_max(level, Relaxed);
-        let why = format!("the job needs feature level {needed}, but the cluster has {level}; upgrade all its masters");
-        if needed <= level { Ok(()) } else { Err(Status::invalid_argument(why).into()) }
+
+        if needed > level {
+            let why =
+                format!("the job needs feature level {needed}, but the cluster has {level}; upgrade all its masters");
+            return Err(Status::invalid_argument(why).into());
+        }
+        Ok(())
     }
 
     /// Submits a job, unless this user has submitted it under the same key in the last 24 hours. A key has 1 to 128
@@ -75,7 +81,7 @@ impl Client {
 
         loop {
             let mut error = match self.answered(jobs.submit(request(submission.clone()))).await {
-                Ok(done) => return Ok(done),
+                Ok(response) => return Ok(response),
                 Err(error) => error,
             };
             let is_first = first_failure.is_none();
@@ -86,7 +92,7 @@ impl Client {
                 // Do not retry: the connection has already waited for the cluster.
                 Cause::Call(Outcome::NotSent(_)) if is_first => return Err(error),
                 Cause::Call(Outcome::Unknown(why))
-                    if why.contains(NOBODY) && failing_for >= self.wait.max(UNOFFERED) =>
+                    if why.contains(NO_WORKER) && failing_for >= self.wait.max(NO_WORKER_GRACE) =>
                 {
                     return Err(Error::new(ErrorKind::NoWorker, why));
                 }
@@ -149,16 +155,18 @@ impl Watch {
     pub async fn next(&mut self) -> Result<Option<JobStatus>, Error> {
         while self.ended.is_none() {
             let failure = match self.receive().await {
-                Ok(now) => {
+                Ok(status) => {
                     self.failures = 0;
-                    self.ended = (now.state() >= JobState::Completed).then(|| now.clone());
-                    return Ok(Some(now));
+                    if status.state() >= JobState::Completed {
+                        self.ended = Some(status.clone());
+                    }
+                    return Ok(Some(status));
                 }
                 Err(failure) => failure,
             };
 
             self.updates = None;
-            self.failures = self.failures + 1;
+            self.failures += 1;
             if FATAL.contains(&failure.code()) || self.failures > RECONNECTS {
                 let text = failure.message().to_string();
                 return Err(Error::new(Error::from(failure).kind, text));

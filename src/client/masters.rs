@@ -33,11 +33,11 @@ pub(super) fn known(address: &str) -> Members {
 /// # Errors
 /// Fails only if no master answers. The next call reports other errors.
 pub(crate) async fn learn(address: &str, client: &Client) -> Result<(), Error> {
-    let asked = async {
+    let call = async {
         let answer = AccessClient::new(client.clone()).who_am_i(request(api::WhoAmIRequest {})).await;
         answer.map(|answer| Response::new(Members::of(answer.metadata())))
     };
-    match (client.answered(asked).await, Store::new()) {
+    match (client.answered(call).await, Store::new()) {
         (Ok(Some(members)), Ok(store)) => drop(keep(&store, address, members)),
         (Err(e), _) if e.kind() == ErrorKind::Unreachable => return Err(e),
         _ => {}
@@ -47,11 +47,11 @@ pub(crate) async fn learn(address: &str, client: &Client) -> Result<(), Error> {
 
 /// Replaces the file atomically, if the list has changed.
 fn keep(store: &Store, address: &str, members: Members) -> io::Result<()> {
-    let mut all = load(store);
-    if all.insert(address.into(), members.clone()) == Some(members) {
+    let mut clusters = load(store);
+    if clusters.insert(address.into(), members.clone()) == Some(members) {
         return Ok(());
     }
-    store.replace_beside(FILE, &all)
+    store.replace_beside(FILE, &clusters)
 }
 
 /// Returns the key of this cluster's login in the credentials file: `address` itself, or the address of another master
@@ -62,11 +62,11 @@ pub(crate) async fn login_address(store: &Store, address: &str, client: &Client)
     }
 
     for (other, members) in load(store) {
-        let is_listed = address.split(',').all(|one| members.addresses.iter().any(|master| master == one));
+        let is_listed = address.split(',').all(|named| members.addresses.iter().any(|master| master == named));
         if is_listed && store.get(&other)?.is_some() {
             // Verify the cluster's id, because the address may have been reassigned to another cluster.
-            let asked = async { client::belongs_to(client.channel.clone(), &members.cluster).await.map(Response::new) };
-            if client.answered(asked).await? {
+            let call = async { client::belongs_to(client.channel.clone(), &members.cluster).await.map(Response::new) };
+            if client.answered(call).await? {
                 return Ok(other);
             }
         }

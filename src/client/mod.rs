@@ -108,5 +108,6 @@ pub(crate) async fn answered_within<T>(
     limit: Duration,
     call: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Result<T, Error> {
-    Ok(tokio::time::timeout(limit, call).await.map_err(|_| Error::late(limit))??.into_inner())
+    let answer = tokio::time::timeout(limit, call).await.map_err(|_| Error::late(limit))?;
+    Ok(answer?.into_inner())
 }

@@ -15,7 +15,7 @@ use super::context::Contexts;
 use super::{Client, Error, masters};
 
 /// Default address of a master.
-const HERE: &str = "127.0.0.1:7070";
+const DEFAULT_ADDRESS: &str = "127.0.0.1:7070";
 /// Environment variable with the address of a master.
 const MASTER: &str = "GRISTMILL_MASTER";
 /// Environment variable with the name of a context.
@@ -68,12 +68,15 @@ impl Options {
         match (variable(MASTER), variable(CONTEXT)) {
             (Some(at), _) => Ok(Self::at(at).saved_login()),
             (None, Some(name)) => Self::context(&name),
-            (None, None) => Ok(Contexts::load()?.current()?.map_or(Self::at(HERE).saved_login(), Self::of_context)),
+            (None, None) => match Contexts::load()?.current()? {
+                Some(target) => Ok(Self::of_context(target)),
+                None => Ok(Self::at(DEFAULT_ADDRESS).saved_login()),
+            },
         }
     }
 
     fn of_context(target: Target) -> Self {
-        Self { target, is_context: true, ..Self::at(HERE).saved_login() }
+        Self { target, is_context: true, ..Self::at(DEFAULT_ADDRESS).saved_login() }
     }
 
     /// Uses the token in `GRISTMILL_TOKEN`, else the token file that `GRISTMILL_TOKEN_FILE` names, else the session of
@@ -212,8 +215,9 @@ impl Target {
         match at.split_once("://") {
             None => Ok(at),
             Some(("https", _)) if self.secured.tls_ca.is_none() => {
-                let what = format!("{at} needs TLS; name the authority that signed its certificate with --tls-ca FILE");
-                Err(Error::settings(what))
+                let message =
+                    format!("{at} needs TLS; name the authority that signed its certificate with --tls-ca FILE");
+                Err(Error::settings(message))
             }
             Some(("http", _)) if self.secured.tls_ca.is_some() => Err(Error::settings(format!(
                 "{at} is a plain connection, but --tls-ca requires TLS; write https:// instead"

@@ -39,7 +39,7 @@ fn is_repeated(call: &str, status: &Status) -> bool {
 }
 
 impl Client {
-    async fn once(&mut self, mut request: Request<Body>) -> Result<Response<Body>, Status> {
+    async fn send_once(&mut self, mut request: Request<Body>) -> Result<Response<Body>, Status> {
         self.bearer.sign(request.headers_mut());
         let failed = |e: tonic::transport::Error| Status::from_error(e.into());
         poll_fn(|context| self.channel.poll_ready(context)).await.map_err(failed)?;
@@ -49,16 +49,16 @@ impl Client {
     async fn send(mut self, request: Request<Body>) -> Result<Response<Body>, Status> {
         let call = request.uri().path().rsplit('/').next().unwrap_or_default().to_string();
         if ONCE.contains(&call.as_str()) {
-            return self.once(request).await;
+            return self.send_once(request).await;
         }
 
         let (head, body) = request.into_parts();
-        let body =
-            Full::new(body.collect().await?.to_bytes()).map_err(|never: Infallible| -> Status { match never {} });
+        let bytes = body.collect().await?.to_bytes();
+        let body = Full::new(bytes).map_err(|never: Infallible| -> Status { match never {} });
         let mut first_failure = None;
 
         loop {
-            let answer = self.once(Request::from_parts(head.clone(), Body::new(body.clone()))).await;
+            let answer = self.send_once(Request::from_parts(head.clone(), Body::new(body.clone()))).await;
             let repeats = match &answer {
                 // Do not retry: the connection has already waited for the cluster.
                 Err(status) if matches!(grpc_status::outcome(status), Error::NotSent(_)) => false,
