@@ -12,10 +12,10 @@ pub(crate) fn check(mut command: &Command, arguments: &[OsString]) -> Result<(),
     let mut words = arguments.iter().skip(1).map(|word| word.to_string_lossy()).take_while(|word| word != "--");
     while let Some(word) = words.next() {
         let Some(name) = word.strip_prefix('-') else {
-            if let Some(below) = command.find_subcommand(&*word) {
-                command = below;
+            if let Some(subcommand) = command.find_subcommand(&*word) {
+                command = subcommand;
                 flags.retain(|flag| flag.is_global_set());
-                flags.extend(below.get_arguments());
+                flags.extend(subcommand.get_arguments());
             }
             continue;
         };
@@ -39,7 +39,9 @@ pub(crate) fn check(mut command: &Command, arguments: &[OsString]) -> Result<(),
 /// Whether `word` (with its first dash removed) is this flag, with no value attached.
 fn is_named(flag: &Arg, word: &str) -> bool {
     match word.strip_prefix('-') {
-        Some(long) => flag.get_long() == Some(long) || flag.get_all_aliases().is_some_and(|all| all.contains(&long)),
+        Some(long) => {
+            flag.get_long() == Some(long) || flag.get_all_aliases().is_some_and(|aliases| aliases.contains(&long))
+        }
         None => flag.get_short().is_some_and(|short| word.chars().eq([short])),
     }
 }

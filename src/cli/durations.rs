@@ -24,8 +24,12 @@ pub(crate) fn seconds(text: &str) -> Result<u64, String> {
 /// seconds.
 pub(crate) fn format_ms(ms: u64) -> String {
     let units = [(24 * 60 * 60 * 1000, "d"), (60 * 60 * 1000, "h"), (60 * 1000, "m"), (1000, "s")];
-    let whole = units.into_iter().find(|(unit, _)| ms > 0 && ms.is_multiple_of(*unit));
-    whole.map_or_else(|| format!("{ms}ms"), |(unit, name)| format!("{}{name}", ms / unit))
+    for (unit, name) in units {
+        if ms > 0 && ms.is_multiple_of(unit) {
+            return format!("{}{name}", ms / unit);
+        }
+    }
+    format!("{ms}ms")
 }
 
 #[cfg(test)]

@@ -241,17 +241,17 @@ impl JobFlags {
             ("--replace-partitions", self.table.replace_partitions),
             ("--sync", self.sync),
         ];
-        if let Some((flag, _)) = needs_folder.into_iter().find(|(_, given)| *given && self.folder().is_none()) {
-            return Err(Failure::Usage(format!("{flag} needs an output folder; add -o DIR")));
+        for (flag, is_given) in needs_folder {
+            if is_given && self.folder().is_none() {
+                return Err(Failure::Usage(format!("{flag} needs an output folder; add -o DIR")));
+            }
         }
 
-        match &self.temp_dir {
-            Some(path) => writable(path).map_err(|source| {
-                let action = "write temporary files to";
-                Failure::File { action, path: path.clone(), source }
-            }),
-            None => Ok(()),
+        if let Some(path) = &self.temp_dir {
+            let action = "write temporary files to";
+            writable(path).map_err(|source| Failure::File { action, path: path.clone(), source })?;
         }
+        Ok(())
     }
 
     /// Whether human-readable messages may be printed to standard error.
@@ -293,7 +293,10 @@ impl JobFlags {
         let mut options = Options::default();
         // Default to one part for standard output, so that the whole result is sorted by key. With several parts, each
         // would be sorted only within itself.
-        options.reducers = self.reducers.or(self.folder().is_none().then_some(1));
+        options.reducers = match self.reducers {
+            None if self.folder().is_none() => Some(1),
+            reducers => reducers,
+        };
         options.format = self.input_format;
         options.encoding = self.encoding;
         options.compress = self.compress.map(Compression::from);

@@ -33,14 +33,15 @@ pub(crate) fn list(flags: &JobFlags, named: &BTreeMap<String, Vec<String>>) -> R
         return Err(Error::from(input::Error::StdinTwice).into());
     }
 
-    let mut all = Listing::default();
+    let mut combined = Listing::default();
     let mut files = Named::new();
     for (name, specs) in named {
-        let own = list_specs(&Vec::from_iter(specs.iter().map(Into::into)), Hidden::of_input(name), flags)?;
-        files.insert(name.clone(), own.inputs.clone());
-        all.extend(own);
+        let specs: Vec<_> = specs.iter().map(Into::into).collect();
+        let listing = list_specs(&specs, Hidden::of_input(name), flags)?;
+        files.insert(name.clone(), listing.inputs.clone());
+        combined.extend(listing);
     }
-    Ok((all, files))
+    Ok((combined, files))
 }
 
 /// The files, folders and globs that the flags give.
@@ -57,8 +58,8 @@ fn specs(flags: &JobFlags) -> Result<Vec<OsString>, Failure> {
             }
         }
         None if specs.is_empty() && io::stdin().is_terminal() => {
-            let e = "no INPUT; name files or folders, or use - to read from the terminal";
-            return Err(Failure::Usage(e.into()));
+            let message = "no INPUT; name files or folders, or use - to read from the terminal";
+            return Err(Failure::Usage(message.into()));
         }
         None if specs.is_empty() => specs.push(STDIN.into()),
         None => {}
@@ -67,11 +68,14 @@ fn specs(flags: &JobFlags) -> Result<Vec<OsString>, Failure> {
 }
 
 fn list_specs(specs: &[OsString], hidden: Hidden, flags: &JobFlags) -> Result<Listing, Failure> {
-    let specs = specs.iter().map(|spec| here(spec)).collect::<Result<Vec<_>, _>>()?;
+    let specs = specs.iter().map(|spec| resolve(spec)).collect::<Result<Vec<_>, _>>()?;
     let listing = listing(&specs, hidden, flags)?;
     input::refuse_tables(&specs, &listing.inputs)?;
-    if let Some(output) = flags.folder().filter(|_| flags.overwrite || flags.table.appends()) {
-        refuse_own_output(&specs, &listing.inputs, output, if flags.overwrite { "replace" } else { "add to" })?;
+    if let Some(output) = flags.folder()
+        && (flags.overwrite || flags.table.appends())
+    {
+        let verb = if flags.overwrite { "replace" } else { "add to" };
+        refuse_own_output(&specs, &listing.inputs, output, verb)?;
     }
     Ok(listing)
 }
@@ -93,7 +97,7 @@ fn listing(specs: &[OsString], hidden: Hidden, flags: &JobFlags) -> Result<Listi
 }
 
 /// The path of an input on this machine, or its URL in a bucket.
-fn here(spec: &OsStr) -> Result<OsString, Failure> {
+fn resolve(spec: &OsStr) -> Result<OsString, Failure> {
     let otherwise = "copy the files to this machine, or pipe them into standard input";
     location::path(spec, otherwise).map_err(|e| Failure::Usage(format!("input {}: {e}", spec.display())))
 }
@@ -145,12 +149,18 @@ fn refuse_own_output(specs: &[OsString], inputs: &[Input], output: &Path, verb: 
 
 /// Notes for the user about the inputs, before they are read.
 pub(crate) fn notes(listing: &Listing, threads: usize) -> Vec<String> {
-    let mut all = Vec::from_iter(unsplittable(&listing.inputs).filter(|_| threads > 1));
+    let mut notes = Vec::new();
+    if threads > 1
+        && let Some(note) = unsplittable(&listing.inputs)
+    {
+        notes.push(note);
+    }
+
     let first = |paths: &[PathBuf]| paths.first().map(|path| path.display().to_string()).unwrap_or_default();
     match listing.repeated.len() {
         0 => {}
-        1 => all.push(format!("passing over the link {}: what it leads to is read anyway", first(&listing.repeated))),
-        n => all.push(format!(
+        1 => notes.push(format!("passing over the link {}: what it leads to is read anyway", first(&listing.repeated))),
+        n => notes.push(format!(
             "passing over {n} links, such as {}: what they lead to is read anyway",
             first(&listing.repeated)
         )),
@@ -158,21 +168,22 @@ pub(crate) fn notes(listing: &Listing, threads: usize) -> Vec<String> {
 
     match listing.outputs.len() {
         0 => {}
-        1 => all.push(format!("reading {} as input, although it is the output of a job", first(&listing.outputs))),
-        n => all.push(format!(
+        1 => notes.push(format!("reading {} as input, although it is the output of a job", first(&listing.outputs))),
+        n => notes.push(format!(
             "reading {n} folders as input, although they are outputs of jobs; one is {}",
             first(&listing.outputs)
         )),
     }
-    all
+    notes
 }
 
 /// The names in the file of `--inputs-from`.
 pub(crate) fn read_list(from: &Path, from_stdin: bool) -> Result<Vec<OsString>, Failure> {
     let mut bytes = Vec::new();
-    let read = match from_stdin {
-        true => io::stdin().lock().read_to_end(&mut bytes),
-        false => File::open(from).and_then(|mut file| file.read_to_end(&mut bytes)),
+    let read = if from_stdin {
+        io::stdin().lock().read_to_end(&mut bytes)
+    } else {
+        File::open(from).and_then(|mut file| file.read_to_end(&mut bytes))
     };
     read.map_err(|source| Failure::File { action: "read the list of inputs", path: from.into(), source })?;
     if bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") {
@@ -180,19 +191,20 @@ pub(crate) fn read_list(from: &Path, from_stdin: bool) -> Result<Vec<OsString>, 
     }
 
     let names = names(&bytes);
-    match names.is_empty() {
-        true => Err(Failure::Usage(format!("{}: the list of inputs is empty", from.display()))),
-        false => Ok(names),
+    if names.is_empty() {
+        return Err(Failure::Usage(format!("{}: the list of inputs is empty", from.display())));
     }
+    Ok(names)
 }
 
 /// Splits a list into names. If the list contains NULs, they are the separators, and names may contain line feeds.
 /// Otherwise each line is a name. Lines may end in CR LF, and a UTF-8 byte order mark is skipped.
 fn names(list: &[u8]) -> Vec<OsString> {
     let list = list.strip_prefix("\u{feff}".as_bytes()).unwrap_or(list);
-    let names: Vec<&[u8]> = match list.contains(&0) {
-        true => list.split(|b| *b == 0).collect(),
-        false => list.split(|b| *b == b'\n').map(|line| line.strip_suffix(b"\r").unwrap_or(line)).collect(),
+    let names: Vec<&[u8]> = if list.contains(&0) {
+        list.split(|b| *b == 0).collect()
+    } else {
+        list.split(|b| *b == b'\n').map(|line| line.strip_suffix(b"\r").unwrap_or(line)).collect()
     };
     names.into_iter().filter(|name| !name.is_empty()).map(|name| OsString::from_vec(name.to_vec())).collect()
 }
@@ -207,8 +219,10 @@ fn unsplittable(inputs: &[Input]) -> Option<String> {
     match (compressed().count(), inputs.len()) {
         (0, _) => None,
         (1, 1) => Some("the input is compressed and cannot be split: it is read by one thread".into()),
-        (1, all) => Some(format!("1 of {all} inputs is compressed and cannot be split: it is read by one thread")),
-        (n, all) => Some(format!("{n} of {all} inputs are compressed and cannot be split: each is read by one thread")),
+        (1, total) => Some(format!("1 of {total} inputs is compressed and cannot be split: it is read by one thread")),
+        (n, total) => {
+            Some(format!("{n} of {total} inputs are compressed and cannot be split: each is read by one thread"))
+        }
     }
 }
 

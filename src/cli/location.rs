@@ -41,8 +41,11 @@ pub(crate) fn path(location: &OsStr, otherwise: &str) -> Result<OsString, String
 fn url(text: &[u8]) -> Option<(&str, &[u8])> {
     let end = text.windows(3).position(|three| three == b"://")?;
     let scheme = std::str::from_utf8(&text[..end]).ok()?;
-    let plain = scheme.bytes().all(|b| b.is_ascii_alphanumeric() || b"+-.".contains(&b));
-    (plain && !scheme.is_empty()).then_some((scheme, &text[end + 3..]))
+    let is_valid = scheme.bytes().all(|b| b.is_ascii_alphanumeric() || b"+-.".contains(&b));
+    if !is_valid || scheme.is_empty() {
+        return None;
+    }
+    Some((scheme, &text[end + 3..]))
 }
 
 /// Decodes `%XX`. A `%` that is not followed by two hexadecimal digits is kept as it is.
@@ -54,8 +57,13 @@ fn decoded(mut path: &[u8]) -> Vec<u8> {
             [b'%', high, low, ..] => digit(high).zip(digit(low)).map(|(high, low)| high << 4 | low),
             _ => None,
         };
-        out.push(code.unwrap_or(*byte));
-        path = &path[if code.is_some() { 3 } else { 1 }..];
+        if let Some(code) = code {
+            out.push(code);
+            path = &path[3..];
+        } else {
+            out.push(*byte);
+            path = &path[1..];
+        }
     }
     out
 }

@@ -46,8 +46,8 @@ pub(crate) fn main(apps: Vec<Entry>) -> ExitCode {
 
     panics::quieten();
     let program = program();
-    let done = catch_unwind(AssertUnwindSafe(|| commanded(&program, &apps, arguments())));
-    match done.unwrap_or_else(|_| Err(Failure::Bug(panics::last()))) {
+    let result = catch_unwind(AssertUnwindSafe(|| run_command(&program, &apps, arguments())));
+    match result.unwrap_or_else(|_| Err(Failure::Bug(panics::last()))) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.print(&program),
     }
@@ -55,20 +55,20 @@ pub(crate) fn main(apps: Vec<Entry>) -> ExitCode {
 
 /// The name under which the user started this program, for messages.
 fn program() -> String {
-    called().filter(|name| !is_hadoop(name)).unwrap_or_else(|| env!("CARGO_PKG_NAME").into())
+    invoked_name().filter(|name| !is_hadoop(name)).unwrap_or_else(|| env!("CARGO_PKG_NAME").into())
 }
 
 /// The program's name and arguments. If the program was started through a link named after a Hadoop tool, such as
 /// `hdfs`, inserts the subcommand `hadoop`.
 fn arguments() -> Vec<OsString> {
     let mut arguments: Vec<OsString> = std::env::args_os().collect();
-    if called().is_some_and(|name| is_hadoop(&name)) {
+    if invoked_name().is_some_and(|name| is_hadoop(&name)) {
         arguments.insert(1, "hadoop".into());
     }
     arguments
 }
 
-fn called() -> Option<String> {
+fn invoked_name() -> Option<String> {
     let path = std::env::args_os().next()?;
     Path::new(&path).file_name().map(|name| name.to_string_lossy().into_owned())
 }
@@ -78,22 +78,23 @@ fn is_hadoop(name: &str) -> bool {
 }
 
 /// Parses the arguments, the first of which is the program's name, and runs the command.
-fn commanded(program: &str, all: &[Entry], arguments: Vec<OsString>) -> Result<(), Failure> {
-    let here = here(all);
+fn run_command(program: &str, own_apps: &[Entry], arguments: Vec<OsString>) -> Result<(), Failure> {
+    let entries = with_code_apps(own_apps);
     #[cfg(feature = "scripts")]
     if let [_, command, folder] = &arguments[..]
         && command == commands::session::COMMAND
     {
-        return commands::session::session(program, &here, folder.into());
+        return commands::session::session(program, &entries, folder.into());
     }
 
     #[cfg(feature = "cluster")]
-    let (arguments, pushed) = cluster::of_pushed(&here, cluster::of_context(arguments))?;
+    let (arguments, pushed) = cluster::of_pushed(&entries, cluster::of_context(arguments))?;
     let arguments = normalised(arguments);
-    let mut command = tree::for_arguments(program, all, &here, &arguments)?;
+
+    let mut command = tree::for_arguments(program, own_apps, &entries, &arguments)?;
     dashes::check(&command, &arguments)?;
     let matches = command.try_get_matches_from_mut(&arguments);
-    let matches = matches.map_err(|e| suggest::of_arguments(&command, &here, &arguments, e))?;
+    let matches = matches.map_err(|e| suggest::of_arguments(&command, &entries, &arguments, e))?;
     #[cfg(feature = "cluster")]
     if !cluster::starts_node(&matches) {
         let program = program.to_string();
@@ -101,25 +102,30 @@ fn commanded(program: &str, all: &[Entry], arguments: Vec<OsString>) -> Result<(
     }
 
     match matches.subcommand() {
-        Some(("run", of)) => app_of(&here, of).map_or(Ok(()), |(entry, flags)| {
+        Some(("run", matches)) => {
+            let Some((entry, flags)) = app_of(&entries, matches) else { return Ok(()) };
             let repeated = tree::repeated(&command, entry.name(), &arguments);
-            run::then::run(program, &here, (entry, flags), repeated)
+            run::then::run(program, &entries, entry, flags, repeated)
                 .map_err(|failure| suggest::of_run(&arguments, failure))
-        }),
-        Some(("cat", of)) => cat::cat(of),
-        Some(("apps", _)) => apps::apps(&here),
+        }
+        Some(("cat", matches)) => cat::cat(matches),
+        Some(("apps", _)) => apps::apps(&entries),
         #[cfg(feature = "scripts")]
-        Some(("check", of)) => run::check::check(program, of),
+        Some(("check", matches)) => run::check::check(program, matches),
         #[cfg(feature = "scripts")]
-        Some(("hadoop", of)) => hadoop::hadoop(program, &mut command, &here, of),
+        Some(("hadoop", matches)) => hadoop::hadoop(program, &mut command, &entries, matches),
         #[cfg(feature = "cluster")]
-        Some(("raft", of)) => raft::raft(program, of),
+        Some(("raft", matches)) => raft::raft(program, matches),
         #[cfg(feature = "cluster")]
-        Some(("admin", of)) => cluster::admin(program, &command, of, &|arguments| commanded(program, all, arguments)),
+        Some(("admin", matches)) => {
+            cluster::admin(program, &command, matches, &|arguments| run_command(program, own_apps, arguments))
+        }
         #[cfg(feature = "cluster")]
-        Some(of) if let Some(done) = cluster::command(program, &here, pushed, of) => done,
-        Some(("completions", of)) => completions::completions(program, &mut command, of),
-        Some(("man", of)) => man::man(command, of),
+        Some((name, matches)) if let Some(result) = cluster::command(program, &entries, pushed, name, matches) => {
+            result
+        }
+        Some(("completions", matches)) => completions::completions(program, &mut command, matches),
+        Some(("man", matches)) => man::man(command, matches),
         _ => Ok(()),
     }
 }
@@ -133,19 +139,19 @@ fn normalised(arguments: Vec<OsString>) -> Vec<OsString> {
     gristmill_engine::runner::normalise_flags::command_line(arguments)
 }
 
-/// All apps that this program can run: the apps in `all`, and the apps for user code, such as `streaming`.
-fn here(all: &[Entry]) -> Vec<Entry> {
+/// All apps that this program can run: the apps in `apps`, and the apps for user code, such as `streaming`.
+fn with_code_apps(apps: &[Entry]) -> Vec<Entry> {
     #[cfg_attr(not(any(feature = "scripts", feature = "wasm")), expect(unused_mut, reason = "features add apps"))]
-    let mut here = all.to_vec();
+    let mut entries = apps.to_vec();
     #[cfg(feature = "scripts")]
-    here.extend([streaming::entry(None), python::entry(None), mrjob::entry(None)]);
+    entries.extend([streaming::entry(None), python::entry(None), mrjob::entry(None)]);
     #[cfg(feature = "wasm")]
-    here.push(gristmill_code::wasm::entry(None));
-    here
+    entries.push(gristmill_code::wasm::entry(None));
+    entries
 }
 
 /// The app that the user named after `run`, with its flags.
-fn app_of<'a>(all: &'a [Entry], run: &'a ArgMatches) -> Option<(&'a Entry, &'a ArgMatches)> {
+fn app_of<'a>(apps: &'a [Entry], run: &'a ArgMatches) -> Option<(&'a Entry, &'a ArgMatches)> {
     let (name, flags) = run.subcommand()?;
-    all.iter().find(|entry| entry.name() == name).map(|entry| (entry, flags))
+    apps.iter().find(|entry| entry.name() == name).map(|entry| (entry, flags))
 }

@@ -44,13 +44,20 @@ pub(super) fn of_arguments(command: &Command, apps: &[Entry], arguments: &[OsStr
 
     let meant = match word(1) {
         "run" => {
-            CODE.iter().find(|(end, app)| name.ends_with(end) && is_app(app)).map(|c| format!("run {} {name}", c.1))
+            let code = CODE.iter().find(|(extension, app)| name.ends_with(extension) && is_app(app));
+            code.map(|(_, app)| format!("run {app} {name}"))
         }
         first if first == name => {
             let mut parents = command.get_subcommands().filter(|parent| parent.find_subcommand(name).is_some());
-            parents.next().filter(|_| parents.next().is_none()).map(|parent| format!("{} {name}", parent.get_name()))
+            match (parents.next(), parents.next()) {
+                (Some(parent), None) => Some(format!("{} {name}", parent.get_name())),
+                _ => None,
+            }
         }
-        parent => OTHER_NAMES.iter().find(|other| (other.0, other.1) == (parent, name)).map(|other| other.2.into()),
+        typed_parent => {
+            let known = OTHER_NAMES.iter().find(|(parent, unknown, _)| *parent == typed_parent && unknown == name);
+            known.map(|(_, _, equivalent)| equivalent.to_string())
+        }
     };
 
     match meant {

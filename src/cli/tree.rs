@@ -20,34 +20,35 @@ use super::output::{Failure, failure};
 pub(crate) fn for_arguments(
     program: &str,
     apps: &[Entry],
-    here: &[Entry],
+    entries: &[Entry],
     arguments: &[OsString],
 ) -> Result<Command, Failure> {
     let word = |n: usize| arguments.get(n).and_then(|word| word.to_str());
-    let named: Vec<Entry> = here.iter().filter(|entry| Some(entry.name()) == word(2)).cloned().collect();
+    let named: Vec<Entry> = entries.iter().filter(|entry| Some(entry.name()) == word(2)).cloned().collect();
     let job = match (word(1), named.len()) {
         (Some("run"), 1) => run(program, &named)?,
         #[cfg(feature = "cluster")]
         (Some("submit"), 1) => super::commands::cluster::submit_command(program, &named)?,
-        _ => return command(program, apps, here),
+        _ => return command(program, apps, entries),
     };
     Ok(root(program, apps).subcommand(job))
 }
 
-/// Builds the whole command tree for the program named `program`. `here` lists the apps that `run` offers. The examples
-/// in the help use the first of `apps`.
-pub(crate) fn command(program: &str, apps: &[Entry], here: &[Entry]) -> Result<Command, Failure> {
+/// Builds the whole command tree for the program named `program`. `entries` lists the apps that `run` offers. The
+/// examples in the help use the first of `apps`.
+pub(crate) fn command(program: &str, apps: &[Entry], entries: &[Entry]) -> Result<Command, Failure> {
     let list =
         Command::new("apps").about("List the apps that run offers").after_help(format!("Example:\n  {program} apps"));
-    let all = root(program, apps).subcommand(run(program, here)?).subcommand(cat::command(program)).subcommand(list);
+    let tree =
+        root(program, apps).subcommand(run(program, entries)?).subcommand(cat::command(program)).subcommand(list);
     #[cfg(feature = "scripts")]
-    let all = all.subcommand(super::commands::run::check::command(program)?);
+    let tree = tree.subcommand(super::commands::run::check::command(program)?);
     #[cfg(feature = "scripts")]
-    let all = all.subcommand(super::commands::hadoop::command(program));
+    let tree = tree.subcommand(super::commands::hadoop::command(program));
     #[cfg(feature = "cluster")]
-    let all =
-        super::commands::cluster::commands(program, here, all)?.subcommand(super::commands::raft::command(program));
-    Ok(all.subcommand(completions::command(program)).subcommand(man::command(program)))
+    let tree =
+        super::commands::cluster::commands(program, entries, tree)?.subcommand(super::commands::raft::command(program));
+    Ok(tree.subcommand(completions::command(program)).subcommand(man::command(program)))
 }
 
 /// The program's own command, without subcommands.
@@ -78,61 +79,69 @@ fn examples(program: &str, apps: &[Entry]) -> String {
 }
 
 pub(crate) fn run(program: &str, apps: &[Entry]) -> Result<Command, Failure> {
-    let run = Command::new("run")
+    let mut run = Command::new("run")
         .about("Run an app on files")
         .after_help(examples(program, apps))
         .subcommand_value_name("APP")
         .subcommand_help_heading("Apps")
         .subcommand_required(true)
         .arg_required_else_help(true);
-    apps.iter().try_fold(run, |run, entry| {
+
+    for entry in apps {
         if run.find_subcommand(entry.name()).is_some() {
             return Err(Failure::Usage(format!("two apps have the name '{}'; rename one of them", entry.name())));
         }
-        Ok(run.subcommand(app(program, entry)?))
-    })
+        run = run.subcommand(app(program, entry)?);
+    }
+    Ok(run)
 }
 
 /// The command of an app, with its own flags and the common ones.
 fn app(program: &str, entry: &Entry) -> Result<Command, Failure> {
-    let ours = JobFlags::augment_args(Command::new("ours"));
+    let common = JobFlags::augment_args(Command::new("ours"));
     #[cfg(feature = "cluster")]
-    let ours = ours.arg(super::commands::cluster::context_flag());
+    let common = common.arg(super::commands::cluster::context_flag());
     // If the app defines its own `--then` flag, do not add the common one.
-    let has_then = entry.command().get_arguments().any(|theirs| theirs.get_long() == Some("then"));
-    let command = beside(entry, if has_then { ours } else { ours.arg(then::flag()) })?;
+    let has_then = entry.command().get_arguments().any(|app_flag| app_flag.get_long() == Some("then"));
+    let command = beside(entry, if has_then { common } else { common.arg(then::flag()) })?;
     Ok(command.after_help(format!("Example:\n  {program} run {} {}", entry.name(), entry.example())))
 }
 
-/// An app's command with its own arguments and those of `ours`.
-pub(crate) fn beside(entry: &Entry, mut ours: Command) -> Result<Command, Failure> {
-    for theirs in entry.command().get_arguments() {
-        let same = |o: &&clap::Arg| {
-            o.get_id() == theirs.get_id() || (o.get_long().is_some() && o.get_long() == theirs.get_long())
+/// An app's command with its own arguments and those of `common`.
+pub(crate) fn beside(entry: &Entry, mut common: Command) -> Result<Command, Failure> {
+    for app_flag in entry.command().get_arguments() {
+        let clashes = |flag: &&clap::Arg| {
+            flag.get_id() == app_flag.get_id() || (flag.get_long().is_some() && flag.get_long() == app_flag.get_long())
         };
-        let later = ours.get_arguments().find(same).filter(|o| o.get_id().as_str().starts_with(super::flags::OF_TABLE));
-        if let Some((id, long)) = later.and_then(|o| Some((o.get_id().clone(), o.get_long()?.to_string()))) {
+        let clash = common.get_arguments().find(clashes);
+        if let Some(clash) = clash
+            && clash.get_id().as_str().starts_with(super::flags::OF_TABLE)
+            && let Some(long) = clash.get_long()
+        {
+            let id = clash.get_id().clone();
+            let prefixed = format!("table-{long}");
             // The app keeps its flag, and the common table flag gets a prefix: `--append` becomes `--table-append`.
-            ours = ours.mut_arg(id, |arg| arg.long(format!("table-{long}")));
+            common = common.mut_arg(id, |arg| arg.long(prefixed));
         }
 
-        if let Some(taken) = ours.get_arguments().find(same) {
+        if let Some(taken) = common.get_arguments().find(clashes) {
             let flag = taken.get_long().unwrap_or(taken.get_id().as_str());
-            let e = format!(
+            let message = format!(
                 "the flag --{flag} of app '{}' conflicts with the common flag --{flag}; rename it",
                 entry.name()
             );
-            return Err(Failure::Usage(e));
+            return Err(Failure::Usage(message));
         }
 
-        let short = ours.get_arguments().find(|o| o.get_short().is_some() && o.get_short() == theirs.get_short());
-        if let Some(id) = short.map(|o| o.get_id().clone()) {
-            ours = ours.mut_arg(id, |arg| arg.short(None));
+        let short =
+            common.get_arguments().find(|flag| flag.get_short().is_some() && flag.get_short() == app_flag.get_short());
+        if let Some(id) = short.map(|flag| flag.get_id().clone()) {
+            common = common.mut_arg(id, |arg| arg.short(None));
         }
     }
 
     // If a flag is given twice, the last value wins, as scripts and aliases expect. `repeated` detects such flags.
-    Ok(entry.command().args(ours.get_arguments().cloned()).args_override_self(true))
+    Ok(entry.command().args(common.get_arguments().cloned()).args_override_self(true))
 }
 
 /// The first flag of `run APP` that is given several times although only its last value is used.

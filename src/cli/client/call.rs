@@ -19,11 +19,16 @@ const WAIT: &str = "GRISTMILL_WAIT";
 
 /// How long to wait for a cluster that is starting, or electing a leader.
 pub(crate) fn patience() -> Result<Duration, Failure> {
-    let (default, most) = WAIT_SECONDS;
-    let text = std::env::var(WAIT).ok().filter(|text| !text.is_empty());
-    let seconds = text.map_or(Some(default), |text| text.parse().ok()).filter(|seconds| *seconds <= most);
-    let wrong = || Failure::Usage(format!("{WAIT} is invalid; set it to a number of seconds from 0 to {most}"));
-    seconds.map(Duration::from_secs).ok_or_else(wrong)
+    let (default, max) = WAIT_SECONDS;
+    let text = std::env::var(WAIT).unwrap_or_default();
+    if text.is_empty() {
+        return Ok(Duration::from_secs(default));
+    }
+
+    match text.parse() {
+        Ok(seconds) if seconds <= max => Ok(Duration::from_secs(seconds)),
+        _ => Err(Failure::Usage(format!("{WAIT} is invalid; set it to a number of seconds from 0 to {max}"))),
+    }
 }
 
 /// The total time limit of a call: `within`, plus the wait for a cluster that is starting.
@@ -60,25 +65,25 @@ pub(crate) fn interrupts() -> Result<Signal, Failure> {
 }
 
 /// Runs a request on the program's runtime.
-pub(crate) fn block_on<T>(what: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    let mut done = None;
-    wait(pin!(async { done = Some(what.await) }))?;
-    done.unwrap_or_else(|| Err(Failure::Interrupted { begun: stdout::has_begun() }))
+pub(crate) fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    let mut result = None;
+    wait(pin!(async { result = Some(future.await) }))?;
+    result.unwrap_or_else(|| Err(Failure::Interrupted { begun: stdout::has_begun() }))
 }
 
 /// Runs a future to completion. After `stay` has been called, Ctrl-C aborts it. Takes a `dyn Future`, so that the
 /// runtime's code is not monomorphised for each command.
-fn wait(what: Pin<&mut dyn Future<Output = ()>>) -> Result<(), Failure> {
+fn wait(future: Pin<&mut dyn Future<Output = ()>>) -> Result<(), Failure> {
     let runtime = runtime()?;
     if !STAYS.load(Ordering::Relaxed) {
-        runtime.block_on(what);
+        runtime.block_on(future);
         return Ok(());
     }
 
     runtime.block_on(async {
         tokio::select! {
             biased;
-            () = what => {}
+            () = future => {}
             Ok(()) = tokio::signal::ctrl_c() => {}
         }
     });

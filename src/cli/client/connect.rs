@@ -35,19 +35,27 @@ impl ClusterArgs {
     /// Parses only the cluster flags of a command line that also has other flags; `None` if they are invalid.
     pub(crate) fn among(arguments: &[OsString]) -> Option<Self> {
         let command = Self::augment_args(Command::new("at").no_binary_name(true).disable_help_flag(true));
-        let mut ours = Vec::new();
+        let mut cluster_flags = Vec::new();
         let mut rest = arguments.iter().take_while(|argument| *argument != "--");
         while let Some(argument) = rest.next() {
             let text = argument.to_string_lossy();
             let Some(name) = text.strip_prefix("--") else { continue };
-            let (name, valued) = name.split_once('=').map_or((name, false), |(name, _)| (name, true));
+            let (name, has_value) = match name.split_once('=') {
+                Some((name, _)) => (name, true),
+                None => (name, false),
+            };
             let Some(flag) = command.get_arguments().find(|flag| flag.get_long() == Some(name)) else { continue };
-            ours.push(argument.clone());
-            if !valued && flag.get_action().takes_values() {
-                ours.extend(rest.next().cloned());
+            cluster_flags.push(argument.clone());
+            if !has_value
+                && flag.get_action().takes_values()
+                && let Some(value) = rest.next()
+            {
+                cluster_flags.push(value.clone());
             }
         }
-        Self::from_arg_matches(&command.try_get_matches_from(ours).ok()?).ok()
+
+        let matches = command.try_get_matches_from(cluster_flags).ok()?;
+        Self::from_arg_matches(&matches).ok()
     }
 
     /// Selects the cluster. Flags take precedence over environment variables.
@@ -97,11 +105,12 @@ impl ClusterArgs {
         let has_tls = options.target.secured.tls_ca.is_some();
         let addresses = options.finder()?.0;
         let first = addresses.split(',').next().unwrap_or_default();
-        Ok(if first.contains("://") {
-            first.into()
-        } else {
-            format!("http{}://{first}", if has_tls { "s" } else { "" })
-        })
+        if first.contains("://") {
+            return Ok(first.into());
+        }
+
+        let scheme = if has_tls { "https" } else { "http" };
+        Ok(format!("{scheme}://{first}"))
     }
 
     /// The flags as command-line arguments, to be parsed again.
@@ -112,20 +121,32 @@ impl ClusterArgs {
             flag
         };
         let Secured { tls_ca, tls_cert, tls_key, insecure } = &self.secured;
-        let texts = [("at", &self.at), ("context", &self.context)].into_iter();
-        let texts = texts.filter_map(|(name, value)| Some(flag(name, OsStr::new(value.as_ref()?))));
-        let files = [("tls-ca", tls_ca), ("tls-cert", tls_cert), ("tls-key", tls_key)].into_iter();
-        let files = files.filter_map(|(name, path)| Some(flag(name, path.as_ref()?.as_os_str())));
-        texts.chain(files).chain(insecure.then(|| "--insecure".into())).collect()
+
+        let mut arguments = Vec::new();
+        for (name, value) in [("at", &self.at), ("context", &self.context)] {
+            if let Some(value) = value {
+                arguments.push(flag(name, OsStr::new(value)));
+            }
+        }
+        for (name, path) in [("tls-ca", tls_ca), ("tls-cert", tls_cert), ("tls-key", tls_key)] {
+            if let Some(path) = path {
+                arguments.push(flag(name, path.as_os_str()));
+            }
+        }
+        if *insecure {
+            arguments.push("--insecure".into());
+        }
+        arguments
     }
 
     /// Whether any of these flags is among the arguments.
     pub(crate) fn is_among(arguments: &[OsString]) -> bool {
         let names = ["--at", "--context", "--tls-ca", "--tls-cert", "--tls-key", "--insecure"];
-        let mut ours = arguments.iter().take_while(|argument| *argument != "--");
-        ours.any(|argument| {
+        let mut flags = arguments.iter().take_while(|argument| *argument != "--");
+        flags.any(|argument| {
             let text = argument.to_string_lossy();
-            names.contains(&text.split_once('=').map_or(&*text, |(name, _)| name))
+            let name = text.split_once('=').map_or(&*text, |(name, _)| name);
+            names.contains(&name)
         })
     }
 }
@@ -138,8 +159,8 @@ pub(crate) fn report_wait(line: &str) {
 }
 
 /// Creates the client for the cluster that a command's flags select.
-pub(crate) fn channel(of: &ArgMatches) -> Result<Client, Failure> {
-    ClusterArgs::from_arg_matches(of)?.channel()
+pub(crate) fn channel(matches: &ArgMatches) -> Result<Client, Failure> {
+    ClusterArgs::from_arg_matches(matches)?.channel()
 }
 
 #[cfg(test)]

@@ -37,8 +37,8 @@ pub(crate) fn command(program: &str) -> Command {
         .after_help(format!("Example:\n  {program} cat out/ | sort -k2 -nr | head"))
 }
 
-pub(crate) fn cat(of: &ArgMatches) -> Result<(), Failure> {
-    let Some(folder) = of.get_one::<PathBuf>("folder") else { return Ok(()) };
+pub(crate) fn cat(matches: &ArgMatches) -> Result<(), Failure> {
+    let Some(folder) = matches.get_one::<PathBuf>("folder") else { return Ok(()) };
     let manifest = manifest(folder)?;
     if manifest.segments {
         let text = "segments, the output of --phase map; reduce them first with submit APP --phase reduce";
@@ -52,15 +52,16 @@ pub(crate) fn cat(of: &ArgMatches) -> Result<(), Failure> {
 
     for part in &manifest.parts {
         let mut copied = Copied { bytes: 0, crc32c: 0 };
-        copy(folder, (part, remote.get(&folder.join(&part.name))), &mut buffer, &mut |bytes| {
+        let object = remote.get(&folder.join(&part.name));
+        copy(folder, part, object, &mut buffer, &mut |bytes| {
             copied.bytes += bytes.len() as u64;
-            if !of.get_flag("no-verify") {
+            if !matches.get_flag("no-verify") {
                 copied.crc32c = crc32c::crc32c_append(copied.crc32c, bytes);
             }
             Ok(out.push(bytes)?)
         })?;
 
-        if !of.get_flag("no-verify") {
+        if !matches.get_flag("no-verify") {
             copied.check(folder, part)?;
         }
         out.end_part(&part.name)?;
@@ -76,19 +77,15 @@ struct Copied {
 impl Copied {
     fn check(&self, folder: &Path, part: &PartEntry) -> Result<(), Failure> {
         let path = folder.join(&part.name);
-        let is = self.bytes;
-        let was = part.summary.bytes;
-        if is != was {
-            return Err(damaged(
-                &path,
-                &format!("it has {}, but _SUCCESS records {}", counted(is, "byte"), grouped(was)),
-            ));
+        let expected = part.summary.bytes;
+        if self.bytes != expected {
+            let fault = format!("it has {}, but _SUCCESS records {}", counted(self.bytes, "byte"), grouped(expected));
+            return Err(damaged(&path, &fault));
         }
-
-        match self.crc32c == part.summary.crc32c {
-            true => Ok(()),
-            false => Err(damaged(&path, "its checksum differs from the one in _SUCCESS")),
+        if self.crc32c != part.summary.crc32c {
+            return Err(damaged(&path, "its checksum differs from the one in _SUCCESS"));
         }
+        Ok(())
     }
 }
 
@@ -113,16 +110,14 @@ fn manifest(folder: &Path) -> Result<Manifest, Failure> {
     })?;
 
     // The manifest may be forged: the paths of its parts must not lead out of the folder.
-    let is_plain = |part: &&PartEntry| {
-        !part.name.is_empty() && Path::new(&part.name).components().all(|name| matches!(name, Component::Normal(_)))
-    };
-    match manifest.parts.iter().find(|part| !is_plain(part)) {
-        Some(part) => Err(damaged(
-            &folder.join(SUCCESS),
-            &format!("it lists '{}', which is not a valid name of a part", part.name),
-        )),
-        None => Ok(manifest),
+    for part in &manifest.parts {
+        let is_plain = Path::new(&part.name).components().all(|name| matches!(name, Component::Normal(_)));
+        if part.name.is_empty() || !is_plain {
+            let fault = format!("it lists '{}', which is not a valid name of a part", part.name);
+            return Err(damaged(&folder.join(SUCCESS), &fault));
+        }
     }
+    Ok(manifest)
 }
 
 fn read_manifest(folder: &Path) -> io::Result<Manifest> {
@@ -146,7 +141,8 @@ fn remote_parts(folder: &Path) -> Result<BTreeMap<PathBuf, Input>, Failure> {
 
 fn copy(
     folder: &Path,
-    (part, remote): (&PartEntry, Option<&Input>),
+    part: &PartEntry,
+    remote: Option<&Input>,
     buffer: &mut [u8],
     put: &mut dyn FnMut(&[u8]) -> Result<(), Failure>,
 ) -> Result<(), Failure> {

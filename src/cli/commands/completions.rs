@@ -14,9 +14,9 @@ pub(crate) fn command(program: &str) -> Command {
         .after_help(format!("Example:\n  {program} completions bash > /etc/bash_completion.d/{program}"))
 }
 
-pub(crate) fn completions(program: &str, all: &mut Command, of: &ArgMatches) -> Result<(), Failure> {
-    let Some(shell) = of.get_one::<Shell>("shell") else { return Ok(()) };
+pub(crate) fn completions(program: &str, tree: &mut Command, matches: &ArgMatches) -> Result<(), Failure> {
+    let Some(shell) = matches.get_one::<Shell>("shell") else { return Ok(()) };
     let mut script = Vec::new();
-    generate(*shell, all, program, &mut script);
+    generate(*shell, tree, program, &mut script);
     stdout::print(script)
 }

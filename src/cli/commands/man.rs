@@ -15,8 +15,8 @@ pub(crate) fn command(program: &str) -> Command {
         .after_help(format!("Example:\n  {program} man ~/.local/share/man/man1 && man {program}-run"))
 }
 
-pub(crate) fn man(all: Command, of: &ArgMatches) -> Result<(), Failure> {
-    let Some(folder) = of.get_one::<PathBuf>("folder") else { return Ok(()) };
-    let written = std::fs::create_dir_all(folder).and_then(|()| clap_mangen::generate_to(all, folder));
+pub(crate) fn man(tree: Command, matches: &ArgMatches) -> Result<(), Failure> {
+    let Some(folder) = matches.get_one::<PathBuf>("folder") else { return Ok(()) };
+    let written = std::fs::create_dir_all(folder).and_then(|()| clap_mangen::generate_to(tree, folder));
     written.map_err(|source| Failure::File { action: "write manual pages to", path: folder.clone(), source })
 }

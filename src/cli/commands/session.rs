@@ -46,19 +46,20 @@ enum Request {
 
 /// Runs a session with its folder below `parent`.
 pub(crate) fn session(program: &str, apps: &[Entry], parent: PathBuf) -> Result<(), Failure> {
-    let (input, output) = own_streams().map_err(|e| Failure::System("take the standard streams", e))?;
+    let (input, output) = take_standard_streams().map_err(|e| Failure::System("take the standard streams", e))?;
     signals::listen().map_err(|e| Failure::System("install signal handlers", e))?;
     TempFolder::remove_abandoned(&parent);
     let folder = TempFolder::new(&parent, "session");
     let folder = folder.map_err(|source| Failure::File { action: "create a folder in", path: parent, source })?;
-    let session = Session { output: Mutex::new(output), parent: rustix::process::getppid(), ends: false.into() };
+    let session =
+        Session { output: Mutex::new(output), parent: rustix::process::getppid(), is_parent_gone: false.into() };
     session.send(&json!({"folder": folder.path()}));
     let (sender, requests) = mpsc::channel();
     std::thread::Builder::new().spawn(move || read(input, &sender)).map_err(|e| Failure::System("start threads", e))?;
     #[cfg(feature = "cluster")]
     let mut connection = None;
 
-    while session.goes_on() {
+    while session.should_continue() {
         match requests.recv_timeout(TICK) {
             Ok(Request::Run(folder, arguments)) => {
                 session.run(|watch| run(program, apps, folder.into(), &arguments, watch))
@@ -66,7 +67,7 @@ pub(crate) fn session(program: &str, apps: &[Entry], parent: PathBuf) -> Result<
             Ok(Request::Restart) => gristmill_code::python::end_resident(),
             #[cfg(feature = "cluster")]
             Ok(Request::Cluster(request)) => {
-                session.run(|watch| super::cluster::session::serve(&mut connection, (program, apps), &request, watch));
+                session.run(|watch| super::cluster::session::serve(&mut connection, program, apps, &request, watch));
             }
             Ok(Request::Cancel(number)) => session.send(&json!({"cancelled": number})),
             Err(RecvTimeoutError::Timeout) => {}
@@ -77,22 +78,30 @@ pub(crate) fn session(program: &str, apps: &[Entry], parent: PathBuf) -> Result<
     gristmill_code::python::end_resident();
     drop(folder);
     #[cfg(feature = "cluster")]
-    connection.into_iter().for_each(super::cluster::session::Connection::close);
+    if let Some(connection) = connection {
+        connection.close();
+    }
     Ok(())
 }
 
 /// Duplicates standard input and output, and redirects the originals to /dev/null, so that no job uses them.
-fn own_streams() -> io::Result<(File, File)> {
-    let taken = (rustix::stdio::stdin().try_clone_to_owned()?, rustix::stdio::stdout().try_clone_to_owned()?);
-    let nothing = File::options().read(true).write(true).open("/dev/null")?;
-    rustix::stdio::dup2_stdin(&nothing).and_then(|()| rustix::stdio::dup2_stdout(&nothing))?;
-    Ok((taken.0.into(), taken.1.into()))
+fn take_standard_streams() -> io::Result<(File, File)> {
+    let input = rustix::stdio::stdin().try_clone_to_owned()?;
+    let output = rustix::stdio::stdout().try_clone_to_owned()?;
+
+    let null = File::options().read(true).write(true).open("/dev/null")?;
+    rustix::stdio::dup2_stdin(&null)?;
+    rustix::stdio::dup2_stdout(&null)?;
+    Ok((input.into(), output.into()))
 }
 
 /// Forwards requests to the main thread. Sets the stop flag for a cancellation here, because the main thread is blocked
 /// while a job runs.
 fn read(input: File, requests: &Sender<Request>) {
-    for request in BufReader::new(input).lines().map_while(|line| serde_json::from_str::<Request>(&line.ok()?).ok()) {
+    for line in BufReader::new(input).lines() {
+        let Ok(line) = line else { break };
+        let Ok(request) = serde_json::from_str::<Request>(&line) else { break };
+
         signals::STOP.store(matches!(request, Request::Cancel(_)), Ordering::SeqCst);
         // The main thread may have ended.
         let _ = requests.send(request);
@@ -104,43 +113,50 @@ struct Session {
     output: Mutex<File>,
     parent: Option<rustix::process::Pid>,
     /// Set once a write to the parent has failed.
-    ends: AtomicBool,
+    is_parent_gone: AtomicBool,
 }
 
 impl Session {
     fn send(&self, message: &Value) {
         let is_closed = lock(&self.output).write_all(format!("{message}\n").as_bytes()).is_err();
-        self.ends.fetch_or(is_closed, Ordering::Relaxed);
+        self.is_parent_gone.fetch_or(is_closed, Ordering::Relaxed);
     }
 
     /// Whether the session should continue. Also checks the parent's pid, because children that the parent forked may
     /// keep the pipes open after it has exited.
-    fn goes_on(&self) -> bool {
-        !self.ends.load(Ordering::Relaxed) && signals::received().is_none() && rustix::process::getppid() == self.parent
+    fn should_continue(&self) -> bool {
+        !self.is_parent_gone.load(Ordering::Relaxed)
+            && signals::received().is_none()
+            && rustix::process::getppid() == self.parent
     }
 
     /// Runs a job, and reports on it.
     fn run(&self, job: impl FnOnce(&ProgressObserver) -> Result<Value, Failure>) {
         let watch = &ProgressObserver::queued();
         let (running, ended) = mpsc::channel::<()>();
-        let tell = move || {
+        let report_progress = move || {
             while ended.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
-                signals::STOP.fetch_or(!self.goes_on(), Ordering::SeqCst);
-                self.tell(json!({"progress": watch.line(true)}), watch);
+                signals::STOP.fetch_or(!self.should_continue(), Ordering::SeqCst);
+                self.send_with_notes(json!({"progress": watch.line(true)}), watch);
             }
         };
 
-        let done = std::thread::scope(|scope| {
+        let result = std::thread::scope(|scope| {
             let _running = running;
             // If the thread cannot start, the job runs without progress messages.
-            let _ = std::thread::Builder::new().spawn_scoped(scope, tell);
+            let _ = std::thread::Builder::new().spawn_scoped(scope, report_progress);
             job(watch)
         });
-        self.tell(done.map_or_else(|failure| failed(&failure, watch), |report| json!({"report": report})), watch);
+
+        let message = match result {
+            Ok(report) => json!({"report": report}),
+            Err(failure) => failed(&failure, watch),
+        };
+        self.send_with_notes(message, watch);
     }
 
     /// Sends a message with the job's new notes and warnings.
-    fn tell(&self, mut message: Value, watch: &ProgressObserver) {
+    fn send_with_notes(&self, mut message: Value, watch: &ProgressObserver) {
         message["notes"] = watch.take_notes().into();
         message["warnings"] = std::mem::take(&mut *lock(&watch.warnings)).into();
         self.send(&message);
@@ -170,17 +186,21 @@ fn run(
 ) -> Result<Value, Failure> {
     std::env::set_current_dir(&folder).map_err(|source| Failure::File { action: "enter", path: folder, source })?;
     let words = [program, "run"].into_iter().chain(arguments.iter().map(String::as_str));
-    let words = Vec::from_iter(words.map(OsString::from));
+    let words = words.map(OsString::from).collect::<Vec<_>>();
     let matches = tree::for_arguments(program, apps, apps, &words)?.try_get_matches_from(&words)?;
-    let app = matches.subcommand().and_then(|(_, of)| app_of(apps, of));
+    let app = matches.subcommand().and_then(|(_, run)| app_of(apps, run));
     let (entry, flags) = app.ok_or_else(|| Failure::Usage("a job needs an app".into()))?;
+
     let mut job = UnlistedJob::new(entry, flags)?.list()?;
     let notes = job.notes();
     let report = job.run(watch)?;
-    let heaviest =
-        report.heaviest.iter().map(|key| json!({"key": String::from_utf8_lossy(&key.key), "values": key.values}));
+    let heaviest: Vec<_> = report
+        .heaviest
+        .iter()
+        .map(|key| json!({"key": String::from_utf8_lossy(&key.key), "values": key.values}))
+        .collect();
     Ok(json!({
         "counters": report.counters, "bad_records": report.bad_records, "notes": notes, "steps": report.steps,
-        "heaviest": Vec::from_iter(heaviest), "bad_list": job.bad_records(),
+        "heaviest": heaviest, "bad_list": job.bad_records(),
     }))
 }

@@ -10,7 +10,7 @@ const WHOLE: u64 = 1_000_000;
 
 /// The progress bars of one job. Dropping them clears them from the terminal.
 pub(crate) struct Bars {
-    all: MultiProgress,
+    multi: MultiProgress,
     head: ProgressBar,
     bars: [ProgressBar; 3],
 }
@@ -18,15 +18,15 @@ pub(crate) struct Bars {
 impl Bars {
     /// Draws on standard error.
     pub(crate) fn new() -> Self {
-        let all = MultiProgress::with_draw_target(ProgressDrawTarget::stderr_with_hz(10));
+        let multi = MultiProgress::with_draw_target(ProgressDrawTarget::stderr_with_hz(10));
         let style = |template| ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
-        let head = all.add(ProgressBar::no_length().with_style(style("{wide_msg}")));
+        let head = multi.add(ProgressBar::no_length().with_style(style("{wide_msg}")));
         let bar = |name| {
             let style = style("{prefix:8} [{bar:20.cyan}] {percent:>3}% {wide_msg}").progress_chars("=> ");
-            all.add(ProgressBar::new(WHOLE).with_style(style).with_prefix(name))
+            multi.add(ProgressBar::new(WHOLE).with_style(style).with_prefix(name))
         };
         let bars = ["map", "shuffle", "reduce"].map(bar);
-        Self { all, head, bars }
+        Self { multi, head, bars }
     }
 
     /// Redraws the bars for the job's state.
@@ -38,9 +38,9 @@ impl Bars {
         let maps = job.maps.unwrap_or_default();
         let reduces = job.reduces.unwrap_or_default();
         let fetching = counted(reduces.total.into(), "reducer");
-        let all =
+        let stages =
             [(maps.progress_ppm, tasks(&maps)), (job.shuffle_ppm, fetching), (reduces.progress_ppm, tasks(&reduces))];
-        for (bar, (ppm, text)) in self.bars.iter().zip(all) {
+        for (bar, (ppm, text)) in self.bars.iter().zip(stages) {
             bar.set_message(text);
             bar.set_position(ppm.into());
         }
@@ -50,15 +50,20 @@ impl Bars {
 impl Drop for Bars {
     fn drop(&mut self) {
         // Ignore the error: if the terminal is gone, there is nothing to clear.
-        let _ = self.all.clear();
+        let _ = self.multi.clear();
     }
 }
 
 /// Counts of tasks by state; zero counts are left out.
 fn tasks(counts: &api::TaskCounts) -> String {
-    let further = [(counts.running, "running"), (counts.backups, "with a backup"), (counts.failures, "failed")];
-    let further = further.into_iter().filter(|(n, _)| *n > 0).map(|(n, what)| format!(", {n} {what}"));
-    format!("{}/{}{}", counts.done, counts.total, further.collect::<String>())
+    let mut text = format!("{}/{}", counts.done, counts.total);
+    for (count, state) in [(counts.running, "running"), (counts.backups, "with a backup"), (counts.failures, "failed")]
+    {
+        if count > 0 {
+            text += &format!(", {count} {state}");
+        }
+    }
+    text
 }
 
 #[cfg(test)]

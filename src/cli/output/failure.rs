@@ -100,8 +100,8 @@ impl Failure {
     pub(crate) fn print(&self, program: &str) -> ExitCode {
         match self {
             _ if std::env::var_os(AS_JSON).is_some() => say(&self.as_json().to_string()),
-            Self::Arguments(e) if is_page(e) => {
-                if let Err(failure) = page(e) {
+            Self::Arguments(e) if is_help(e) => {
+                if let Err(failure) = print_help(e) {
                     return failure.print(program);
                 }
             }
@@ -111,8 +111,10 @@ impl Failure {
             Self::Engine(Error::Code(code)) => {
                 // Print the user code's last lines of output, except the final one, which the error message already
                 // contains.
-                for word in code.words.iter().rev().skip(1).rev() {
-                    say(&format!("  {word}"));
+                if let Some((_, earlier)) = code.words.split_last() {
+                    for line in earlier {
+                        say(&format!("  {line}"));
+                    }
                 }
                 say(&format!("{program}: {}", self.line()));
             }
@@ -227,9 +229,10 @@ impl From<crate::client::Error> for Failure {
 /// The message for a request to a cluster. `why` begins with "refused: " if a node answered and refused it.
 #[cfg(feature = "cluster")]
 fn request_error(why: &str) -> String {
-    match why.starts_with("refused: ") {
-        true => format!("the request was {why}"),
-        false => format!("the request to the cluster failed: {}", why.trim_start_matches("not sent: ")),
+    if why.starts_with("refused: ") {
+        format!("the request was {why}")
+    } else {
+        format!("the request to the cluster failed: {}", why.trim_start_matches("not sent: "))
     }
 }
 
@@ -254,7 +257,7 @@ fn engine_code(error: &Error) -> u8 {
 }
 
 /// Prints help or version text. Clap does the printing, because it knows whether to use colours.
-fn page(e: &clap::Error) -> Result<(), Failure> {
+fn print_help(e: &clap::Error) -> Result<(), Failure> {
     if !e.use_stderr() {
         stdout::check()?;
     }
@@ -266,7 +269,7 @@ fn page(e: &clap::Error) -> Result<(), Failure> {
 }
 
 /// Whether the clap error is really help or version text, either requested or shown for an incomplete command.
-fn is_page(e: &clap::Error) -> bool {
+fn is_help(e: &clap::Error) -> bool {
     use ErrorKind::{DisplayHelp, DisplayHelpOnMissingArgumentOrSubcommand, DisplayVersion};
     matches!(e.kind(), DisplayHelp | DisplayVersion | DisplayHelpOnMissingArgumentOrSubcommand)
 }
@@ -277,8 +280,8 @@ fn usage_line(text: &str) -> String {
     let mut command = None;
     for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
         if let Some(usage) = line.strip_prefix("Usage: ") {
-            command =
-                Some(usage.split_whitespace().take_while(|w| !w.starts_with(['[', '<', '-'])).collect::<Vec<_>>());
+            let words = usage.split_whitespace().take_while(|word| !word.starts_with(['[', '<', '-']));
+            command = Some(words.collect::<Vec<_>>());
             break;
         }
 
@@ -293,21 +296,31 @@ fn usage_line(text: &str) -> String {
         }
 
         let line = line.strip_prefix("error: ").unwrap_or(line);
-        let joint = match (out.is_empty(), out.ends_with(':')) {
-            (true, _) => "",
-            (_, true) => " ",
-            _ => "; ",
-        };
-        out = out + joint + line;
+        if out.ends_with(':') {
+            out += " ";
+        } else if !out.is_empty() {
+            out += "; ";
+        }
+        out += line;
     }
 
-    let command = command.map(|words| format!("; see '{} --help'", words.join(" ")));
-    one_line(&(out + &command.unwrap_or_default()))
+    if let Some(words) = command {
+        out += &format!("; see '{} --help'", words.join(" "));
+    }
+    one_line(&out)
 }
 
 /// Escapes control characters, which names of files may contain.
 pub(crate) fn one_line(text: &str) -> String {
-    text.chars().flat_map(|c| if c.is_control() { c.escape_default().collect() } else { vec![c] }).collect()
+    let mut line = String::new();
+    for c in text.chars() {
+        if c.is_control() {
+            line.extend(c.escape_default());
+        } else {
+            line.push(c);
+        }
+    }
+    line
 }
 
 #[cfg(test)]

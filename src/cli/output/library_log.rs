@@ -13,10 +13,14 @@ use tracing_subscriber::prelude::*;
 /// Passes each event that `RUST_LOG` selects to `print`, as a line that begins with the event's spans and module. Does
 /// not replace a subscriber that is already installed.
 pub(crate) fn install(print: impl Fn(Level, &str) + Send + Sync + 'static) {
-    match std::env::var("RUST_LOG").ok().filter(|text| !text.is_empty()).map(|text| text.parse()) {
-        Some(Ok(selected)) => drop(subscriber(selected, print).try_init()),
-        Some(Err(e)) => print(Level::WARN, &format!("RUST_LOG is ignored: {e}; write it like warn,openraft=info")),
-        None => {}
+    let text = std::env::var("RUST_LOG").unwrap_or_default();
+    if text.is_empty() {
+        return;
+    }
+
+    match text.parse() {
+        Ok(selected) => drop(subscriber(selected, print).try_init()),
+        Err(e) => print(Level::WARN, &format!("RUST_LOG is ignored: {e}; write it like warn,openraft=info")),
     }
 }
 

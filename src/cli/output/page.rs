@@ -26,12 +26,12 @@ use gristmill_server::ui::job::history::line;
 use gristmill_server::web::local::{self, Job};
 
 /// Maximum number of pieces of work that are shown. Later ones are only counted.
-const PIECES: usize = 100_000;
+const MAX_PIECES: usize = 100_000;
 /// Bytes of input that count as one map task.
 const CHUNK: u64 = 1 << 20;
 /// Without a terminal, the page is served for this long after the job's end, so that an open page can show the final
 /// state.
-const LAST_LOOK: Duration = Duration::from_secs(1);
+const LINGER: Duration = Duration::from_secs(1);
 
 /// The pieces of work of each thread, with their times.
 #[derive(Debug, Default)]
@@ -114,7 +114,7 @@ impl Pieces {
         let (thread, last) = inner.threads.entry(thread::current().id()).or_insert((next, 0));
         let given_ms = inner.since_ms.max(*last);
         *last = now;
-        if inner.events.len() < PIECES {
+        if inner.events.len() < MAX_PIECES {
             let number = inner.events.len();
             inner.events.push(api::JobEvent {
                 kind: Kind::Done.into(),
@@ -153,7 +153,10 @@ impl JobPage {
     fn status(&self) -> api::JobStatus {
         let app = Some(api::App { name: self.app.clone(), ..Default::default() });
         let spec = Some(api::JobSpec { app, ..Default::default() });
-        let steps = self.watch.pieces.iter().flat_map(|pieces| pieces.lock().steps.clone()).collect();
+        let steps = match &self.watch.pieces {
+            Some(pieces) => pieces.lock().steps.clone(),
+            None => Vec::new(),
+        };
         let submitted_ms = self.begun_ms;
         let started_ms = self.begun_ms;
         let begun = api::JobStatus { spec, submitted_ms, started_ms, steps, ..Default::default() };
@@ -178,9 +181,11 @@ impl JobPage {
 impl Job for JobPage {
     fn now(&self, seen: usize) -> (api::JobStatus, Vec<api::JobEvent>) {
         let ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let events =
-            self.watch.pieces.as_ref().map(|pieces| pieces.lock().events.get(seen..).unwrap_or_default().to_vec());
-        (ended.unwrap_or_else(|| self.status()), events.unwrap_or_default())
+        let events = match &self.watch.pieces {
+            Some(pieces) => pieces.lock().events.get(seen..).unwrap_or_default().to_vec(),
+            None => Vec::new(),
+        };
+        (ended.unwrap_or_else(|| self.status()), events)
     }
 
     fn command(&self) -> &str {
@@ -191,7 +196,7 @@ impl Job for JobPage {
 /// The server of a job's page.
 pub(crate) struct Served {
     program: String,
-    shown: Arc<JobPage>,
+    page: Arc<JobPage>,
     /// Runs the server, which ends when this is dropped.
     runtime: Runtime,
 }
@@ -203,7 +208,7 @@ impl Served {
         let runtime = runtime.map_err(|e| Failure::System("start threads for the job's page", e))?;
         let words: Vec<String> = std::env::args().skip(1).collect();
         let words = std::iter::once(program).chain(words.iter().map(String::as_str));
-        let shown = Arc::new(JobPage {
+        let page = Arc::new(JobPage {
             watch: watch.clone(),
             app: app.into(),
             command: line(words),
@@ -215,46 +220,46 @@ impl Served {
             let why = std::error::Error::source(&e).map(|why| format!(": {why}")).unwrap_or_default();
             Failure::Usage(format!("{e}{why}; choose another port with --ui=PORT"))
         })?;
-        runtime.spawn(local::serve(shown.clone(), listener));
+        runtime.spawn(local::serve(page.clone(), listener));
         say(&format!("{program}: the job's page is at http://{address}/"));
-        Ok(Self { program: program.into(), shown, runtime })
+        Ok(Self { program: program.into(), page, runtime })
     }
 
     /// Shows the job's final status, and prints its error if it failed. On a terminal, keeps serving the page until a
     /// signal arrives.
     pub(crate) fn end(self, result: Result<Report, Failure>) -> Result<(), Failure> {
-        let mut status = api::JobStatus { ended_ms: now_ms(), notices: Vec::new(), ..self.shown.status() };
-        for maps in status.maps.iter_mut() {
+        let mut status = api::JobStatus { ended_ms: now_ms(), notices: Vec::new(), ..self.page.status() };
+        if let Some(maps) = &mut status.maps {
             maps.running = 0;
         }
 
-        let whole = |counts: Option<api::TaskCounts>| {
+        let completed = |counts: Option<api::TaskCounts>| {
             counts.map(|counts| api::TaskCounts { done: counts.total, progress_ppm: 1_000_000, ..counts })
         };
         match &result {
             Ok(report) => {
                 status.state = api::JobState::Completed.into();
                 status.shuffle_ppm = 1_000_000;
-                status.maps = whole(status.maps);
-                status.reduces = whole(status.reduces);
+                status.maps = completed(status.maps);
+                status.reduces = completed(status.reduces);
                 status.input_bytes = report.input_bytes;
                 status.bad_records = report.bad_records;
                 status.output_records = report.output_records;
                 status.output_bytes = report.output_bytes;
-                for (name, n) in report.counters.iter() {
+                for (name, n) in &report.counters {
                     status.count(name, *n);
                 }
             }
-            Err(why) => {
+            Err(failure) => {
                 status.state = api::JobState::Failed.into();
-                status.error = Some(api::JobError { message: why.line(), ..Default::default() });
+                status.error = Some(api::JobError { message: failure.line(), ..Default::default() });
             }
         }
 
-        *self.shown.ended.lock().unwrap_or_else(PoisonError::into_inner) = Some(status);
-        let result = result.map(drop).map_err(|why| {
-            why.print(&self.program);
-            Failure::Reported(why.code())
+        *self.page.ended.lock().unwrap_or_else(PoisonError::into_inner) = Some(status);
+        let result = result.map(drop).map_err(|failure| {
+            failure.print(&self.program);
+            Failure::Reported(failure.code())
         });
         if io::stderr().is_terminal() && signals::received().is_none() {
             say(&format!("{}: the job has ended; press Ctrl-C to close its page", self.program));
@@ -262,7 +267,7 @@ impl Served {
                 thread::sleep(Duration::from_millis(100));
             }
         } else {
-            thread::sleep(LAST_LOOK);
+            thread::sleep(LINGER);
         }
 
         self.runtime.shutdown_background();

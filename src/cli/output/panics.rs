@@ -10,13 +10,13 @@ static LAST: Mutex<String> = Mutex::new(String::new());
 
 /// Installs the hook.
 pub(crate) fn quieten() {
-    let loud = std::env::var_os("RUST_BACKTRACE").is_some_and(|asked| asked != "0");
+    let wants_backtrace = std::env::var_os("RUST_BACKTRACE").is_some_and(|value| value != "0");
     let standard = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {
         let message = panic.payload_as_str().unwrap_or("no message");
-        let place = panic.location().map(|at| format!(" at {at}")).unwrap_or_default();
+        let place = panic.location().map(|location| format!(" at {location}")).unwrap_or_default();
         *LAST.lock().unwrap_or_else(PoisonError::into_inner) = format!("{message}{place}");
-        if loud {
+        if wants_backtrace {
             standard(panic);
         }
     }));

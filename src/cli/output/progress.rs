@@ -18,7 +18,7 @@ use crate::cli::flags::{JobFlags, ShowProgress};
 use gristmill_engine::sizes::{Size, counted, grouped};
 
 /// Delay before the bar appears, so that short jobs show none.
-const PATIENCE: Duration = Duration::from_millis(300);
+const BAR_DELAY: Duration = Duration::from_millis(300);
 /// Interval between updates of the bar.
 const TICK: Duration = Duration::from_millis(100);
 /// Interval between progress lines if standard error is not a terminal.
@@ -50,7 +50,7 @@ pub(crate) struct ProgressObserver {
     /// The program's name, used as a prefix for log lines of user code. `None` suppresses those lines.
     program: Option<String>,
     /// Whether a progress bar is shown. If so, log lines are queued in `notes`, and the bar's thread prints them.
-    barred: AtomicBool,
+    has_bar: AtomicBool,
     /// The pieces of work of each thread, if a page shows them.
     #[cfg(feature = "ui")]
     pub(crate) pieces: Option<super::page::Pieces>,
@@ -64,7 +64,7 @@ impl Observer for ProgressObserver {
 
     #[cfg(feature = "ui")]
     fn steps(&self, graph: &gristmill_engine::steps::Graph, progress: &gristmill_engine::steps::Progress) {
-        for pieces in self.pieces.iter() {
+        if let Some(pieces) = &self.pieces {
             pieces.steps(graph, progress);
         }
     }
@@ -76,12 +76,16 @@ impl Observer for ProgressObserver {
         begun.push((phase, Instant::now()));
         lock(&self.records).clear();
         #[cfg(feature = "ui")]
-        self.pieces.iter().for_each(|pieces| pieces.phase(phase, total));
+        if let Some(pieces) = &self.pieces {
+            pieces.phase(phase, total);
+        }
     }
 
     fn advance(&self, n: u64) {
         #[cfg(feature = "ui")]
-        self.pieces.iter().for_each(|pieces| pieces.advance(n));
+        if let Some(pieces) = &self.pieces {
+            pieces.advance(n);
+        }
         self.done.fetch_add(n, Ordering::Relaxed);
     }
 
@@ -115,7 +119,7 @@ impl Observer for ProgressObserver {
     fn log(&self, task: &str, line: &str) {
         let Some(program) = &self.program else { return };
         let line = format!("{}{task}: {line}", lock(&self.step));
-        if self.barred.load(Ordering::Relaxed) {
+        if self.has_bar.load(Ordering::Relaxed) {
             lock(&self.notes).push(line);
         } else {
             say(&format!("{program}: {line}"));
@@ -126,19 +130,21 @@ impl Observer for ProgressObserver {
 impl ProgressObserver {
     /// Creates the counters for a new job. Log lines of user code are printed if `talks` is set.
     pub(crate) fn new(program: &str, talks: bool) -> Self {
-        Self { program: talks.then(|| program.into()), ..Self::default() }
+        let program = if talks { Some(program.into()) } else { None };
+        Self { program, ..Self::default() }
     }
 
     /// Counters of a job whose log lines are queued with its notes instead of being printed.
     #[cfg(feature = "scripts")]
     pub(crate) fn queued() -> Self {
-        Self { program: Some(String::new()), barred: true.into(), ..Self::default() }
+        Self { program: Some(String::new()), has_bar: true.into(), ..Self::default() }
     }
 
     /// Records the pieces of work of each thread, if a page shows them.
     #[cfg(feature = "ui")]
     pub(crate) fn with_pieces(self, shown: bool) -> Self {
-        Self { pieces: shown.then(Default::default), ..self }
+        let pieces = if shown { Some(Default::default()) } else { None };
+        Self { pieces, ..self }
     }
 
     /// The current phase, its finished work and its total work.
@@ -155,15 +161,18 @@ impl ProgressObserver {
     /// The job's current progress, as one line.
     pub(crate) fn line(&self, sized: bool) -> String {
         let step = lock(&self.step).clone();
-        let line = |now: Now| format!("{step}{} {}{}", name(now.phase), now.text(sized), self.counted());
-        self.now().map_or_else(|| self.preparation(), line).trim_end().into()
+        let line = match self.now() {
+            Some(now) => format!("{step}{} {}{}", name(now.phase), now.text(sized), self.counted()),
+            None => self.preparation(),
+        };
+        line.trim_end().into()
     }
 
     /// The phases so far, with the seconds that each took.
     pub(crate) fn phases(&self) -> Vec<(&'static str, f64)> {
         let begun = lock(&self.begun);
-        let ends = begun.iter().skip(1).map(|(_, at)| *at).chain([Instant::now()]);
-        begun.iter().zip(ends).map(|((phase, from), to)| (name(*phase), (to - *from).as_secs_f64())).collect()
+        let ends = begun.iter().skip(1).map(|(_, start)| *start).chain([Instant::now()]);
+        begun.iter().zip(ends).map(|((phase, start), end)| (name(*phase), (end - *start).as_secs_f64())).collect()
     }
 
     /// Takes the notes that are not printed yet.
@@ -174,27 +183,33 @@ impl ProgressObserver {
     /// The counters of user code and its last status, as a suffix for a progress line.
     fn counted(&self) -> String {
         let so_far = lock(&self.so_far);
-        let sums = so_far.counters().into_iter().map(|(name, n)| format!(", {name} {n}"));
-        let told = |(task, status): &(String, String)| format!(", {}", failure::one_line(&format!("{task}: {status}")));
-        sums.chain(so_far.status.iter().map(told)).collect()
+        let mut text = String::new();
+        for (name, total) in so_far.counters() {
+            text += &format!(", {name} {total}");
+        }
+        if let Some((task, status)) = &so_far.status {
+            text += ", ";
+            text += &failure::one_line(&format!("{task}: {status}"));
+        }
+        text
     }
 
-    fn now(&self) -> Option<Now> {
+    fn now(&self) -> Option<Snapshot> {
         let begun = lock(&self.begun);
         let number = begun.len();
         let (phase, since) = *begun.last()?;
         let total = self.total.load(Ordering::Relaxed);
         let done = self.done.load(Ordering::Relaxed);
         let tasks = lock(&self.records);
-        let share = tasks.values().map(|task| task.1).sum::<Option<f64>>().filter(|_| !tasks.is_empty());
-        let records = (tasks.values().map(|task| task.0).sum(), share);
-        Some(Now { phase, number, total, done, records, time: since.elapsed() })
+        let share = if tasks.is_empty() { None } else { tasks.values().map(|(_, share)| *share).sum() };
+        let records = (tasks.values().map(|(records, _)| records).sum(), share);
+        Some(Snapshot { phase, number, total, done, records, time: since.elapsed() })
     }
 }
 
 /// A snapshot of the counters.
 #[derive(Clone, Copy)]
-struct Now {
+struct Snapshot {
     phase: Phase,
     /// Number of phases that have started, including the current one.
     number: usize,
@@ -206,13 +221,13 @@ struct Now {
     time: Duration,
 }
 
-impl Now {
+impl Snapshot {
     /// Formats the amount of finished work, the rate, and the estimated time left. The rate is averaged over the whole
     /// phase, because threads report progress in large increments.
     fn text(&self, sized: bool) -> String {
         let done = Size(self.done);
         let rate = self.done as f64 / self.time.as_secs_f64().max(1e-9);
-        let shown = Size(rate as u64);
+        let byte_rate = Size(rate as u64);
         match self.phase {
             Phase::Map if self.records != (0, None) => {
                 let records = self.records.0;
@@ -223,8 +238,10 @@ impl Now {
 
                 // Once all input has been read, the fraction read cannot predict the remaining time, so show no
                 // estimate.
-                let left = Duration::try_from_secs_f64(seconds * (1.0 - share) / share).ok().filter(|_| share < 1.0);
-                let left = left.map_or(String::new(), |left| format!(", {} left", clock(left)));
+                let left = match Duration::try_from_secs_f64(seconds * (1.0 - share) / share) {
+                    Ok(left) if share < 1.0 => format!(", {} left", clock(left)),
+                    _ => String::new(),
+                };
                 format!("{}, {rate}/s{left}", counted(records, "record"))
             }
             // Input counts as done when user code receives it, which may be long before the code has mapped it.
@@ -232,13 +249,15 @@ impl Now {
                 format!("{done} read, waiting for the mappers")
             }
             Phase::Map if sized && self.total > 0 => {
-                let left = Duration::try_from_secs_f64(self.total.saturating_sub(self.done) as f64 / rate.max(1e-9));
+                let seconds_left = self.total.saturating_sub(self.done) as f64 / rate.max(1e-9);
                 // Without finished work there is no rate to estimate from.
-                let left = left.ok().filter(|left| self.done > 0 && left.as_secs() < 1 << 20);
-                let left = left.map_or(String::new(), |left| format!(", {} left", clock(left)));
-                format!("{done} of {}, {shown}/s{left}", Size(self.total))
+                let left = match Duration::try_from_secs_f64(seconds_left) {
+                    Ok(left) if self.done > 0 && left.as_secs() < 1 << 20 => format!(", {} left", clock(left)),
+                    _ => String::new(),
+                };
+                format!("{done} of {}, {byte_rate}/s{left}", Size(self.total))
             }
-            Phase::Map => format!("{done}, {shown}/s"),
+            Phase::Map => format!("{done}, {byte_rate}/s"),
             Phase::Reduce => format!("{}%", self.done * 100 / self.total.max(1)),
             Phase::Shuffle | Phase::Commit => String::new(),
         }
@@ -288,12 +307,12 @@ impl ProgressDisplay {
 
         let program = program.to_string();
         let ended = Arc::new(AtomicBool::new(false));
-        let seen = Arc::clone(watch);
+        let observer = Arc::clone(watch);
         let stop = Arc::clone(&ended);
 
         // If the thread cannot start, the job runs without a bar.
         let thread = thread::Builder::new().name("progress".into());
-        let thread = show.and_then(|show| thread.spawn(move || show(&program, &seen, &stop, sized)).ok());
+        let thread = show.and_then(|show| thread.spawn(move || show(&program, &observer, &stop, sized)).ok());
         Self { thread, ended }
     }
 
@@ -322,12 +341,17 @@ fn runs_on(ended: &AtomicBool, time: Duration) -> bool {
 
 /// Draws a bar on the terminal until the job ends.
 fn bar(program: &str, watch: &ProgressObserver, ended: &AtomicBool, sized: bool) {
-    if !runs_on(ended, PATIENCE) {
+    if !runs_on(ended, BAR_DELAY) {
         return;
     }
 
-    watch.barred.store(true, Ordering::Relaxed);
-    let print_notes = || watch.take_notes().iter().for_each(|note| say(&format!("{program}: {note}")));
+    watch.has_bar.store(true, Ordering::Relaxed);
+    let print_notes = || {
+        for note in watch.take_notes() {
+            say(&format!("{program}: {note}"));
+        }
+    };
+
     let mut shown: Option<(usize, ProgressBar)> = None;
     loop {
         let now = watch.now();
@@ -342,7 +366,7 @@ fn bar(program: &str, watch: &ProgressObserver, ended: &AtomicBool, sized: bool)
         }
 
         let step = lock(&watch.step).clone();
-        let message = |now: Now| format!("{step}{:8}{}{}", name(now.phase), now.text(sized), watch.counted());
+        let message = |now: Snapshot| format!("{step}{:8}{}{}", name(now.phase), now.text(sized), watch.counted());
         bar.set_position(now.map_or(0, |now| now.done));
         bar.set_message(now.map_or_else(|| watch.preparation(), message));
         bar.tick();
@@ -355,7 +379,7 @@ fn bar(program: &str, watch: &ProgressObserver, ended: &AtomicBool, sized: bool)
 }
 
 /// A bar for one phase, or a spinner before the first.
-fn bar_of(now: Option<Now>, sized: bool) -> ProgressBar {
+fn bar_of(now: Option<Snapshot>, sized: bool) -> ProgressBar {
     let (phase, total) = now.map_or((Phase::Map, 0), |now| (now.phase, now.total));
     ProgressBar::with_draw_target(Some(total.max(1)), ProgressDrawTarget::stderr_with_hz(10))
         .with_style(style(phase, sized && total > 0))
@@ -393,8 +417,8 @@ fn lines_before_result(program: &str, watch: &ProgressObserver, ended: &AtomicBo
     }
 }
 
-/// Runs `work`. If it takes longer than [`SLOW`] and standard error is a terminal, prints `what` there meanwhile.
-pub(crate) fn if_slow<T>(what: &str, work: impl FnOnce() -> T) -> T {
+/// Runs `work`. If it takes longer than [`SLOW`] and standard error is a terminal, prints `message` there meanwhile.
+pub(crate) fn if_slow<T>(message: &str, work: impl FnOnce() -> T) -> T {
     if !io::stderr().is_terminal() {
         return work();
     }
@@ -402,7 +426,7 @@ pub(crate) fn if_slow<T>(what: &str, work: impl FnOnce() -> T) -> T {
     let (running, ended) = mpsc::channel::<()>();
     let tell = move || {
         if ended.recv_timeout(SLOW) == Err(RecvTimeoutError::Timeout) {
-            say(&format!("{}: {what}", crate::cli::program()));
+            say(&format!("{}: {message}", crate::cli::program()));
         }
     };
     thread::scope(|scope| {
@@ -451,7 +475,8 @@ mod tests {
     #[test]
     fn rates_are_averages_of_the_phase() {
         let text = |phase, done, total, seconds, sized| {
-            Now { phase, number: 1, total, done, records: (0, None), time: Duration::from_secs(seconds) }.text(sized)
+            Snapshot { phase, number: 1, total, done, records: (0, None), time: Duration::from_secs(seconds) }
+                .text(sized)
         };
         assert_eq!(text(Phase::Map, 4 << 20, 12 << 20, 2, true), "4.0 MiB of 12 MiB, 2.0 MiB/s, 4 s left");
         assert_eq!(text(Phase::Map, 0, 12 << 20, 0, true), "0 bytes of 12 MiB, 0 bytes/s");
@@ -465,7 +490,8 @@ mod tests {
     #[test]
     fn records_have_a_time_left_only_while_their_share_tells_something() {
         let text = |done, records| {
-            Now { phase: Phase::Map, number: 1, total: 100, done, records, time: Duration::from_secs(4) }.text(true)
+            Snapshot { phase: Phase::Map, number: 1, total: 100, done, records, time: Duration::from_secs(4) }
+                .text(true)
         };
         assert_eq!(text(100, (5000, Some(0.25))), "5,000 records, 1,250/s, 12 s left");
         assert_eq!(text(50, (2, None)), "2 records, 0.50/s, 4 s left");

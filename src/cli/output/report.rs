@@ -99,26 +99,29 @@ impl Summary<'_> {
     }
 
     /// The report as lines for people.
-    pub(crate) fn lines(&self) -> impl Iterator<Item = String> {
-        let summary = self.folder.map(|path| summary(self.report, path, self.time));
-        let steps = self.folder.into_iter().flat_map(|_| step_lines(&self.report.steps));
-        self.notes
-            .iter()
-            .cloned()
-            .chain(steps)
-            .chain(summary)
-            .chain(remarks(self.report, self.folder.map(|folder| folder.join(&self.bad_records))))
+    pub(crate) fn lines(&self) -> Vec<String> {
+        let mut lines = self.notes.clone();
+        if let Some(folder) = self.folder {
+            lines.extend(step_lines(&self.report.steps));
+            lines.push(summary(self.report, folder, self.time));
+        }
+
+        let bad_records = self.folder.map(|folder| folder.join(&self.bad_records));
+        lines.extend(remarks(self.report, bad_records));
+        lines
     }
 }
 
 /// A line about the result of each step. Omitted for a single step, unless it is a broadcast join.
 fn step_lines(steps: &[StepReport]) -> impl Iterator<Item = String> {
-    let steps =
-        &steps[..steps.len() - usize::from(steps.last().is_some_and(|last| conversion_of(&last.name).is_some()))];
+    let steps = match steps.split_last() {
+        Some((last, earlier)) if conversion_of(&last.name).is_some() => earlier,
+        _ => steps,
+    };
     steps.iter().filter(|step| steps.len() > 1 || step.broadcast.is_some()).map(|step| {
         let rounds = if step.rounds > 1 { format!(" after {}", counted(step.rounds, "round")) } else { String::new() };
-        let with = step.broadcast.as_ref().map(|name| format!(", with {name} in memory")).unwrap_or_default();
-        format!("step {}: {}, {}{rounds}{with}", step.name, counted(step.records, "record"), Size(step.bytes))
+        let broadcast = step.broadcast.as_ref().map(|name| format!(", with {name} in memory")).unwrap_or_default();
+        format!("step {}: {}, {}{rounds}{broadcast}", step.name, counted(step.records, "record"), Size(step.bytes))
     })
 }
 
@@ -146,24 +149,25 @@ fn summary(report: &Report, folder: &Path, time: Duration) -> String {
 
 /// Further lines for people: bad records, with the file that lists them, and counters.
 fn remarks(report: &Report, list: Option<PathBuf>) -> Vec<String> {
-    let mut all = Vec::new();
+    let mut lines = Vec::new();
     if report.bad_records > 0 {
         let bad = counted(report.bad_records, "bad record");
-        all.push(match list {
+        lines.push(match list {
             Some(path) => format!("skipped {bad}: see {}", path.display()),
             None => format!("skipped {bad}; to keep them, add -o DIR"),
         });
     }
 
     if !report.counters.is_empty() {
-        all.push(counters_line(&report.counters));
+        lines.push(counters_line(&report.counters));
     }
-    all
+    lines
 }
 
 /// The line with a job's counters.
 pub(crate) fn counters_line(counters: &BTreeMap<String, i64>) -> String {
-    Vec::from_iter(counters.iter().map(|(name, n)| format!("{name} {}", signed(*n)))).join(", ")
+    let counters: Vec<_> = counters.iter().map(|(name, n)| format!("{name} {}", signed(*n))).collect();
+    counters.join(", ")
 }
 
 #[cfg(test)]

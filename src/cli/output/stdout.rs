@@ -20,7 +20,7 @@ const BUFFER: usize = 256 << 10;
 /// Number of bytes that can be written without blocking once `poll` reports a pipe as writable.
 const PIPE: usize = 4096;
 /// Interval at which a blocked write checks whether the job was asked to stop.
-const TURN: Timespec = Timespec { tv_sec: 0, tv_nsec: 50_000_000 };
+const POLL_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 50_000_000 };
 
 /// Whether anything was written.
 static BEGUN: AtomicBool = AtomicBool::new(false);
@@ -40,10 +40,10 @@ pub(crate) fn print(text: impl AsRef<[u8]>) -> Result<(), Failure> {
 
 /// Fails if standard output was closed at the start: the standard library would write the result to /dev/null.
 pub(crate) fn check() -> Result<(), Failure> {
-    match closed_stdout::at_start() {
-        true => Err(Error::Stdout(Errno::BADF.into()).into()),
-        false => Ok(()),
+    if closed_stdout::at_start() {
+        return Err(Error::Stdout(Errno::BADF.into()).into());
     }
+    Ok(())
 }
 
 /// Whether a part of the result may be on standard output already.
@@ -54,8 +54,7 @@ pub(crate) fn has_begun() -> bool {
 /// The file behind standard output.
 pub(crate) struct Stdout {
     file: File,
-    /// Maximum bytes of one write.
-    most: usize,
+    max_write_bytes: usize,
     /// Whether to wait until the file is writable, and to check for signals meanwhile.
     waits: bool,
 }
@@ -65,22 +64,23 @@ impl Stdout {
         let file = File::from(io::stdout().as_fd().try_clone_to_owned()?);
         let kind = file.metadata()?.file_type();
         if !kind.is_fifo() && !kind.is_socket() && !file.is_terminal() {
-            return Ok(Self { file, most: usize::MAX, waits: false });
+            return Ok(Self { file, max_write_bytes: usize::MAX, waits: false });
         }
 
         // Reopen the pipe for non-blocking writes. Setting `O_NONBLOCK` on the inherited descriptor would affect other
         // processes that share it.
-        let again = || OpenOptions::new().write(true).custom_flags(libc::O_NONBLOCK).open("/proc/self/fd/1");
-        match kind.is_fifo().then(again) {
-            Some(Ok(file)) => Ok(Self { file, most: usize::MAX, waits: true }),
-            _ => Ok(Self { file, most: PIPE, waits: true }),
+        if kind.is_fifo()
+            && let Ok(file) = OpenOptions::new().write(true).custom_flags(libc::O_NONBLOCK).open("/proc/self/fd/1")
+        {
+            return Ok(Self { file, max_write_bytes: usize::MAX, waits: true });
         }
+        Ok(Self { file, max_write_bytes: PIPE, waits: true })
     }
 
     /// Waits until the file is writable. Fails if the job is asked to stop.
     fn wait(&self) -> io::Result<()> {
         while !signals::STOP.load(Ordering::Relaxed) {
-            match poll(&mut [PollFd::new(&self.file, PollFlags::OUT)], Some(&TURN)) {
+            match poll(&mut [PollFd::new(&self.file, PollFlags::OUT)], Some(&POLL_INTERVAL)) {
                 Ok(0) | Err(Errno::INTR) => {}
                 Ok(_) => return Ok(()),
                 Err(e) => return Err(e.into()),
@@ -97,7 +97,7 @@ impl Write for Stdout {
                 self.wait()?;
             }
 
-            match self.file.write(&bytes[..bytes.len().min(self.most)]) {
+            match self.file.write(&bytes[..bytes.len().min(self.max_write_bytes)]) {
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
                 Ok(n) => {
                     BEGUN.store(true, Ordering::Relaxed);

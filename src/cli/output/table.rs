@@ -8,6 +8,6 @@ pub(crate) fn output() -> Arg {
     output.value_parser(["table", "wide", "json", "name"]).help("Output format")
 }
 
-pub(crate) fn format(of: &ArgMatches) -> &str {
-    of.get_one::<String>("output").map_or("table", String::as_str)
+pub(crate) fn format(matches: &ArgMatches) -> &str {
+    matches.get_one::<String>("output").map_or("table", String::as_str)
 }

@@ -75,14 +75,14 @@ pub(super) fn command(program: &str) -> Command {
         .after_help(format!("Example:\n  {program} app push words words.py"))
 }
 
-pub(super) fn run(program: &str, here: &[Entry], of: &ArgMatches) -> Result<(), Failure> {
-    let Some((what, of)) = of.subcommand() else { return Ok(()) };
-    let channel = channel(of)?;
-    match what {
-        "push" => push(program, here, channel, of),
-        "ls" => ls(channel, of),
-        "show" => show(channel, of),
-        _ => rm(program, channel, of),
+pub(super) fn run(program: &str, entries: &[Entry], matches: &ArgMatches) -> Result<(), Failure> {
+    let Some((subcommand, matches)) = matches.subcommand() else { return Ok(()) };
+    let channel = channel(matches)?;
+    match subcommand {
+        "push" => push(program, entries, channel, matches),
+        "ls" => ls(channel, matches),
+        "show" => show(channel, matches),
+        _ => rm(program, channel, matches),
     }
 }
 
@@ -99,28 +99,32 @@ fn version_of(text: &str) -> Result<(String, u32), Failure> {
     }
 }
 
-fn named(of: &ArgMatches) -> Result<(String, u32), Failure> {
-    version_of(of.get_one::<String>("name").map_or("", String::as_str))
+fn named(matches: &ArgMatches) -> Result<(String, u32), Failure> {
+    version_of(matches.get_one::<String>("name").map_or("", String::as_str))
 }
 
 fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Failure {
     move |source| Failure::File { action, path: path.into(), source }
 }
 
-/// Adds the file at `path` to `all` under this name. If it is a folder, adds all files below it.
-fn sources(path: &Path, name: &str, all: &mut Vec<(String, PathBuf)>) -> Result<(), Failure> {
+/// Adds the file at `path` to `files` under this name. If it is a folder, adds all files below it.
+fn sources(path: &Path, name: &str, files: &mut Vec<(String, PathBuf)>) -> Result<(), Failure> {
     if !fs::metadata(path).map_err(failed("look up", path))?.is_dir() {
-        all.push((name.into(), path.into()));
+        files.push((name.into(), path.into()));
     } else {
         let mut below = Vec::new();
         walk(path, name.trim_end_matches('/'), &mut below)?;
-        all.extend(below.into_iter().filter_map(|file| Some((file.name, file.path?))));
+        for file in below {
+            if let Some(path) = file.path {
+                files.push((file.name, path));
+            }
+        }
     }
 
-    if all.len() > limits::FILES {
-        let most = limits::FILES;
+    if files.len() > limits::FILES {
+        let limit = limits::FILES;
         return Err(Failure::Usage(format!(
-            "{} has more than {most} files; pack them into an archive",
+            "{} has more than {limit} files; pack them into an archive",
             path.display()
         )));
     }
@@ -131,8 +135,8 @@ fn sources(path: &Path, name: &str, all: &mut Vec<(String, PathBuf)>) -> Result<
 pub(super) fn missing(channel: Client, files: &[api::AppFile]) -> Result<Vec<bytes::Bytes>, Failure> {
     let digests = files.iter().map(|file| file.digest.clone()).collect();
     // Use a long deadline: the cluster rewrites any old files that it finds, to protect them from garbage collection.
-    let asked = grpc_status::request(api::MissingFilesRequest { digests }, SENT_WITHIN);
-    Ok(block_on(answered_within(SENT_WITHIN, AppsClient::new(channel).missing(asked)))?.digests)
+    let call_request = grpc_status::request(api::MissingFilesRequest { digests }, SENT_WITHIN);
+    Ok(block_on(answered_within(SENT_WITHIN, AppsClient::new(channel).missing(call_request)))?.digests)
 }
 
 /// Uploads the files that the cluster does not have yet. Returns the entries of all files for a job's spec.
@@ -143,9 +147,9 @@ pub(super) fn send(channel: Client, sources: &[(String, PathBuf)]) -> Result<Vec
         let bytes = fs::read(path).map_err(failed("read", path))?;
         if bytes.len() as u64 > limits::FILE_BYTES {
             let size = Size(bytes.len() as u64);
-            let most = Size(limits::FILE_BYTES);
+            let limit = Size(limits::FILE_BYTES);
             return Err(Failure::Usage(format!(
-                "{} is too large: {size}; a file of an app may have at most {most}",
+                "{} is too large: {size}; a file of an app may have at most {limit}",
                 path.display()
             )));
         }
@@ -155,7 +159,11 @@ pub(super) fn send(channel: Client, sources: &[(String, PathBuf)]) -> Result<Vec
     }
 
     let missing = missing(channel, &files)?;
-    for (file, (_, path)) in files.iter().zip(sources).filter(|(file, _)| missing.contains(&file.digest)) {
+    for (file, (_, path)) in files.iter().zip(sources) {
+        if !missing.contains(&file.digest) {
+            continue;
+        }
+
         let bytes = fs::read(path).map_err(failed("read", path))?;
         let name = hex(&file.digest);
         let end = api::PutEnd { bytes: bytes.len() as u64, crc32c: crc32c::crc32c(&bytes) };
@@ -174,49 +182,52 @@ fn is_among(names: &[&str], file: &str) -> bool {
     names.iter().any(|name| *name == file || name.starts_with(&below))
 }
 
-/// Uploads the files that a submission's flags name, except for those in `there`, which the cluster already has. A
-/// pushed app's stored flags name only files in `there` (see [`flags_alone`]), so a pushed app cannot make this machine
-/// upload other files.
+/// Uploads the files that a submission's flags name, except for those in `stored`, which the cluster already has. A
+/// pushed app's stored flags name only files in `stored` (see [`flags_alone`]), so a pushed app cannot make this
+/// machine upload other files.
 pub(super) fn bring(
-    at: &ClusterArgs,
-    (entry, of): (&Entry, &ArgMatches),
-    there: Vec<api::AppFile>,
+    cluster: &ClusterArgs,
+    entry: &Entry,
+    matches: &ArgMatches,
+    stored: Vec<api::AppFile>,
 ) -> Result<Vec<api::AppFile>, Failure> {
-    let names: Vec<&str> = there.iter().map(|file| file.path.as_str()).collect();
+    let names: Vec<&str> = stored.iter().map(|file| file.path.as_str()).collect();
     let mut found = Vec::new();
-    for name in entry.files(of)?.iter().filter(|name| !is_among(&names, name)) {
+    for name in entry.files(matches)?.iter().filter(|name| !is_among(&names, name)) {
         sources(Path::new(name), name, &mut found)?;
     }
 
     // Remove duplicates: the flags may name both a folder and a file in it.
     found.sort();
     found.dedup_by(|next, first| next.0 == first.0);
-    let brought = if found.is_empty() { Vec::new() } else { send(at.clone().channel()?, &found)? };
-    Ok([there, brought].concat())
+    let uploaded = if found.is_empty() { Vec::new() } else { send(cluster.clone().channel()?, &found)? };
+    Ok([stored, uploaded].concat())
 }
 
 /// Determines the kind of an app and its flags from its files and the arguments after `--`.
-fn kind_of(files: &[PathBuf], said: Vec<String>) -> Result<(String, Vec<String>), Failure> {
-    let own = |path: &PathBuf| {
+fn kind_of(files: &[PathBuf], arguments: Vec<String>) -> Result<(String, Vec<String>), Failure> {
+    let file_name = |path: &PathBuf| {
         let name = path.file_name().and_then(|name| name.to_str()).map(ToString::to_string);
         name.ok_or_else(|| Failure::Usage(format!("{} does not end in a UTF-8 file name; rename it", path.display())))
     };
-    let shipped = |files: &[PathBuf]| -> Result<Vec<String>, Failure> {
-        files
-            .iter()
-            .map(|file| Ok(format!("--{}={}", if file.is_dir() { "files" } else { "file" }, own(file)?)))
-            .collect()
+    let file_flags = |files: &[PathBuf]| -> Result<Vec<String>, Failure> {
+        let mut flags = Vec::new();
+        for file in files {
+            let flag = if file.is_dir() { "files" } else { "file" };
+            flags.push(format!("--{flag}={}", file_name(file)?));
+        }
+        Ok(flags)
     };
 
-    if let Some((kind, flags)) = said.split_first() {
-        let ours = if kind == "wasm" { Vec::new() } else { shipped(files)? };
-        return Ok((kind.clone(), [ours, flags.to_vec()].concat()));
+    if let Some((kind, flags)) = arguments.split_first() {
+        let generated = if kind == "wasm" { Vec::new() } else { file_flags(files)? };
+        return Ok((kind.clone(), [generated, flags.to_vec()].concat()));
     }
 
-    let first = own(&files[0])?;
+    let first = file_name(&files[0])?;
     match Path::new(&first).extension().and_then(|extension| extension.to_str()) {
         Some("wasm") if files.len() == 1 => Ok(("wasm".into(), vec![first])),
-        Some("py") => Ok(("python".into(), [shipped(&files[1..])?, vec![first]].concat())),
+        Some("py") => Ok(("python".into(), [file_flags(&files[1..])?, vec![first]].concat())),
         _ => {
             let text = "cannot tell the kind of this app; write it after --, as in -- streaming -mapper map.sh";
             Err(Failure::Usage(text.into()))
@@ -227,12 +238,12 @@ fn kind_of(files: &[PathBuf], said: Vec<String>) -> Result<(String, Vec<String>)
 /// Validates and returns the flags of an app that is being pushed. They must be flags of the app's kind and not job
 /// flags, and may name only files in `files`. Errors name the offending flag.
 pub(super) fn flags_alone(
-    here: &[Entry],
+    entries: &[Entry],
     kind: &str,
     flags: Vec<String>,
     files: &[&str],
 ) -> Result<Vec<String>, Failure> {
-    let entry = here.iter().find(|entry| entry.brings_code() && entry.name() == kind);
+    let entry = entries.iter().find(|entry| entry.brings_code() && entry.name() == kind);
     let entry =
         entry.ok_or_else(|| Failure::Usage(format!("'{kind}' is not a kind of app; use streaming, python or wasm")))?;
     #[cfg(feature = "scripts")]
@@ -256,119 +267,135 @@ pub(super) fn flags_alone(
 /// loaded on this machine. That is not an error, because the app may have no steps, and may need packages that only
 /// workers have.
 #[cfg(feature = "scripts")]
-fn steps_of(program: &str, here: &[Entry], (kind, flags): (&str, &[String]), files: &[PathBuf]) -> String {
-    let entry = here.iter().find(|entry| entry.name() == kind && kind == gristmill_code::python::NAME);
-    let steps = entry.map_or(Ok(None), |entry| super::steps::load_pushed(entry, flags, files));
-    let steps = steps.inspect_err(|e| say(&format!("{program}: cannot look for steps, so none can run: {}", e.line())));
-    steps.ok().flatten().map(|steps| steps.graph.to_string()).unwrap_or_default()
+fn steps_of(program: &str, entries: &[Entry], kind: &str, flags: &[String], files: &[PathBuf]) -> String {
+    let entry = entries.iter().find(|entry| entry.name() == kind && kind == gristmill_code::python::NAME);
+    let Some(entry) = entry else { return String::new() };
+
+    match super::steps::load_pushed(entry, flags, files) {
+        Ok(Some(steps)) => steps.graph.to_string(),
+        Ok(None) => String::new(),
+        Err(e) => {
+            say(&format!("{program}: cannot look for steps, so none can run: {}", e.line()));
+            String::new()
+        }
+    }
 }
 
-fn push(program: &str, here: &[Entry], channel: Client, of: &ArgMatches) -> Result<(), Failure> {
-    let name = of.get_one::<String>("name").cloned().unwrap_or_default();
-    let files: Vec<PathBuf> = of.get_many::<PathBuf>("file").into_iter().flatten().cloned().collect();
-    let said = of.get_many::<String>("flags").into_iter().flatten().cloned().collect();
-    let (kind, flags) = kind_of(&files, said)?;
+fn push(program: &str, entries: &[Entry], channel: Client, matches: &ArgMatches) -> Result<(), Failure> {
+    let name = matches.get_one::<String>("name").cloned().unwrap_or_default();
+    let files: Vec<PathBuf> = matches.get_many::<PathBuf>("file").into_iter().flatten().cloned().collect();
+    let arguments = matches.get_many::<String>("flags").into_iter().flatten().cloned().collect();
+    let (kind, flags) = kind_of(&files, arguments)?;
     let mut found = Vec::new();
 
     for (n, file) in files.iter().enumerate() {
         let name = file.file_name().unwrap_or_default().to_string_lossy();
         if let Some(other) = files[..n].iter().find(|other| other.file_name() == file.file_name()) {
-            let one = other.display();
-            let two = file.display();
-            return Err(Failure::Usage(format!("{one} and {two} have the same name, {name}; rename one of them")));
+            let first = other.display();
+            let second = file.display();
+            return Err(Failure::Usage(format!("{first} and {second} have the same name, {name}; rename one of them")));
         }
         sources(file, &name, &mut found)?;
     }
 
     let names: Vec<&str> = found.iter().map(|(name, _)| name.as_str()).collect();
-    let arguments = flags_alone(here, &kind, flags, &names)?;
+    let arguments = flags_alone(entries, &kind, flags, &names)?;
     #[cfg(feature = "scripts")]
-    let steps = steps_of(program, here, (&kind, &arguments), &files);
+    let steps = steps_of(program, entries, &kind, &arguments, &files);
     #[cfg(not(feature = "scripts"))]
     let steps = String::new();
+
     let files = send(channel.clone(), &found)?;
     let app = Some(api::App { name: kind, arguments, files, steps, ..Default::default() });
     let request = grpc_status::request(api::PushAppRequest { name: name.clone(), app }, WITHIN);
     let mut client = AppsClient::new(channel);
-    let done = block_on(async { answered_within(WITHIN, client.push(request)).await })?;
-    let version = done.version;
-    say(&format!("{program}: {name}@{version} {}", if done.existed { "unchanged" } else { "created" }));
+    let reply = block_on(async { answered_within(WITHIN, client.push(request)).await })?;
+    let version = reply.version;
+    let outcome = if reply.existed { "unchanged" } else { "created" };
+    say(&format!("{program}: {name}@{version} {outcome}"));
     Ok(())
 }
 
 /// Lists apps, fetching all pages.
 fn list(channel: Client, mut request: api::ListAppsRequest) -> Result<Vec<api::PushedApp>, Failure> {
     let mut client = AppsClient::new(channel);
-    let mut all = Vec::new();
+    let mut apps = Vec::new();
     loop {
-        let asked = grpc_status::request(request.clone(), WITHIN);
-        let page = block_on(async { answered_within(WITHIN, client.list(asked)).await })?;
-        all.extend(page.apps);
+        let call_request = grpc_status::request(request.clone(), WITHIN);
+        let page = block_on(async { answered_within(WITHIN, client.list(call_request)).await })?;
+        apps.extend(page.apps);
         request.page_token = page.next_page_token;
         if request.page_token.is_empty() {
-            return Ok(all);
+            return Ok(apps);
         }
     }
 }
 
 /// Finds a pushed app by `NAME` or `NAME@VERSION`, by default the newest version; `None` if it does not exist.
-pub(super) fn find(at: ClusterArgs, text: &str) -> Result<Option<api::PushedApp>, Failure> {
+pub(super) fn find(cluster: ClusterArgs, text: &str) -> Result<Option<api::PushedApp>, Failure> {
     let (name, version) = version_of(text)?;
     let request = api::ListAppsRequest { name, version, newest: true, ..Default::default() };
-    let mut client = AppsClient::new(at.channel()?);
-    let asked = async {
+    let mut client = AppsClient::new(cluster.channel()?);
+    let call = async {
         match client.list(grpc_status::request(request, WITHIN)).await {
             Err(status) if status.code() == Code::NotFound => Ok(Response::new(api::ListAppsResponse::default())),
             found => found,
         }
     };
 
-    let found = block_on(async { answered_within(WITHIN, asked).await })?.apps;
+    let found = block_on(async { answered_within(WITHIN, call).await })?.apps;
     Ok(found.into_iter().find(|app| version == 0 || app.version == version))
 }
 
-fn print(of: &ArgMatches, apps: &[api::PushedApp]) -> Result<(), Failure> {
-    let called = |app: &api::PushedApp| format!("{}@{}", app.name, app.version);
-    stdout::print(match format(of) {
+fn print(matches: &ArgMatches, apps: &[api::PushedApp]) -> Result<(), Failure> {
+    let full_name = |app: &api::PushedApp| format!("{}@{}", app.name, app.version);
+    stdout::print(match format(matches) {
         "json" => {
-            let one = |pushed: &api::PushedApp| {
+            let as_json = |pushed: &api::PushedApp| {
                 let app = pushed.app.clone().unwrap_or_default();
-                let file = |f: &api::AppFile| json!({"path": f.path, "bytes": f.bytes, "sha256": hex(&f.digest)});
+                let file =
+                    |file: &api::AppFile| json!({"path": file.path, "bytes": file.bytes, "sha256": hex(&file.digest)});
                 let files: Vec<_> = app.files.iter().map(file).collect();
                 json!({
                     "name": pushed.name, "version": pushed.version, "kind": app.name, "arguments": app.arguments,
                     "files": files, "pushed_ms": pushed.pushed_ms,
                 })
             };
-            serde_json::Value::from(apps.iter().map(one).collect::<Vec<_>>()).to_string() + "\n"
+            serde_json::Value::from(apps.iter().map(as_json).collect::<Vec<_>>()).to_string() + "\n"
         }
-        "name" => apps.iter().map(|app| called(app) + "\n").collect(),
+        "name" => apps.iter().map(|app| full_name(app) + "\n").collect(),
         _ => {
             let mut rows = vec![["NAME", "KIND", "SIZE", "PUSHED", "FLAGS"].map(String::from).to_vec()];
-            rows.extend(apps.iter().map(|pushed| {
+            for pushed in apps {
                 let app = pushed.app.clone().unwrap_or_default();
                 let size = Size(app.files.iter().map(|file| file.bytes).sum());
-                vec![called(pushed), app.name, size.to_string(), date(pushed.pushed_ms), app.arguments.join(" ")]
-            }));
+                rows.push(vec![
+                    full_name(pushed),
+                    app.name,
+                    size.to_string(),
+                    date(pushed.pushed_ms),
+                    app.arguments.join(" "),
+                ]);
+            }
             table(&rows)
         }
     })
 }
 
-fn ls(channel: Client, of: &ArgMatches) -> Result<(), Failure> {
-    print(of, &list(channel, api::ListAppsRequest { newest: true, ..Default::default() })?)
+fn ls(channel: Client, matches: &ArgMatches) -> Result<(), Failure> {
+    print(matches, &list(channel, api::ListAppsRequest { newest: true, ..Default::default() })?)
 }
 
-fn show(channel: Client, of: &ArgMatches) -> Result<(), Failure> {
-    let (name, version) = named(of)?;
-    print(of, &list(channel, api::ListAppsRequest { name, version, ..Default::default() })?)
+fn show(channel: Client, matches: &ArgMatches) -> Result<(), Failure> {
+    let (name, version) = named(matches)?;
+    print(matches, &list(channel, api::ListAppsRequest { name, version, ..Default::default() })?)
 }
 
-fn rm(program: &str, channel: Client, of: &ArgMatches) -> Result<(), Failure> {
-    let (name, version) = named(of)?;
+fn rm(program: &str, channel: Client, matches: &ArgMatches) -> Result<(), Failure> {
+    let (name, version) = named(matches)?;
     let request = grpc_status::request(api::RemoveAppRequest { name: name.clone(), version }, SENT_WITHIN);
     let mut client = AppsClient::new(channel);
-    let done = block_on(async { answered_within(SENT_WITHIN, client.remove(request)).await })?;
-    say(&format!("{program}: removed {} of {name}", counted(done.versions.into(), "version")));
+    let reply = block_on(async { answered_within(SENT_WITHIN, client.remove(request)).await })?;
+    say(&format!("{program}: removed {} of {name}", counted(reply.versions.into(), "version")));
     Ok(())
 }

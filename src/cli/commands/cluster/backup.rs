@@ -52,7 +52,7 @@ fn as_json(info: &api::BackupInfo) -> Value {
 }
 
 /// Formats backups as a table.
-fn columns(found: &[api::BackupInfo], wide: bool) -> String {
+fn columns(backups: &[api::BackupInfo], wide: bool) -> String {
     let mut head = vec!["BACKUP", "BYTES", "APPLIED", "TAKEN"];
     if wide {
         head.extend(["VERSION", "LEVEL"]);
@@ -70,30 +70,30 @@ fn columns(found: &[api::BackupInfo], wide: bool) -> String {
         row
     };
 
-    let head = head.into_iter().map(String::from).collect();
-    table(&std::iter::once(head).chain(found.iter().map(row)).collect::<Vec<_>>())
+    let mut rows = vec![head.into_iter().map(String::from).collect()];
+    rows.extend(backups.iter().map(row));
+    table(&rows)
 }
 
-pub(super) fn take(mut client: ClusterClient<Client>, of: &ArgMatches) -> Result<(), Failure> {
-    let name = of.get_one::<String>("to").cloned().unwrap_or_default();
-    let keep = of.get_one::<u32>("keep").copied().unwrap_or_default();
+pub(super) fn take(mut client: ClusterClient<Client>, matches: &ArgMatches) -> Result<(), Failure> {
+    let name = matches.get_one::<String>("to").cloned().unwrap_or_default();
+    let keep = matches.get_one::<u32>("keep").copied().unwrap_or_default();
     let request = grpc_status::request(api::BackupRequest { name, keep }, TAKEN_WITHIN);
     let taken = block_on(async { answered_within(TAKEN_WITHIN, client.backup(request)).await })?;
-    stdout::print(match format(of) {
+    stdout::print(match format(matches) {
         "json" => as_json(&taken).to_string() + "\n",
         "name" => taken.name + "\n",
         format => columns(&[taken], format == "wide"),
     })
 }
 
-pub(super) fn list(mut client: ClusterClient<Client>, of: &ArgMatches) -> Result<(), Failure> {
-    let found =
-        block_on(async { answered(client.backups(grpc_status::request(api::BackupsRequest {}, WITHIN))).await })?;
-    let found = found.backups;
-    stdout::print(match format(of) {
-        "json" => Value::from(found.iter().map(as_json).collect::<Vec<_>>()).to_string() + "\n",
-        "name" => found.iter().map(|info| info.name.clone() + "\n").collect(),
-        format => columns(&found, format == "wide"),
+pub(super) fn list(mut client: ClusterClient<Client>, matches: &ArgMatches) -> Result<(), Failure> {
+    let request = grpc_status::request(api::BackupsRequest {}, WITHIN);
+    let backups = block_on(async { answered(client.backups(request)).await })?.backups;
+    stdout::print(match format(matches) {
+        "json" => Value::from(backups.iter().map(as_json).collect::<Vec<_>>()).to_string() + "\n",
+        "name" => backups.iter().map(|info| info.name.clone() + "\n").collect(),
+        format => columns(&backups, format == "wide"),
     })
 }
 

@@ -73,14 +73,14 @@ pub(super) fn flags(command: Command) -> Command {
 /// The apps that a worker runs: the built-in ones, and the kinds of user code that its administrator allows. By
 /// default, the memory that remains after `--memory` is divided equally among the slots, for user code. A worker in a
 /// pod also advertises its Python versions as capabilities.
-pub(super) fn of_worker(here: &[Entry], of: &ArgMatches, part: &mut WorkerPart) -> Result<Vec<Entry>, Failure> {
-    let flags = <CodeFlags as clap::FromArgMatches>::from_arg_matches(of)?;
+pub(super) fn of_worker(entries: &[Entry], matches: &ArgMatches, part: &mut WorkerPart) -> Result<Vec<Entry>, Failure> {
+    let flags = <CodeFlags as clap::FromArgMatches>::from_arg_matches(matches)?;
     let share = || (limit::whole().saturating_sub(part.memory) / u64::from(part.slots.max(1))).max(MIN_MEMORY);
     let memory = flags.code_memory.map_or_else(share, |size| size.0);
 
     // User code may use three quarters of the scratch space. The rest is reserved for the engine's segments and spills.
     #[cfg(feature = "scripts")]
-    let shared_scratch = part.scratch.map(|all| all / 4 * 3);
+    let shared_scratch = part.scratch.map(|total| total / 4 * 3);
     #[cfg(feature = "scripts")]
     let policy = Policy {
         required: flags.sandbox == "required",
@@ -94,7 +94,7 @@ pub(super) fn of_worker(here: &[Entry], of: &ArgMatches, part: &mut WorkerPart) 
 
     #[cfg(feature = "scripts")]
     if flags.processes != Processes::Never && !part.uid.is_empty() {
-        let new = Vec::from_iter(pythons().into_iter().filter(|word| !part.capabilities.contains(word)));
+        let new: Vec<_> = pythons().into_iter().filter(|word| !part.capabilities.contains(word)).collect();
         if part.capabilities.len() + new.len() <= gristmill_cluster::control::limits::CAPABILITIES {
             part.capabilities.extend(new);
         }
@@ -108,12 +108,12 @@ pub(super) fn of_worker(here: &[Entry], of: &ArgMatches, part: &mut WorkerPart) 
 
     #[cfg(feature = "scripts")]
     if flags.processes != Processes::Never {
-        for file in super::nodes::job_secrets::provided(of).filter_map(|secret| secret.file.as_ref()) {
+        for file in super::nodes::job_secrets::provided(matches).filter_map(|secret| secret.file.as_ref()) {
             policy.hides(file).map_err(|why| Failure::Usage(format!("--secret {}: {why}", file.display())))?;
         }
     }
 
-    let chosen = here.iter().filter_map(|entry| match entry.name() {
+    let chosen = entries.iter().filter_map(|entry| match entry.name() {
         #[cfg(feature = "scripts")]
         streaming::NAME | python::NAME | mrjob::NAME if flags.processes == Processes::Never => None,
         #[cfg(feature = "scripts")]
@@ -137,25 +137,26 @@ pub(super) fn of_worker(here: &[Entry], of: &ArgMatches, part: &mut WorkerPart) 
 #[cfg(feature = "scripts")]
 fn devices(path: &std::path::Path) -> Result<Vec<std::path::PathBuf>, Failure> {
     let text = path.to_string_lossy();
-    let beside = path.parent().and_then(|folder| std::fs::read_dir(folder).ok()).into_iter().flatten().flatten();
+    let siblings = path.parent().and_then(|folder| std::fs::read_dir(folder).ok()).into_iter().flatten().flatten();
     let is_named = |other: &std::path::PathBuf| match text.strip_suffix('*') {
         Some(start) => other.to_string_lossy().starts_with(start),
         None => other == path,
     };
     let is_device =
         |path: &std::path::PathBuf| path.canonicalize().is_ok_and(|real| real.starts_with("/dev") && !real.is_file());
-    let found = Vec::from_iter(beside.map(|entry| entry.path()).filter(is_named).filter(is_device));
+
+    let found: Vec<_> = siblings.map(|entry| entry.path()).filter(is_named).filter(is_device).collect();
     if found.is_empty() {
-        Err(Failure::Usage(format!("--sandbox-device {text}: there is no such device")))
-    } else {
-        Ok(found)
+        return Err(Failure::Usage(format!("--sandbox-device {text}: there is no such device")));
     }
+    Ok(found)
 }
 
 /// The versions of Python in `PATH`, as in "python3.13".
 #[cfg(feature = "scripts")]
 fn pythons() -> std::collections::BTreeSet<String> {
-    let folders = Vec::from_iter(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()));
+    let search_path = std::env::var_os("PATH").unwrap_or_default();
+    let folders: Vec<_> = std::env::split_paths(&search_path).collect();
     let programs = folders.iter().flat_map(std::fs::read_dir).flatten().flatten().map(|entry| entry.path());
     let linked = folders.iter().flat_map(|folder| folder.join("python3").canonicalize());
     let names = programs.chain(linked).filter_map(|path| Some(path.file_name()?.to_str()?.to_string()));
@@ -166,32 +167,39 @@ fn pythons() -> std::collections::BTreeSet<String> {
 /// environment and modules. Returns the files that it uploaded, and passes notes for the user to `tell`.
 #[cfg(feature = "scripts")]
 pub(super) fn portable(
-    (at, requires): (&ClusterArgs, &[String]),
-    (entry, of): (&Entry, &ArgMatches),
+    cluster: &ClusterArgs,
+    requires: &[String],
+    entry: &Entry,
+    matches: &ArgMatches,
     arguments: &mut Vec<String>,
     tell: &mut dyn FnMut(&str),
 ) -> Result<Vec<api::AppFile>, Failure> {
     match entry.name() {
         streaming::NAME if entry.brings_code() => {
-            for note in streaming::inline_settings(of, arguments).map_err(Failure::Usage)?.iter() {
+            if let Some(note) = &streaming::inline_settings(matches, arguments).map_err(Failure::Usage)? {
                 tell(note);
             }
         }
         python::NAME | mrjob::NAME if entry.brings_code() => {
-            super::environments::check_processor(|| at.clone().channel(), (entry.name(), of), requires)?;
-            let environment = super::environments::ship(|| at.clone().channel(), of)?;
+            super::environments::check_processor(|| cluster.clone().channel(), entry.name(), matches, requires)?;
+            let environment = super::environments::ship(|| cluster.clone().channel(), matches)?;
             let mut files = environment.files();
             let notes = environment.notes;
-            arguments.splice(..0, (!files.is_empty()).then(|| format!("--file={}", python::PACKED)));
-            let most = gristmill_cluster::control::limits::FILE_BYTES;
-            let modules = match of.try_get_one::<std::path::PathBuf>("job.modules") {
+            if !files.is_empty() {
+                arguments.insert(0, format!("--file={}", python::PACKED));
+            }
+
+            let max_bytes = gristmill_cluster::control::limits::FILE_BYTES;
+            let modules = match matches.try_get_one::<std::path::PathBuf>("job.modules") {
                 Ok(Some(folder)) => {
-                    let mut modules = python::pack::modules_in(vec![folder.clone()], most);
+                    let mut modules = python::pack::modules_in(vec![folder.clone()], max_bytes);
                     // Drop the first note, because it names a Dataset's temporary folder.
-                    modules.notes.drain(..usize::from(modules.archive.is_some()));
+                    if modules.archive.is_some() {
+                        modules.notes.remove(0);
+                    }
                     modules
                 }
-                _ => python::pack::modules(most),
+                _ => python::pack::modules(max_bytes),
             };
 
             for note in notes.iter().chain(&modules.notes) {
@@ -200,10 +208,8 @@ pub(super) fn portable(
 
             if let Some(archive) = modules.archive {
                 arguments.insert(0, format!("--archives={}", python::MODULES));
-                files.extend(super::app::send(
-                    at.clone().channel()?,
-                    &[(python::MODULES.into(), archive.path().into())],
-                )?);
+                let sources = [(python::MODULES.into(), archive.path().into())];
+                files.extend(super::app::send(cluster.clone().channel()?, &sources)?);
             }
             return Ok(files);
         }
@@ -214,8 +220,10 @@ pub(super) fn portable(
 
 #[cfg(not(feature = "scripts"))]
 pub(super) fn portable(
-    _: (&ClusterArgs, &[String]),
-    _: (&Entry, &ArgMatches),
+    _: &ClusterArgs,
+    _: &[String],
+    _: &Entry,
+    _: &ArgMatches,
     _: &mut Vec<String>,
     _: &mut dyn FnMut(&str),
 ) -> Result<Vec<api::AppFile>, Failure> {

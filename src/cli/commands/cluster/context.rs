@@ -49,11 +49,11 @@ pub(super) fn command(program: &str) -> Command {
         ))
 }
 
-pub(super) fn context(of: &ArgMatches) -> Result<(), Failure> {
-    let Some((what, of)) = of.subcommand() else { return Ok(()) };
+pub(super) fn context(matches: &ArgMatches) -> Result<(), Failure> {
+    let Some((subcommand, matches)) = matches.subcommand() else { return Ok(()) };
     let mut contexts = Contexts::load()?;
-    let name = || of.get_one::<String>("name").cloned().unwrap_or_default();
-    match what {
+    let name = || matches.get_one::<String>("name").cloned().unwrap_or_default();
+    match subcommand {
         "add" => {
             let name = name();
             if name.is_empty() || name.len() > 64 || name.contains(char::is_whitespace) {
@@ -62,20 +62,23 @@ pub(super) fn context(of: &ArgMatches) -> Result<(), Failure> {
                 ));
             }
 
-            let mut secured = Secured::from_arg_matches(of)?;
+            let mut secured = Secured::from_arg_matches(matches)?;
             // Store absolute paths: later commands may run in another folder.
             for file in [&mut secured.tls_ca, &mut secured.tls_cert, &mut secured.tls_key].into_iter().flatten() {
                 let source = |source| Failure::File { action: "find", path: file.clone(), source };
                 *file = std::path::absolute(&*file).map_err(source)?;
             }
 
-            let at = of.get_one::<String>("address").cloned().unwrap_or_default();
+            let at = matches.get_one::<String>("address").cloned().unwrap_or_default();
             let target = Target { at, secured };
 
             // Validate the settings before storing them.
             let wire = target.secured.wire()?;
-            target.addresses()?.iter().try_for_each(|at| wire.check(at)).map_err(|e| Failure::Usage(e.to_string()))?;
-            if contexts.contexts.is_empty() || of.get_flag("use") {
+            for address in &target.addresses()? {
+                wire.check(address).map_err(|e| Failure::Usage(e.to_string()))?;
+            }
+
+            if contexts.contexts.is_empty() || matches.get_flag("use") {
                 contexts.current = Some(name.clone());
             }
 
@@ -93,29 +96,36 @@ pub(super) fn context(of: &ArgMatches) -> Result<(), Failure> {
             contexts.current.take_if(|current| *current == name());
             Ok(contexts.store()?)
         }
-        _ => list(&contexts, of),
+        _ => list(&contexts, matches),
     }
 }
 
-fn list(contexts: &Contexts, of: &ArgMatches) -> Result<(), Failure> {
-    let current = |name: &String| contexts.current.as_ref() == Some(name);
-    stdout::print(match of.get_one::<String>("output").map_or("table", String::as_str) {
+fn list(contexts: &Contexts, matches: &ArgMatches) -> Result<(), Failure> {
+    let is_current = |name: &String| contexts.current.as_ref() == Some(name);
+    stdout::print(match matches.get_one::<String>("output").map_or("table", String::as_str) {
         "json" => {
-            let one =
-                |(name, target): (&String, &Target)| json!({"name": name, "current": current(name), "target": target});
-            serde_json::Value::from(contexts.contexts.iter().map(one).collect::<Vec<_>>()).to_string() + "\n"
+            let as_json = |(name, target): (&String, &Target)| {
+                let current = is_current(name);
+                json!({"name": name, "current": current, "target": target})
+            };
+            serde_json::Value::from(contexts.contexts.iter().map(as_json).collect::<Vec<_>>()).to_string() + "\n"
         }
         "name" => contexts.contexts.keys().map(|name| name.clone() + "\n").collect(),
         format => {
             let head = ["CURRENT", "NAME", "ADDRESS", "TLS-CA"];
             let row = |(name, target): (&String, &Target)| {
-                let mark = if current(name) { "*" } else { "" };
+                let mark = if is_current(name) { "*" } else { "" };
                 let authority = target.secured.tls_ca.as_ref().map(|path| path.display().to_string());
                 vec![mark.to_string(), name.clone(), target.at.clone(), authority.unwrap_or_default()]
             };
-            let rows = std::iter::once(head.map(String::from).to_vec()).chain(contexts.contexts.iter().map(row));
+            let mut rows = vec![head.map(String::from).to_vec()];
+            rows.extend(contexts.contexts.iter().map(row));
+
             let columns = if format == "wide" { 4 } else { 3 };
-            table(&rows.map(|row| row.into_iter().take(columns).collect()).collect::<Vec<_>>())
+            for row in &mut rows {
+                row.truncate(columns);
+            }
+            table(&rows)
         }
     })
 }

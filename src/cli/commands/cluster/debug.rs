@@ -46,7 +46,7 @@ use gristmill_engine::sizes::{self, Size};
 const FETCHED_WITHIN: std::time::Duration = std::time::Duration::from_secs(60);
 /// Bytes initially fetched beyond a task's range, to cover the rest of its last record. If the record is longer, more
 /// are fetched.
-const BEYOND: u64 = 1 << 20;
+const READ_AHEAD: u64 = 1 << 20;
 /// Maximum input size of a job whose tasks are split by line count (`NLineInputFormat`), as on a cluster. The whole
 /// input is read into memory.
 const MAX_DIVIDED_BY_LINES: u64 = 256 << 20;
@@ -112,39 +112,40 @@ struct LocalRerun<'a> {
     plan: TaskPlan,
 }
 
-pub(super) fn run(program: &str, here: &[Entry], of: &ArgMatches) -> Result<(), Failure> {
-    let text = |name| of.get_one::<String>(name).cloned().unwrap_or_default();
+pub(super) fn run(program: &str, entries: &[Entry], matches: &ArgMatches) -> Result<(), Failure> {
+    let text = |name| matches.get_one::<String>(name).cloned().unwrap_or_default();
     let id = text("job");
     let stage = text("stage");
-    let number = of.get_one::<u32>("number").copied().unwrap_or(0);
-    let channel = channel(of)?;
+    let number = matches.get_one::<u32>("number").copied().unwrap_or(0);
+    let channel = channel(matches)?;
     let status = finish(channel.status(&id))?;
-    let temporary = match of.get_one::<PathBuf>("keep") {
+    let temporary = match matches.get_one::<PathBuf>("keep") {
         Some(_) => None,
         None => Some(tempfile::tempdir().map_err(|e| Failure::System("create a temporary folder", e))?),
     };
 
-    let kept = of.get_one::<PathBuf>("keep").map(PathBuf::as_path).or(temporary.as_ref().map(|folder| folder.path()));
+    let kept = matches.get_one::<PathBuf>("keep").map(PathBuf::as_path);
+    let kept = kept.or(temporary.as_ref().map(|folder| folder.path()));
     let folder = std::path::absolute(kept.unwrap_or(Path::new(".")))
         .map_err(|e| Failure::System("find the current folder", e))?;
-    let mut again = if_slow("downloading the job's app and dividing its inputs", || {
-        LocalRerun::new(program, here, channel, &folder, &status)
+    let mut rerun = if_slow("downloading the job's app and dividing its inputs", || {
+        LocalRerun::new(program, entries, channel, &folder, &status)
     })?;
     if temporary.is_some() {
         // If the task fails, a script that reruns it is saved in the scratch folder. That script must outlive the
         // temporary folder.
-        again.options.scratch = std::env::temp_dir();
+        rerun.options.scratch = std::env::temp_dir();
     }
 
-    let total = if stage == "map" { again.plan.tasks.len() as u32 } else { again.plan.parts };
+    let total = if stage == "map" { rerun.plan.tasks.len() as u32 } else { rerun.plan.parts };
     if number >= total {
         let tasks = sizes::counted(total.into(), &format!("{stage} task"));
         return Err(Failure::Usage(format!("the job has no {stage} task {number}; it has {tasks}, numbered from 0")));
     }
 
     match stage.as_str() {
-        "map" => again.map(number),
-        _ => again.reduce(number),
+        "map" => rerun.map(number),
+        _ => rerun.reduce(number),
     }
 }
 
@@ -155,14 +156,14 @@ fn file_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Fa
 impl<'a> LocalRerun<'a> {
     fn new(
         program: &'a str,
-        here: &[Entry],
+        entries: &[Entry],
         channel: Client,
         folder: &'a Path,
         status: &api::JobStatus,
     ) -> Result<Self, Failure> {
         let spec = status.spec.clone().unwrap_or_default();
         let app = spec.app.clone().unwrap_or_default();
-        let entry = here.iter().find(|entry| entry.name() == app.name).ok_or_else(|| {
+        let entry = entries.iter().find(|entry| entry.name() == app.name).ok_or_else(|| {
             Failure::Usage(format!("this program has no app '{}'; use the program that the cluster runs", app.name))
         })?;
         if spec.phase() != api::Phase::Unspecified {
@@ -174,6 +175,7 @@ impl<'a> LocalRerun<'a> {
         let job = entry.job(&matches, Files::Copies(&copies))?;
         let options = node::options_of(&spec, limit::half()).map_err(Failure::Usage)?;
         let options = Options { scratch: folder.into(), ..options };
+
         let mut listing = listing(&channel, &spec)?;
         let target = if spec.map_task_bytes == 0 { TASK_BYTES } else { spec.map_task_bytes };
         for object in listing.iter_mut().filter(|object| object.len > target) {
@@ -185,8 +187,8 @@ impl<'a> LocalRerun<'a> {
             plan.divide_by_lines(&contents(&channel, &listing)?, lines, &options)?;
         }
 
-        let maps = counted(status.maps.as_ref());
-        let parts = counted(status.reduces.as_ref());
+        let maps = total_tasks(status.maps.as_ref());
+        let parts = total_tasks(status.reduces.as_ref());
         if spec.map_task_bytes == 0 {
             plan = Division { job: &*job, objects: &listing, options: &options }.with_tasks(plan, maps.into())?;
         }
@@ -223,24 +225,24 @@ impl<'a> LocalRerun<'a> {
         TaskInfo { job: &self.id, number, attempt: 0, maps, reduces: self.plan.parts, keep: true }
     }
 
-    fn log(&self, what: &str) {
-        say(&format!("{}: {what}", self.program));
+    fn log(&self, message: &str) {
+        say(&format!("{}: {message}", self.program));
     }
 
     /// Runs `call` with a thread pool and a printing observer. `task` is the task's name, such as "map 3".
-    fn with<T>(&self, task: &str, call: impl FnOnce(&Context<'_>) -> Result<T, Error>) -> Result<T, Failure> {
+    fn with_context<T>(&self, task: &str, call: impl FnOnce(&Context<'_>) -> Result<T, Error>) -> Result<T, Failure> {
         let exec = Threads::new(1).map_err(|e| Failure::System("start threads", e))?;
         let observer = PrintingObserver { program: self.program, last_line: Mutex::default() };
         let context = Context { exec: &exec, observer: &observer, stop: &AtomicBool::new(false) };
-        let mut done = if_slow(&format!("running {task}"), || call(&context));
+        let mut result = if_slow(&format!("running {task}"), || call(&context));
         let last_line = observer.last_line.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if let Err(Error::Code(code)) = &mut done
+        if let Err(Error::Code(code)) = &mut result
             && code.words.last() == last_line.as_ref()
         {
             // The observer has already printed these lines. Keep only the last one, for the error message.
             code.words = last_line.into_iter().collect();
         }
-        Ok(done?)
+        Ok(result?)
     }
 
     fn fetch(&self, ranges: &[Range]) -> Result<Fetched, Failure> {
@@ -261,10 +263,9 @@ impl<'a> LocalRerun<'a> {
                 _ => (range.start.saturating_sub(1), range.end),
             };
 
-            needed
-                .entry(range.object)
-                .or_default()
-                .extend([(0, HEAD as u64), (start, end)].map(|(start, end)| (start, end.min(object.len))));
+            let stretches = needed.entry(range.object).or_default();
+            stretches.push((0, object.len.min(HEAD as u64)));
+            stretches.push((start, end.min(object.len)));
         }
 
         let mut files = BTreeMap::new();
@@ -273,8 +274,8 @@ impl<'a> LocalRerun<'a> {
             let path = self.folder.join(format!("input-{number:05}"));
             let file = File::create(&path).map_err(file_error("create", &path))?;
             file.set_len(object.len).map_err(file_error("extend", &path))?;
-            for stretch in joined(stretches) {
-                self.copy(object, stretch, &file, &path)?;
+            for (start, end) in joined(stretches) {
+                self.copy(object, start, end, &file, &path)?;
             }
             files.insert(number, path);
         }
@@ -282,36 +283,36 @@ impl<'a> LocalRerun<'a> {
     }
 
     /// Copies bytes `start..end` of an object, plus the rest of the last record, to the same offset in `file`.
-    fn copy(&self, object: &Object, (start, end): (u64, u64), file: &File, path: &Path) -> Result<(), Failure> {
+    fn copy(&self, object: &Object, start: u64, end: u64, file: &File, path: &Path) -> Result<(), Failure> {
         let separator = self.plan.format.separator();
-        let mut at = start;
-        let mut to = end.saturating_add(BEYOND).min(object.len);
+        let mut offset = start;
+        let mut fetch_end = end.saturating_add(READ_AHEAD).min(object.len);
         loop {
-            let request = api::GetDataRequest { name: object.name.clone(), offset: at, length: to - at };
+            let request = api::GetDataRequest { name: object.name.clone(), offset, length: fetch_end - offset };
             let mut client = DataClient::new(self.channel.clone());
             let mut ended = separator.is_none();
             block_on(async {
                 let pieces = Download(answered_within(FETCHED_WITHIN, client.get(request)).await?);
-                let written = &mut |piece: &[u8]| {
-                    file.write_all_at(piece, at).map_err(file_error("write", path))?;
+                let write_piece = &mut |piece: &[u8]| {
+                    file.write_all_at(piece, offset).map_err(file_error("write", path))?;
                     // The last record ends at the first separator at or after the last byte of the range.
-                    let before = (end - 1).saturating_sub(at).min(piece.len() as u64) as usize;
+                    let before = (end - 1).saturating_sub(offset).min(piece.len() as u64) as usize;
                     ended |= separator.is_some_and(|separator| piece[before..].contains(&separator));
-                    at += piece.len() as u64;
+                    offset += piece.len() as u64;
                     Ok(())
                 };
-                data::each_piece(pieces, written).await
+                data::each_piece(pieces, write_piece).await
             })?;
 
-            if at != to {
+            if offset != fetch_end {
                 return Err(Failure::Cluster(format!("{} became shorter during the download; try again", object.name)));
             }
-            if ended || to == object.len {
+            if ended || fetch_end == object.len {
                 return Ok(());
             }
 
             // Double the number of bytes fetched beyond the range.
-            to = to.saturating_add(to - end).min(object.len);
+            fetch_end = fetch_end.saturating_add(fetch_end - end).min(object.len);
         }
     }
 
@@ -346,9 +347,9 @@ impl<'a> LocalRerun<'a> {
             let splitters = self.boundaries(&inputs)?;
             let task = MapTask { splitters: &splitters, ..task };
             let scratch = self.scratch();
-            let made =
-                self.with(&name, |context| self.job.map_task(task, &inputs, &scratch, &self.options, context))?;
-            self.log(&format!("{name} succeeds here: {}", sizes::counted(made.emitted, "pair")));
+            let output =
+                self.with_context(&name, |context| self.job.map_task(task, &inputs, &scratch, &self.options, context))?;
+            self.log(&format!("{name} succeeds here: {}", sizes::counted(output.emitted, "pair")));
             return Ok(());
         }
 
@@ -356,8 +357,9 @@ impl<'a> LocalRerun<'a> {
         task.parts = 0;
         task.which.reduces = 0;
         let scratch = self.scratch();
-        let made = self.with(&name, |context| self.job.part_task(task, &inputs, &scratch, &self.options, context))?;
-        self.print(&name, &made)
+        let output =
+            self.with_context(&name, |context| self.job.part_task(task, &inputs, &scratch, &self.options, context))?;
+        self.print(&name, &output)
     }
 
     /// The keys that separate the parts of a sort job. Empty for other jobs. For a sort job, `inputs` must contain all
@@ -387,9 +389,9 @@ impl<'a> LocalRerun<'a> {
             let name = format!("map {number}");
             let file = format!("map-{number:05}");
             let task = self.map_task(number, &file, &splitters);
-            let made =
-                self.with(&name, |context| self.job.map_task(task, &inputs, &scratch, &self.options, context))?;
-            let slot = &made.segments[part as usize];
+            let output =
+                self.with_context(&name, |context| self.job.map_task(task, &inputs, &scratch, &self.options, context))?;
+            let slot = &output.segments[part as usize];
             let mapping = scratch.map(&file).map_err(Error::from)?;
             let bytes = Slice::new(mapping, slot.offset, slot.len)
                 .ok_or_else(|| Failure::Bug(format!("the segments of map {number} are incomplete")))?;
@@ -398,15 +400,16 @@ impl<'a> LocalRerun<'a> {
 
         let task = ReduceTask { which: self.task_info(part), inputs: &names, part, segments, file: "part" };
         let name = format!("reduce {part}");
-        let made = self.with(&name, |context| self.job.reduce_task(task, &scratch, &self.options, context))?;
-        self.print(&name, &made)
+        let output =
+            self.with_context(&name, |context| self.job.reduce_task(task, &scratch, &self.options, context))?;
+        self.print(&name, &output)
     }
 
     /// Prints the task's part, or its parts if the output is split by key. Lists any other files that the task wrote.
-    fn print(&self, task: &str, made: &PartOutput) -> Result<(), Failure> {
-        self.print_part("part", &made.name)?;
-        let mut records = made.summary.records;
-        for side in &made.side_files {
+    fn print(&self, task: &str, output: &PartOutput) -> Result<(), Failure> {
+        self.print_part("part", &output.name)?;
+        let mut records = output.summary.records;
+        for side in &output.side_files {
             match side.part {
                 Some(part) => {
                     self.print_part(&side.file, &side.name)?;
@@ -416,7 +419,8 @@ impl<'a> LocalRerun<'a> {
             }
         }
 
-        let counters: String = made.counters.iter().map(|(name, n)| format!(", {name} {}", n.cast_signed())).collect();
+        let counters: String =
+            output.counters.iter().map(|(name, n)| format!(", {name} {}", n.cast_signed())).collect();
         self.log(&format!("{task} succeeds here: {}{counters}", sizes::counted(records, "record")));
         Ok(())
     }
@@ -433,19 +437,21 @@ impl<'a> LocalRerun<'a> {
         };
 
         let mut out = stdout::open()?;
-        Ok(io::copy(&mut reader, &mut out).and_then(|_| out.flush()).map_err(Error::Stdout)?)
+        io::copy(&mut reader, &mut out).map_err(Error::Stdout)?;
+        out.flush().map_err(Error::Stdout)?;
+        Ok(())
     }
 }
 
-fn counted(counts: Option<&api::TaskCounts>) -> u32 {
+fn total_tasks(counts: Option<&api::TaskCounts>) -> u32 {
     counts.map_or(0, |counts| counts.total)
 }
 
 /// Sorts byte ranges and merges those that overlap or touch.
-fn joined(mut all: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
-    all.sort_unstable();
+fn joined(mut ranges: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
+    ranges.sort_unstable();
     let mut joined: Vec<(u64, u64)> = Vec::new();
-    for (start, end) in all.into_iter().filter(|(start, end)| start < end) {
+    for (start, end) in ranges.into_iter().filter(|(start, end)| start < end) {
         match joined.last_mut() {
             Some(last) if start <= last.1 => last.1 = last.1.max(end),
             _ => joined.push((start, end)),
@@ -457,17 +463,18 @@ fn joined(mut all: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
 /// The names and contents of all inputs of a job that is divided by lines.
 fn contents(channel: &Client, listing: &[Object]) -> Result<Vec<(String, Vec<u8>)>, Failure> {
     if listing.iter().map(|object| object.len).sum::<u64>() > MAX_DIVIDED_BY_LINES {
-        let most = Size(MAX_DIVIDED_BY_LINES);
+        let limit = Size(MAX_DIVIDED_BY_LINES);
         return Err(Failure::Usage(format!(
-            "the job has no tasks: its input exceeds {most}, the limit of NLineInputFormat"
+            "the job has no tasks: its input exceeds {limit}, the limit of NLineInputFormat"
         )));
     }
 
-    let content = |object: &Object| match object.len {
-        0 => Ok(Vec::new()),
-        len => first_bytes(channel, &object.name, len),
-    };
-    listing.iter().map(|object| Ok((object.name.clone(), content(object)?))).collect()
+    let mut contents = Vec::new();
+    for object in listing {
+        let content = if object.len == 0 { Vec::new() } else { first_bytes(channel, &object.name, object.len)? };
+        contents.push((object.name.clone(), content));
+    }
+    Ok(contents)
 }
 
 /// The first `length` bytes of an object.
@@ -479,7 +486,7 @@ fn first_bytes(channel: &Client, name: &str, length: u64) -> Result<Vec<u8>, Fai
 
 /// Lists a job's inputs in the same way as a master does.
 fn listing(channel: &Client, spec: &api::JobSpec) -> Result<Vec<Object>, Failure> {
-    let mut all = Vec::new();
+    let mut objects = Vec::new();
     for text in &spec.inputs {
         let pattern = |text: &str| Pattern::new(text).map_err(|e| Failure::Cluster(format!("input {text}: {e}")));
         let mut named = pattern(text)?;
@@ -488,39 +495,39 @@ fn listing(channel: &Client, spec: &api::JobSpec) -> Result<Vec<Object>, Failure
         // omit them, so list its prefix and filter below.
         let listed = if named.is_glob() { named.prefix() } else { text };
         let found = data::list(channel, listed)?;
-        let mut found: Vec<Object> = found.into_iter().map(|f| Object::new(f.name, f.bytes)).collect();
+        let mut found: Vec<Object> = found.into_iter().map(|file| Object::new(file.name, file.bytes)).collect();
         if !named.is_glob() && !text.ends_with('/') {
             // A plain name selects the object with that name if there is one, and otherwise all objects below that
             // folder.
-            if let Some(alone) = found.iter().position(|object| object.name == *text) {
-                all.push(found.swap_remove(alone));
+            if let Some(index) = found.iter().position(|object| object.name == *text) {
+                objects.push(found.swap_remove(index));
                 continue;
             }
             named = pattern(&format!("{text}/"))?;
         }
 
         found.retain(|object| Name::new(object.name.as_str()).is_ok_and(|name| named.names_input(&name)));
-        all.extend(found);
+        objects.extend(found);
     }
 
-    if all.is_empty() {
+    if objects.is_empty() {
         return Err(Failure::Cluster(format!("the inputs no longer exist: {}", spec.inputs.join(" "))));
     }
 
-    all.sort_by(|a, b| a.name.cmp(&b.name));
-    Ok(all)
+    objects.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(objects)
 }
 
 /// Downloads the files that were uploaded with an app. Returns their local paths by name.
 fn app_files(channel: &Client, app: &api::App, folder: &Path) -> Result<BTreeMap<String, PathBuf>, Failure> {
     let mut copies = BTreeMap::new();
-    let mut here = BTreeSet::new();
-    let below = folder.join("app");
-    fs::create_dir_all(&below).map_err(file_error("create", &below))?;
+    let mut downloaded = BTreeSet::new();
+    let app_folder = folder.join("app");
+    fs::create_dir_all(&app_folder).map_err(file_error("create", &app_folder))?;
 
     for file in &app.files {
-        let path = below.join(hex(&file.digest));
-        if here.insert(path.clone()) {
+        let path = app_folder.join(hex(&file.digest));
+        if downloaded.insert(path.clone()) {
             let request = api::GetFileRequest { digest: file.digest.clone() };
             let mut client = AppsClient::new(channel.clone());
             let pieces = block_on(answered_within(FETCHED_WITHIN, client.get_file(request)))?;

@@ -49,27 +49,29 @@ impl Shipped {
 /// Rejects an environment with compiled packages if a worker that could run the job has a different CPU architecture.
 pub(super) fn check_processor(
     channel: impl Fn() -> Result<Client, Failure>,
-    (app, of): (&str, &ArgMatches),
+    app: &str,
+    matches: &ArgMatches,
     requires: &[String],
 ) -> Result<(), Failure> {
-    let Some(Compiled { package, processor, .. }) = compiled::first(of) else { return Ok(()) };
+    let Some(Compiled { package, processor, .. }) = compiled::first(matches) else { return Ok(()) };
     let mut cluster = ClusterClient::new(channel()?);
 
     // The user may lack the right to list workers. The check is then skipped, and a mismatch shows up as a failed
     // import.
     let workers = block_on(async { Ok(answered(cluster.workers(request(api::WorkersRequest {}))).await.ok()) })?;
-    let has = |worker: &api::Worker, word: &str| worker.capabilities.iter().any(|own| own == word);
+    let has = |worker: &api::Worker, word: &str| worker.capabilities.iter().any(|offered| offered == word);
     let is_able = |worker: &&api::Worker| {
         let is_open = !requires.is_empty() || !has(worker, RESERVED);
-        is_open && worker.apps.iter().any(|own| own == app) && requires.iter().all(|word| has(worker, word))
+        is_open && worker.apps.iter().any(|name| name == app) && requires.iter().all(|word| has(worker, word))
     };
 
     let workers = workers.unwrap_or_default().workers;
-    let theirs = Vec::from_iter(workers.iter().filter(is_able).filter_map(processor_of));
-    let Some(other) = theirs.iter().find(|own| **own != processor) else { return Ok(()) };
-    let remedy = match theirs.contains(&processor) {
-        true => format!("require the capability {processor}, to use only the other workers"),
-        false => "install the packages on the workers, and choose their interpreter with --python python3".into(),
+    let processors: Vec<_> = workers.iter().filter(is_able).filter_map(processor_of).collect();
+    let Some(other) = processors.iter().find(|other| **other != processor) else { return Ok(()) };
+    let remedy = if processors.contains(&processor) {
+        format!("require the capability {processor}, to use only the other workers")
+    } else {
+        "install the packages on the workers, and choose their interpreter with --python python3".into()
     };
     Err(Failure::Usage(format!(
         "your virtual environment has {package}, which is compiled for {processor}, but workers have {other}; {remedy}"
@@ -80,11 +82,14 @@ pub(super) fn check_processor(
 /// capabilities. A worker that has room but does not advertise it is from release 0.1.0, which ran only on x86-64.
 fn processor_of(worker: &api::Worker) -> Option<&'static str> {
     let named = PROCESSORS.into_iter().find(|name| worker.capabilities.iter().any(|word| word == name));
-    named.or((worker.capabilities.len() < CAPABILITIES).then_some("x86_64"))
+    if named.is_none() && worker.capabilities.len() < CAPABILITIES {
+        return Some("x86_64");
+    }
+    named
 }
 
-pub(super) fn ship(channel: impl Fn() -> Result<Client, Failure>, of: &ArgMatches) -> Result<Shipped, Failure> {
-    let stamp = pack::stamp(of);
+pub(super) fn ship(channel: impl Fn() -> Result<Client, Failure>, matches: &ArgMatches) -> Result<Shipped, Failure> {
+    let stamp = pack::stamp(matches);
     let store = Store::new().ok();
     let text = store.as_ref().and_then(|store| std::fs::read(store.beside(FILE)).ok()).unwrap_or_default();
     let mut known: Vec<Shipped> = serde_json::from_slice(&text).unwrap_or_default();
@@ -94,17 +99,19 @@ pub(super) fn ship(channel: impl Fn() -> Result<Client, Failure>, of: &ArgMatche
         return Ok(same.clone());
     }
 
-    let packed = pack::pack(of, MAX_BYTES).map_err(Failure::Usage)?;
+    let packed = pack::pack(matches, MAX_BYTES).map_err(Failure::Usage)?;
     let Some(archive) = packed.archive else { return Ok(Shipped { notes: packed.notes, ..Shipped::default() }) };
-    let files =
-        upload(&channel()?, archive.path())?.into_iter().map(|file| (file.path, file.digest.into(), file.bytes));
-    let shipped = Shipped { stamp, files: files.collect(), notes: packed.notes };
+    let uploaded = upload(&channel()?, archive.path())?;
+    let files = uploaded.into_iter().map(|file| (file.path, file.digest.into(), file.bytes)).collect();
+    let shipped = Shipped { stamp, files, notes: packed.notes };
     known.retain(|other| other.stamp != shipped.stamp);
     known.insert(0, shipped.clone());
     known.truncate(MAX_REMEMBERED);
 
     // Errors are ignored: at worst, the environment is packed again next time.
-    let _ = store.map(|store| store.replace_beside(FILE, &known));
+    if let Some(store) = store {
+        let _ = store.replace_beside(FILE, &known);
+    }
     Ok(shipped)
 }
 

@@ -34,19 +34,22 @@ fn page() -> Arg {
 
 /// Adds these commands to `job`.
 pub(super) fn commands(program: &str, job: Command, id: impl Fn() -> Arg) -> Command {
-    let one = |name, about, example: &str| {
+    let job_command = |name, about, example: &str| {
         Command::new(name).about(about).arg(id()).after_help(format!("Example:\n  {program} job {example}"))
     };
-    let events = one("events", "List the events of a job, oldest first", "events 5b1c0a94e37d2f68-12");
-    let report =
-        one("report", "Show the run times of a job's stages and tasks, and its failures", "report 5b1c0a94e37d2f68-12");
+    let events = job_command("events", "List the events of a job, oldest first", "events 5b1c0a94e37d2f68-12");
+    let report = job_command(
+        "report",
+        "Show the run times of a job's stages and tasks, and its failures",
+        "report 5b1c0a94e37d2f68-12",
+    );
     let report = report.arg(page());
     let task = Arg::new("task")
         .long("task")
         .value_name("TASK")
         .help("Show only lines of this task, such as 'map 12', 'reduce 0' or survey");
     let follow = Arg::new("follow").long("follow").short('f').action(ArgAction::SetTrue);
-    let logs = one(
+    let logs = job_command(
         "logs",
         "Show the log lines of a job's tasks, and why attempts failed",
         "logs 5b1c0a94e37d2f68-12 --task 'map 3'",
@@ -56,11 +59,11 @@ pub(super) fn commands(program: &str, job: Command, id: impl Fn() -> Arg) -> Com
 }
 
 /// Runs one of these commands. Returns `None` for any other command.
-pub(super) fn command(what: &str, of: &ArgMatches, channel: Client, id: &str) -> Option<Result<(), Failure>> {
-    Some(match what {
-        "events" => events(of, channel, id),
-        "report" => report(of, channel, id),
-        "logs" => logs(of, channel, id),
+pub(super) fn command(name: &str, matches: &ArgMatches, channel: Client, id: &str) -> Option<Result<(), Failure>> {
+    Some(match name {
+        "events" => events(matches, channel, id),
+        "report" => report(matches, channel, id),
+        "logs" => logs(matches, channel, id),
         _ => return None,
     })
 }
@@ -90,29 +93,31 @@ fn as_json(event: &api::JobEvent) -> Value {
     })
 }
 
-fn events(of: &ArgMatches, channel: Client, id: &str) -> Result<(), Failure> {
+fn events(matches: &ArgMatches, channel: Client, id: &str) -> Result<(), Failure> {
     let events = block_on(history(channel, id))?;
-    if format(of) == "json" {
+    if format(matches) == "json" {
         return stdout::print(Value::from(events.iter().map(as_json).collect::<Vec<_>>()).to_string() + "\n");
     }
 
-    let begun = events.iter().find(|event| event.kind() == Kind::Submitted).map_or(0, |event| event.time_ms);
+    let submitted_ms = events.iter().find(|event| event.kind() == Kind::Submitted).map_or(0, |event| event.time_ms);
     let row = |event: &api::JobEvent| {
-        let after = seconds(event.time_ms.saturating_sub(begun));
+        let after = seconds(event.time_ms.saturating_sub(submitted_ms));
         vec![after, event.what.clone(), event.worker.clone(), event.attempt.clone(), event.detail.clone()]
     };
     let head = ["AFTER", "EVENT", "WORKER", "ATTEMPT", "DETAIL"].map(String::from).to_vec();
-    stdout::print(table(&std::iter::once(head).chain(events.iter().map(row)).collect::<Vec<_>>()))
+    let mut rows = vec![head];
+    rows.extend(events.iter().map(row));
+    stdout::print(table(&rows))
 }
 
-fn report(of: &ArgMatches, channel: Client, id: &str) -> Result<(), Failure> {
+fn report(matches: &ArgMatches, channel: Client, id: &str) -> Result<(), Failure> {
     let (job, events) = block_on(async {
         let job = channel.status(id).await?;
         Ok((job, history(channel, id).await?))
     })?;
     let trace = Trace::of(&events);
     let report = Report::of(&job, &trace);
-    stdout::print(match format(of) {
+    stdout::print(match format(matches) {
         #[cfg(feature = "ui")]
         path if path.ends_with(".html") => {
             let written = std::fs::write(path, gristmill_server::ui::job::alone(&job, &trace));
@@ -124,10 +129,10 @@ fn report(of: &ArgMatches, channel: Client, id: &str) -> Result<(), Failure> {
 }
 
 /// Prints log lines as they arrive; with `-o json`, one object per line.
-fn logs(of: &ArgMatches, channel: Client, id: &str) -> Result<(), Failure> {
-    let json = format(of) == "json";
-    let follow = of.get_flag("follow");
-    let task = of.get_one::<String>("task").cloned().unwrap_or_default();
+fn logs(matches: &ArgMatches, channel: Client, id: &str) -> Result<(), Failure> {
+    let json = format(matches) == "json";
+    let follow = matches.get_flag("follow");
+    let task = matches.get_one::<String>("task").cloned().unwrap_or_default();
     block_on(async {
         let request = api::LogsRequest { job: id.into(), task, follow };
         let mut client = JobsClient::new(channel);
@@ -135,19 +140,18 @@ fn logs(of: &ArgMatches, channel: Client, id: &str) -> Result<(), Failure> {
         // Only the start of the stream has a deadline, because the logs may be followed for as long as the job runs.
         let mut answers = answered(client.logs(request)).await?;
         let failed = |status: tonic::Status| Failure::Cluster(status.message().into());
-        while let Some(said) = answers.message().await.map_err(failed)? {
-            let kind = said.kind().as_str_name().trim_start_matches("KIND_").to_lowercase();
-            let api::LogLine { time_ms, task, attempt, worker, line, data, .. } = said;
-            stdout::print(match json {
-                true => {
-                    let object = json!({
-                        "time_ms": time_ms, "task": task, "attempt": attempt, "worker": worker, "line": line,
-                        "kind": kind, "data": data,
-                    });
-                    format!("{object}\n")
-                }
-                false => format!("{task} [{attempt} on {worker}] {line}\n"),
-            })?;
+        while let Some(log_line) = answers.message().await.map_err(failed)? {
+            let kind = log_line.kind().as_str_name().trim_start_matches("KIND_").to_lowercase();
+            let api::LogLine { time_ms, task, attempt, worker, line, data, .. } = log_line;
+            if json {
+                let object = json!({
+                    "time_ms": time_ms, "task": task, "attempt": attempt, "worker": worker, "line": line,
+                    "kind": kind, "data": data,
+                });
+                stdout::print(format!("{object}\n"))?;
+            } else {
+                stdout::print(format!("{task} [{attempt} on {worker}] {line}\n"))?;
+            }
         }
         Ok(())
     })

@@ -91,74 +91,77 @@ fn doctor_command(program: &str) -> Command {
         .after_help(format!("Example:\n  {program} k8s doctor --namespace gristmill"))
 }
 
-pub(super) fn run(program: &str, of: &ArgMatches) -> Result<(), Failure> {
-    match of.subcommand() {
-        Some(("manifests", of)) => print_manifests(of),
+pub(super) fn run(program: &str, matches: &ArgMatches) -> Result<(), Failure> {
+    match matches.subcommand() {
+        Some(("manifests", matches)) => print_manifests(matches),
         Some(("crd", _)) => stdout::print(crd::YAML),
-        Some(("secrets", of)) => make_secrets(program, of),
-        Some(("doctor", of)) => examine(of),
+        Some(("secrets", matches)) => make_secrets(program, matches),
+        Some(("doctor", matches)) => examine(matches),
         _ => Ok(()),
     }
 }
 
-fn text(of: &ArgMatches, id: &str) -> Option<String> {
-    of.get_one::<String>(id).cloned()
+fn text(matches: &ArgMatches, id: &str) -> Option<String> {
+    matches.get_one::<String>(id).cloned()
 }
 
 /// Formats an error with its causes, and skips causes whose text is already included.
 fn failed(e: impl std::error::Error) -> Failure {
-    let causes = std::iter::successors(e.source(), |cause| (*cause).source());
-    Failure::Kubernetes(
-        causes
-            .map(ToString::to_string)
-            .fold(e.to_string(), |text, cause| if text.contains(&cause) { text } else { format!("{text}: {cause}") }),
-    )
+    let mut text = e.to_string();
+    for cause in std::iter::successors(e.source(), |cause| (*cause).source()) {
+        let cause = cause.to_string();
+        if !text.contains(&cause) {
+            text = format!("{text}: {cause}");
+        }
+    }
+    Failure::Kubernetes(text)
 }
 
-fn print_manifests(of: &ArgMatches) -> Result<(), Failure> {
+fn print_manifests(matches: &ArgMatches) -> Result<(), Failure> {
     let choices = manifests::Choices {
-        namespace: text(of, "namespace"),
-        image: text(of, "image"),
-        masters: of.get_one::<u32>("masters").copied(),
-        store: text(of, "store"),
+        namespace: text(matches, "namespace"),
+        image: text(matches, "image"),
+        masters: matches.get_one::<u32>("masters").copied(),
+        store: text(matches, "store"),
     };
     stdout::print(manifests::render(&choices).map_err(|e| Failure::Usage(e.to_string()))?)
 }
 
-fn make_secrets(program: &str, of: &ArgMatches) -> Result<(), Failure> {
-    let name = text(of, "name").unwrap_or_else(|| NAME.into());
-    let made = runtime()?.block_on(async {
+fn make_secrets(program: &str, matches: &ArgMatches) -> Result<(), Failure> {
+    let name = text(matches, "name").unwrap_or_else(|| NAME.into());
+    let created = runtime()?.block_on(async {
         let client = client::connect().await.map_err(failed)?;
-        let namespace = text(of, "namespace").unwrap_or_else(|| client.default_namespace().to_string());
+        let namespace = text(matches, "namespace").unwrap_or_else(|| client.default_namespace().to_string());
         let found = secrets::found(&client, &namespace, &name).await.map_err(failed)?;
         if found.missing.is_empty() {
             return Ok(Vec::new());
         }
-        let extra = Vec::from_iter(of.get_many::<String>("extra-name").into_iter().flatten().cloned());
+
+        let extra: Vec<_> = matches.get_many::<String>("extra-name").into_iter().flatten().cloned().collect();
         let signed = Signed::new(found.authority.as_ref(), (&name, &namespace), &extra, SystemTime::now())?;
         secrets::make(&client, &namespace, &name, &found, &signed.parts()).await.map_err(failed)
     })?;
 
-    match made.as_slice() {
+    match created.as_slice() {
         [] => say(&format!("{program}: all Secrets of {name} already exist")),
-        made => say(&format!("{program}: created {}", made.join(", "))),
+        created => say(&format!("{program}: created {}", created.join(", "))),
     }
     Ok(())
 }
 
-fn examine(of: &ArgMatches) -> Result<(), Failure> {
-    let found = runtime()?.block_on(async {
+fn examine(matches: &ArgMatches) -> Result<(), Failure> {
+    let findings = runtime()?.block_on(async {
         let client = client::connect().await.map_err(failed)?;
         let options = doctor::Options {
-            namespace: text(of, "namespace").unwrap_or_else(|| client.default_namespace().to_string()),
-            name: text(of, "name").unwrap_or_else(|| NAME.into()),
+            namespace: text(matches, "namespace").unwrap_or_else(|| client.default_namespace().to_string()),
+            name: text(matches, "name").unwrap_or_else(|| NAME.into()),
             in_pod: std::env::var_os("KUBERNETES_SERVICE_HOST").is_some(),
         };
         Ok::<_, Failure>(doctor::examine(client, &options).await)
     })?;
 
-    stdout::print(if format(of) == "json" { as_json(&found) } else { listed(&found) })?;
-    match found.iter().filter(|finding| finding.verdict == Verdict::Bad).count() {
+    stdout::print(if format(matches) == "json" { as_json(&findings) } else { listed(&findings) })?;
+    match findings.iter().filter(|finding| finding.verdict == Verdict::Bad).count() {
         0 => Ok(()),
         bad => Err(Failure::Kubernetes(format!("the doctor found {}; see above", counted(bad as u64, "problem")))),
     }
@@ -172,19 +175,27 @@ fn word(verdict: Verdict) -> &'static str {
     }
 }
 
-fn as_json(found: &[Finding]) -> String {
-    let finding = |of: &Finding| json!({"check": of.check, "verdict": word(of.verdict), "what": of.what, "next_step": of.next_step});
-    Value::from(found.iter().map(finding).collect::<Vec<_>>()).to_string() + "\n"
+fn as_json(findings: &[Finding]) -> String {
+    let finding = |finding: &Finding| {
+        json!({
+            "check": finding.check, "verdict": word(finding.verdict), "what": finding.what,
+            "next_step": finding.next_step,
+        })
+    };
+    Value::from(findings.iter().map(finding).collect::<Vec<_>>()).to_string() + "\n"
 }
 
 /// A line for each finding, with the next step below it if there is one.
-fn listed(found: &[Finding]) -> String {
-    let rows = found.iter().flat_map(|of| {
-        let row = |first: &str, check: &str, text: &str| vec![first.to_string(), check.to_string(), one_line(text)];
-        let next = (!of.next_step.is_empty()).then(|| row("", "", &of.next_step));
-        std::iter::once(row(word(of.verdict), of.check, &of.what)).chain(next)
-    });
-    table(&rows.collect::<Vec<_>>())
+fn listed(findings: &[Finding]) -> String {
+    let row = |first: &str, check: &str, text: &str| vec![first.to_string(), check.to_string(), one_line(text)];
+    let mut rows = Vec::new();
+    for finding in findings {
+        rows.push(row(word(finding.verdict), finding.check, &finding.what));
+        if !finding.next_step.is_empty() {
+            rows.push(row("", "", &finding.next_step));
+        }
+    }
+    table(&rows)
 }
 
 /// The content of a cluster's Secrets.
@@ -196,25 +207,26 @@ struct Signed {
 }
 
 impl Signed {
-    /// Signs certificates with the existing authority in `there` (certificate and key), or with a new authority if that
+    /// Signs certificates with the `existing` authority (certificate and key), or with a new authority if that
     /// is `None`. The masters' certificate also gets the `extra` names.
     fn new(
-        there: Option<&(String, String)>,
+        existing: Option<&(String, String)>,
         (name, namespace): (&str, &str),
         extra: &[String],
         now: SystemTime,
     ) -> Result<Self, Failure> {
-        let cannot = |e: Error| Failure::Usage(e.to_string());
-        let (signs, authority) = match there {
+        let usage_error = |e: Error| Failure::Usage(e.to_string());
+        let (signer, authority) = match existing {
             Some((certificate, key)) => {
                 let authority = Pair { certificate: certificate.clone(), key: Zeroizing::new(key.clone()) };
-                (Authority::of(certificate, key).map_err(cannot)?, authority)
+                (Authority::of(certificate, key).map_err(usage_error)?, authority)
             }
-            None => Authority::new(now).map_err(cannot)?,
+            None => Authority::new(now).map_err(usage_error)?,
         };
 
         let sign = |roles, extra: &[String]| {
-            signs.sign(roles, &[&names_of(roles, name, namespace), extra].concat(), now, NODE_DAYS).map_err(cannot)
+            let names = [&names_of(roles, name, namespace), extra].concat();
+            signer.sign(roles, &names, now, NODE_DAYS).map_err(usage_error)
         };
         let password = made_up(&rand::random::<[u8; MADE_UP]>());
         Ok(Self { authority, master: sign(Roles::MASTER, extra)?, worker: sign(Roles::WORKER, &[])?, password })

@@ -34,15 +34,17 @@ use crate::cli::output::Failure;
 pub(crate) use shell::RunCommand;
 pub(crate) use submit::{Pushed, command as submit_command, of_pushed};
 
-/// Adds the cluster's commands to `all`.
-pub(crate) fn commands(program: &str, apps: &[Entry], all: Command) -> Result<Command, Failure> {
-    let all = all.subcommand(nodes::serve_command(program)).subcommand(nodes::master_command(program));
-    let all = all.subcommand(nodes::worker_command(program)).subcommand(submit::command(program, apps)?);
-    let all = query::commands(program, all).subcommand(context::command(program));
-    let all = all.subcommand(certs::command(program));
+/// Adds the cluster's commands to `root`.
+pub(crate) fn commands(program: &str, apps: &[Entry], root: Command) -> Result<Command, Failure> {
+    let root = root
+        .subcommand(nodes::serve_command(program))
+        .subcommand(nodes::master_command(program))
+        .subcommand(nodes::worker_command(program))
+        .subcommand(submit::command(program, apps)?);
+    let root = query::commands(program, root).subcommand(context::command(program)).subcommand(certs::command(program));
     #[cfg(feature = "kubernetes")]
-    let all = all.subcommand(k8s::command(program));
-    Ok(access::commands(program, all).subcommand(shell::command(program)))
+    let root = root.subcommand(k8s::command(program));
+    Ok(access::commands(program, root).subcommand(shell::command(program)))
 }
 
 /// The flag `--context` of `run`, which submits the job to a cluster instead of running it on this machine.
@@ -54,18 +56,18 @@ pub(crate) fn context_flag() -> Arg {
 /// Turns `run --context NAME` into `submit --context NAME` before clap parses the arguments, because the two commands
 /// have different flags.
 pub(crate) fn of_context(mut arguments: Vec<OsString>) -> Vec<OsString> {
-    let ours = arguments.iter().skip(2).take_while(|argument| *argument != "--");
-    let mut flags = ours.map(|argument| argument.as_encoded_bytes());
-    let named = flags.any(|flag| flag == b"--context" || flag.starts_with(b"--context="));
-    if let Some(command) = arguments.get_mut(1).filter(|command| named && **command == *"run") {
-        *command = "submit".into();
+    let flags = arguments.iter().skip(2).take_while(|argument| *argument != "--");
+    let mut flags = flags.map(|argument| argument.as_encoded_bytes());
+    let has_context = flags.any(|flag| flag == b"--context" || flag.starts_with(b"--context="));
+    if has_context && arguments[1] == "run" {
+        arguments[1] = "submit".into();
     }
     arguments
 }
 
 /// Whether the command starts a node. Nodes set up their own logging.
 pub(crate) fn starts_node(matches: &clap::ArgMatches) -> bool {
-    matches!(matches.subcommand(), Some(("serve" | "master" | "worker", of)) if of.subcommand().is_none())
+    matches!(matches.subcommand(), Some(("serve" | "master" | "worker", node)) if node.subcommand().is_none())
 }
 
 /// Runs a cluster command. Returns `None` for any other command.
@@ -73,30 +75,36 @@ pub(crate) fn command(
     program: &str,
     apps: &[Entry],
     pushed: Option<Pushed>,
-    (name, of): (&str, &clap::ArgMatches),
+    name: &str,
+    matches: &clap::ArgMatches,
 ) -> Option<Result<(), Failure>> {
     Some(match name {
-        "worker" if let Some(done) = pool::command(of) => done,
-        "serve" | "master" | "worker" => nodes::run(program, name, apps, of),
-        "submit" => submit::submit(program, apps, pushed, of),
-        "app" => app::run(program, apps, of),
-        "jobs" => query::jobs(of),
-        "job" => query::job(program, of),
-        "workers" => query::workers(of),
-        "cluster" => query::cluster(of),
-        "context" => context::context(of),
-        "certs" => certs::certs(program, of),
+        "worker" if let Some(result) = pool::command(matches) => result,
+        "serve" | "master" | "worker" => nodes::run(program, name, apps, matches),
+        "submit" => submit::submit(program, apps, pushed, matches),
+        "app" => app::run(program, apps, matches),
+        "jobs" => query::jobs(matches),
+        "job" => query::job(program, matches),
+        "workers" => query::workers(matches),
+        "cluster" => query::cluster(matches),
+        "context" => context::context(matches),
+        "certs" => certs::certs(program, matches),
         #[cfg(feature = "kubernetes")]
-        "k8s" => k8s::run(program, of),
-        "data" => data::run(program, of),
-        "debug-task" => debug::run(program, apps, of),
-        _ => return access::command(program, (name, of)),
+        "k8s" => k8s::run(program, matches),
+        "data" => data::run(program, matches),
+        "debug-task" => debug::run(program, apps, matches),
+        _ => return access::command(program, name, matches),
     })
 }
 
-/// Opens the interactive shell for the commands in `tree`. `does` runs each command.
-pub(crate) fn admin(program: &str, tree: &Command, of: &clap::ArgMatches, does: RunCommand<'_>) -> Result<(), Failure> {
-    shell::admin(program, tree, of, does)
+/// Opens the interactive shell for the commands in `tree`. `run_command` runs each command.
+pub(crate) fn admin(
+    program: &str,
+    tree: &Command,
+    matches: &clap::ArgMatches,
+    run_command: RunCommand<'_>,
+) -> Result<(), Failure> {
+    shell::admin(program, tree, matches, run_command)
 }
 
 #[cfg(test)]

@@ -17,14 +17,14 @@ use gristmill_server::net::grpc_status;
 /// Maximum number of workers in a pool.
 const MAX_WORKERS: i64 = 10_000;
 /// Maximum number of workers that one command adds.
-const AT_ONCE: i64 = 1_000;
+const MAX_ADDED: i64 = 1_000;
 /// Names of the subcommands, for the shell.
 pub(super) const NAMES: [&str; 3] = ["pool", "add", "rm"];
 
 /// Adds the subcommands to the command that runs a worker.
 pub(super) fn beside(program: &str, worker: Command) -> Command {
-    let ours = [pool(program), add(program), rm(program)].map(ClusterArgs::augment_args);
-    worker.args_conflicts_with_subcommands(true).subcommand_negates_reqs(true).subcommands(ours)
+    let subcommands = [pool(program), add(program), rm(program)].map(ClusterArgs::augment_args);
+    worker.args_conflicts_with_subcommands(true).subcommand_negates_reqs(true).subcommands(subcommands)
 }
 
 fn named(id: &'static str, shown: &'static str, help: &'static str) -> Arg {
@@ -64,11 +64,11 @@ fn pool(program: &str) -> Command {
 }
 
 fn add(program: &str) -> Command {
-    let many = Arg::new("count").long("count").short('n').value_name("N").default_value("1");
+    let count = Arg::new("count").long("count").short('n').value_name("N").default_value("1");
     Command::new("add")
         .about("Add workers to a pool, and keep them even if they are idle")
         .arg(named("pool", "POOL", "Name of the pool, as pool ls shows it"))
-        .arg(many.value_parser(value_parser!(u32).range(1..=AT_ONCE)).help("Number of workers"))
+        .arg(count.value_parser(value_parser!(u32).range(1..=MAX_ADDED)).help("Number of workers"))
         .after_help(format!("Example:\n  {program} worker add big -n 3"))
 }
 
@@ -80,24 +80,24 @@ fn rm(program: &str) -> Command {
 }
 
 /// Runs one of the subcommands; `None` without a subcommand, because `worker` alone runs a worker.
-pub(super) fn command(of: &ArgMatches) -> Option<Result<(), Failure>> {
-    let (what, of) = of.subcommand()?;
-    Some(match what {
+pub(super) fn command(matches: &ArgMatches) -> Option<Result<(), Failure>> {
+    let (subcommand, matches) = matches.subcommand()?;
+    Some(match subcommand {
         "add" => {
-            let count = of.get_one::<u32>("count").copied().unwrap_or(1);
-            let add = api::AddWorkersRequest { pool: text(of, "pool"), count };
-            changed(of, async |mut client| answered(client.add(grpc_status::request(add, WITHIN))).await)
+            let count = matches.get_one::<u32>("count").copied().unwrap_or(1);
+            let add = api::AddWorkersRequest { pool: text(matches, "pool"), count };
+            change_pool(matches, async |mut client| answered(client.add(grpc_status::request(add, WITHIN))).await)
         }
         "rm" => {
-            let remove = api::RemoveWorkerRequest { worker: text(of, "worker") };
-            changed(of, async |mut client| answered(client.remove(grpc_status::request(remove, WITHIN))).await)
+            let remove = api::RemoveWorkerRequest { worker: text(matches, "worker") };
+            change_pool(matches, async |mut client| answered(client.remove(grpc_status::request(remove, WITHIN))).await)
         }
-        _ => match of.subcommand() {
-            Some(("set", of)) => {
-                let set = set_request(of);
-                changed(of, async |mut client| answered(client.set(grpc_status::request(set, WITHIN))).await)
+        _ => match matches.subcommand() {
+            Some(("set", matches)) => {
+                let set = set_request(matches);
+                change_pool(matches, async |mut client| answered(client.set(grpc_status::request(set, WITHIN))).await)
             }
-            Some((_, of)) => list(of),
+            Some((_, matches)) => list(matches),
             None => Ok(()),
         },
     })
@@ -105,39 +105,38 @@ pub(super) fn command(of: &ArgMatches) -> Option<Result<(), Failure>> {
 
 type Client = PoolsClient<crate::cli::client::Client>;
 
-fn text(of: &ArgMatches, id: &str) -> String {
-    of.get_one::<String>(id).cloned().unwrap_or_default()
+fn text(matches: &ArgMatches, id: &str) -> String {
+    matches.get_one::<String>(id).cloned().unwrap_or_default()
 }
 
 /// The request of `worker pool set`, from its flags.
-fn set_request(of: &ArgMatches) -> api::SetPoolRequest {
+fn set_request(matches: &ArgMatches) -> api::SetPoolRequest {
     api::SetPoolRequest {
-        name: text(of, "pool"),
-        min: of.get_one::<u32>("min").copied(),
-        max: of.get_one::<u32>("max").copied(),
-        idle_ms: of.get_one::<u64>("idle").map(|seconds| seconds.saturating_mul(1000)),
-        reset: of.get_flag("reset"),
+        name: text(matches, "pool"),
+        min: matches.get_one::<u32>("min").copied(),
+        max: matches.get_one::<u32>("max").copied(),
+        idle_ms: matches.get_one::<u64>("idle").map(|seconds| seconds.saturating_mul(1000)),
+        reset: matches.get_flag("reset"),
     }
 }
 
 /// Sends a change, and prints the pool's new settings.
-fn changed(of: &ArgMatches, ask: impl AsyncFnOnce(Client) -> Result<api::Pool, Failure>) -> Result<(), Failure> {
-    let client = PoolsClient::new(channel(of)?);
-    let pool = block_on(ask(client))?;
+fn change_pool(
+    matches: &ArgMatches,
+    call: impl AsyncFnOnce(Client) -> Result<api::Pool, Failure>,
+) -> Result<(), Failure> {
+    let client = PoolsClient::new(channel(matches)?);
+    let pool = block_on(call(client))?;
     let idle = durations::format_ms(pool.idle_ms);
-    stdout::print(format!(
-        "pool {}: {} to {}; idle ones are drained after {idle}\n",
-        pool.name,
-        pool.min,
-        counted(pool.max.into(), "worker")
-    ))
+    let max = counted(pool.max.into(), "worker");
+    stdout::print(format!("pool {}: {} to {max}; idle ones are drained after {idle}\n", pool.name, pool.min))
 }
 
-fn list(of: &ArgMatches) -> Result<(), Failure> {
-    let mut client = PoolsClient::new(channel(of)?);
-    let found =
-        block_on(async { answered(client.list(grpc_status::request(api::ListPoolsRequest {}, WITHIN))).await })?;
-    stdout::print(listed(&found.pools, format(of)))
+fn list(matches: &ArgMatches) -> Result<(), Failure> {
+    let mut client = PoolsClient::new(channel(matches)?);
+    let request = grpc_status::request(api::ListPoolsRequest {}, WITHIN);
+    let found = block_on(async { answered(client.list(request)).await })?;
+    stdout::print(listed(&found.pools, format(matches)))
 }
 
 fn as_json(pool: &api::Pool) -> Value {
@@ -171,11 +170,16 @@ fn listed(pools: &[api::Pool], format: &str) -> String {
                 row
             };
 
-            let head = head.into_iter().map(String::from).collect();
-            let rows = table(&std::iter::once(head).chain(pools.iter().map(row)).collect::<Vec<_>>());
-            let notices =
-                pools.iter().flat_map(|pool| pool.notices.iter().map(|what| format!("{}: {what}\n", pool.name)));
-            rows + &notices.collect::<String>()
+            let mut rows = vec![head.into_iter().map(String::from).collect()];
+            rows.extend(pools.iter().map(row));
+
+            let mut text = table(&rows);
+            for pool in pools {
+                for notice in &pool.notices {
+                    text += &format!("{}: {notice}\n", pool.name);
+                }
+            }
+            text
         }
     }
 }
@@ -215,9 +219,9 @@ mod tests {
         for right in ["pool ls --tls-ca f", "add big --at m:1", "rm w --at m:1", "pool --at m:1 ls -o json"] {
             assert!(read(right).is_ok(), "{right}");
         }
-        let of = read("pool set big --min 0 --idle 5m").unwrap();
-        let (_, of) = of.subcommand().unwrap();
-        let set = set_request(of.subcommand().unwrap().1);
+        let matches = read("pool set big --min 0 --idle 5m").unwrap();
+        let (_, matches) = matches.subcommand().unwrap();
+        let set = set_request(matches.subcommand().unwrap().1);
         assert_eq!(
             (set.name.as_str(), set.min, set.max, set.idle_ms, set.reset),
             ("big", Some(0), None, Some(300_000), false)

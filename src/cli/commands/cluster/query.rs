@@ -12,36 +12,40 @@ use gristmill_engine::sizes::{Size, counted};
 use gristmill_server::net::grpc_status;
 use gristmill_server::trace::report::{app, state, step_result};
 
-pub(super) fn commands(program: &str, all: Command) -> Command {
+pub(super) fn commands(program: &str, root: Command) -> Command {
     let id =
         || Arg::new("job").value_name("JOB").required(true).help(format!("Id of the job, as listed by {program} jobs"));
-    let one = |name, about, example: &str| {
+    let job_command = |name, about, example: &str| {
         Command::new(name).about(about).arg(id()).after_help(format!("Example:\n  {program} job {example}"))
     };
     let job = Command::new("job")
         .about("Show, follow, cancel or repeat a job")
         .subcommand_required(true)
         .arg_required_else_help(true)
-        .subcommand(one("show", "Show a job", "show 5b1c0a94e37d2f68-12").arg(output()))
-        .subcommand(one("watch", "Follow a job to its end", "watch 5b1c0a94e37d2f68-12"))
-        .subcommand(one("cancel", "Cancel a job", "cancel 5b1c0a94e37d2f68-12"))
+        .subcommand(job_command("show", "Show a job", "show 5b1c0a94e37d2f68-12").arg(output()))
+        .subcommand(job_command("watch", "Follow a job to its end", "watch 5b1c0a94e37d2f68-12"))
+        .subcommand(job_command("cancel", "Cancel a job", "cancel 5b1c0a94e37d2f68-12"))
         .subcommand(
-            one("result", "Print the result of a completed job, decompressed", "result 5b1c0a94e37d2f68-12 | head")
-                .arg(
-                    Arg::new("part")
-                        .long("part")
-                        .value_name("N")
-                        .value_parser(clap::value_parser!(u32))
-                        .help("Print only this part, counted from 0"),
-                )
-                .arg(
-                    Arg::new("raw")
-                        .long("raw")
-                        .action(clap::ArgAction::SetTrue)
-                        .help("Print the parts as they are stored, without decompression"),
-                ),
+            job_command(
+                "result",
+                "Print the result of a completed job, decompressed",
+                "result 5b1c0a94e37d2f68-12 | head",
+            )
+            .arg(
+                Arg::new("part")
+                    .long("part")
+                    .value_name("N")
+                    .value_parser(clap::value_parser!(u32))
+                    .help("Print only this part, counted from 0"),
+            )
+            .arg(
+                Arg::new("raw")
+                    .long("raw")
+                    .action(clap::ArgAction::SetTrue)
+                    .help("Print the parts as they are stored, without decompression"),
+            ),
         )
-        .subcommand(one(
+        .subcommand(job_command(
             "retry",
             "Submit a failed or cancelled job again, with the code that was uploaded for it",
             "retry 5b1c0a94e37d2f68-12",
@@ -58,14 +62,14 @@ pub(super) fn commands(program: &str, all: Command) -> Command {
         .subcommand(status.after_help(format!("Example:\n  {program} cluster status")))
         .subcommands(super::backup::commands(program))
         .after_help(format!("Example:\n  {program} cluster status"));
-    let at = ClusterArgs::augment_args;
-    all.subcommand(at(jobs).after_help(format!("Example:\n  {program} jobs")))
-        .subcommand(at(job))
-        .subcommand(at(workers).after_help(format!("Example:\n  {program} workers -o wide")))
-        .subcommand(at(cluster))
-        .subcommand(at(super::app::command(program)))
-        .subcommand(at(super::data::command(program)))
-        .subcommand(at(super::debug::command(program)))
+    let with_cluster_flags = ClusterArgs::augment_args;
+    root.subcommand(with_cluster_flags(jobs).after_help(format!("Example:\n  {program} jobs")))
+        .subcommand(with_cluster_flags(job))
+        .subcommand(with_cluster_flags(workers).after_help(format!("Example:\n  {program} workers -o wide")))
+        .subcommand(with_cluster_flags(cluster))
+        .subcommand(with_cluster_flags(super::app::command(program)))
+        .subcommand(with_cluster_flags(super::data::command(program)))
+        .subcommand(with_cluster_flags(super::debug::command(program)))
 }
 
 fn tasks(counts: Option<&api::TaskCounts>) -> String {
@@ -74,31 +78,42 @@ fn tasks(counts: Option<&api::TaskCounts>) -> String {
 
 fn as_json(job: &api::JobStatus) -> Value {
     let counts = |counts: Option<&api::TaskCounts>| {
-        counts.map(|c| {
-            json!({"total": c.total, "done": c.done, "running": c.running, "backups": c.backups, "failures": c.failures})
+        counts.map(|tasks| {
+            json!({
+                "total": tasks.total, "done": tasks.done, "running": tasks.running, "backups": tasks.backups,
+                "failures": tasks.failures,
+            })
         })
     };
+    let heavy =
+        |key: &api::HeavyKey| json!({"key": String::from_utf8_lossy(&key.key), "values": key.values, "part": key.part});
+    let step = |step: &api::StepStatus| {
+        json!({
+            "name": step.name, "done": step.done, "rounds": step.rounds, "records": step.records, "bytes": step.bytes,
+            "note": step.note, "duration_ms": step.duration_ms,
+        })
+    };
+    let error = job.error.as_ref().map(|error| {
+        let reason = error.reason().as_str_name().trim_start_matches("REASON_").to_lowercase();
+        json!({"reason": reason, "message": error.message, "next_step": error.next_step})
+    });
+
     let spec = job.spec.clone().unwrap_or_default();
-    let heavy = |h: &api::HeavyKey| json!({"key": String::from_utf8_lossy(&h.key), "values": h.values, "part": h.part});
-    let step = |s: &api::StepStatus| json!({"name": s.name, "done": s.done, "rounds": s.rounds, "records": s.records, "bytes": s.bytes, "note": s.note, "duration_ms": s.duration_ms});
     json!({
         "id": job.id, "app": app(job), "state": state(job), "user": job.principal, "inputs": spec.inputs,
         "output": spec.output, "submitted_ms": job.submitted_ms, "started_ms": job.started_ms, "ended_ms": job.ended_ms,
         "maps": counts(job.maps.as_ref()), "reduces": counts(job.reduces.as_ref()), "input_bytes": job.input_bytes,
-        "bad_records": job.bad_records, "output_records": job.output_records, "output_bytes": job.output_bytes, "counters": job.all_counters(),
-        "error": job.error.as_ref().map(|e| {
-            let reason = e.reason().as_str_name().trim_start_matches("REASON_").to_lowercase();
-            json!({"reason": reason, "message": e.message, "next_step": e.next_step})
-        }),
-        "retry_of": job.retry_of, "next": job.next, "notices": job.notices,
+        "bad_records": job.bad_records, "output_records": job.output_records, "output_bytes": job.output_bytes,
+        "counters": job.all_counters(), "error": error, "retry_of": job.retry_of, "next": job.next,
+        "notices": job.notices,
         "heaviest": job.heaviest.iter().map(heavy).collect::<Vec<_>>(),
         "steps": job.steps.iter().map(step).collect::<Vec<_>>(), "parent": job.parent,
         "pass": job.pass.as_ref().map(|pass| json!({"job": pass.job, "label": pass.label})),
     })
 }
 
-pub(super) fn jobs(of: &ArgMatches) -> Result<(), Failure> {
-    let channel = channel(of)?;
+pub(super) fn jobs(matches: &ArgMatches) -> Result<(), Failure> {
+    let channel = channel(matches)?;
     let jobs = block_on(async {
         let mut client = JobsClient::new(channel);
         let mut jobs = Vec::new();
@@ -114,7 +129,7 @@ pub(super) fn jobs(of: &ArgMatches) -> Result<(), Failure> {
         }
     })?;
 
-    stdout::print(match format(of) {
+    stdout::print(match format(matches) {
         "json" => Value::from(jobs.iter().map(as_json).collect::<Vec<_>>()).to_string() + "\n",
         "name" => jobs.iter().map(|job| job.id.clone() + "\n").collect(),
         format => {
@@ -133,8 +148,9 @@ pub(super) fn jobs(of: &ArgMatches) -> Result<(), Failure> {
                 row
             };
 
-            let head = head.into_iter().map(String::from).collect();
-            table(&std::iter::once(head).chain(jobs.iter().map(row)).collect::<Vec<_>>())
+            let mut rows = vec![head.into_iter().map(String::from).collect()];
+            rows.extend(jobs.iter().map(row));
+            table(&rows)
         }
     })
 }
@@ -155,10 +171,16 @@ fn state_text(job: &api::JobStatus) -> String {
         rows.push(("bad records", job.bad_records.to_string()));
     }
 
-    let step = |step: &api::StepStatus| format!("{}: {}", step.name, step_result(step));
-    rows.extend(job.steps.iter().filter(|step| step.rounds > 0).map(|one| ("step", step(one))));
-    rows.extend(job.pass.iter().map(|pass| ("latest pass", format!("{}: job {}", pass.label, pass.job))));
+    for step in &job.steps {
+        if step.rounds > 0 {
+            rows.push(("step", format!("{}: {}", step.name, step_result(step))));
+        }
+    }
+    if let Some(pass) = &job.pass {
+        rows.push(("latest pass", format!("{}: job {}", pass.label, pass.job)));
+    }
     rows.push(("pass of", job.parent.clone()));
+
     let counters = job.all_counters().iter().map(|(name, n)| format!("{name}={n}")).collect::<Vec<_>>();
     rows.push(("counters", counters.join(" ")));
     rows.extend(job.notices.iter().map(|waits| ("waits", waits.clone())));
@@ -171,14 +193,14 @@ fn state_text(job: &api::JobStatus) -> String {
     table(&rows.into_iter().map(|(name, value)| vec![name.to_string(), value]).collect::<Vec<_>>())
 }
 
-pub(super) fn job(program: &str, of: &ArgMatches) -> Result<(), Failure> {
-    let Some((what, of)) = of.subcommand() else { return Ok(()) };
-    let id = of.get_one::<String>("job").cloned().unwrap_or_default();
-    let channel = channel(of)?;
-    match what {
+pub(super) fn job(program: &str, matches: &ArgMatches) -> Result<(), Failure> {
+    let Some((subcommand, matches)) = matches.subcommand() else { return Ok(()) };
+    let id = matches.get_one::<String>("job").cloned().unwrap_or_default();
+    let channel = channel(matches)?;
+    match subcommand {
         "show" => {
             let job = finish(channel.status(&id))?;
-            stdout::print(match format(of) {
+            stdout::print(match format(matches) {
                 "json" => as_json(&job).to_string() + "\n",
                 "name" => job.id + "\n",
                 _ => state_text(&job),
@@ -190,31 +212,31 @@ pub(super) fn job(program: &str, of: &ArgMatches) -> Result<(), Failure> {
         }
         "retry" => {
             let request = api::RetryJobRequest { job: id, key: crate::client::jobs::key() };
-            let done = block_on(answered(JobsClient::new(channel).retry(grpc_status::request(request, WITHIN))))?;
-            stdout::print(done.job + "\n")
+            let reply = block_on(answered(JobsClient::new(channel).retry(grpc_status::request(request, WITHIN))))?;
+            stdout::print(reply.job + "\n")
         }
-        "result" => super::result::result(&channel, &id, of),
-        _ => match super::history::command(what, of, channel.clone(), &id) {
-            Some(done) => done,
+        "result" => super::result::result(&channel, &id, matches),
+        _ => match super::history::command(subcommand, matches, channel.clone(), &id) {
+            Some(reply) => reply,
             None => super::submit::watch(program, &channel, &id),
         },
     }
 }
 
-pub(super) fn workers(of: &ArgMatches) -> Result<(), Failure> {
-    let mut client = ClusterClient::new(channel(of)?);
-    let found =
-        block_on(async { answered(client.workers(grpc_status::request(api::WorkersRequest {}, WITHIN))).await })?;
-    let workers = found.workers;
-    stdout::print(match format(of) {
+pub(super) fn workers(matches: &ArgMatches) -> Result<(), Failure> {
+    let mut client = ClusterClient::new(channel(matches)?);
+    let request = grpc_status::request(api::WorkersRequest {}, WITHIN);
+    let workers = block_on(async { answered(client.workers(request)).await })?.workers;
+
+    stdout::print(match format(matches) {
         "json" => {
-            let worker = |w: &api::Worker| {
+            let as_json = |worker: &api::Worker| {
                 json!({
-                    "name": w.name, "address": w.address, "state": w.state, "slots": w.slots, "busy_slots": w.busy_slots,
-                    "incarnation": w.incarnation, "apps": w.apps,
+                    "name": worker.name, "address": worker.address, "state": worker.state, "slots": worker.slots,
+                    "busy_slots": worker.busy_slots, "incarnation": worker.incarnation, "apps": worker.apps,
                 })
             };
-            Value::from(workers.iter().map(worker).collect::<Vec<_>>()).to_string() + "\n"
+            Value::from(workers.iter().map(as_json).collect::<Vec<_>>()).to_string() + "\n"
         }
         "name" => workers.iter().map(|worker| worker.name.clone() + "\n").collect(),
         format => {
@@ -223,75 +245,78 @@ pub(super) fn workers(of: &ArgMatches) -> Result<(), Failure> {
                 rows[0].push("APPS".into());
             }
 
-            rows.extend(workers.iter().map(|w| {
-                let busy = format!("{}/{}", w.busy_slots, w.slots);
-                let mut row = vec![w.name.clone(), w.state.clone(), busy, w.address.clone()];
+            for worker in &workers {
+                let busy = format!("{}/{}", worker.busy_slots, worker.slots);
+                let mut row = vec![worker.name.clone(), worker.state.clone(), busy, worker.address.clone()];
                 if format == "wide" {
-                    row.push(w.apps.join(","));
+                    row.push(worker.apps.join(","));
                 }
-                row
-            }));
+                rows.push(row);
+            }
             table(&rows)
         }
     })
 }
 
-pub(super) fn cluster(of: &ArgMatches) -> Result<(), Failure> {
-    let Some((what, of)) = of.subcommand() else { return Ok(()) };
-    let mut client = ClusterClient::new(channel(of)?);
-    match what {
-        "backup" => return super::backup::take(client, of),
-        "backups" => return super::backup::list(client, of),
+pub(super) fn cluster(matches: &ArgMatches) -> Result<(), Failure> {
+    let Some((subcommand, matches)) = matches.subcommand() else { return Ok(()) };
+    let mut client = ClusterClient::new(channel(matches)?);
+    match subcommand {
+        "backup" => return super::backup::take(client, matches),
+        "backups" => return super::backup::list(client, matches),
         _ => {}
     }
 
-    let s = block_on(async { answered(client.status(grpc_status::request(api::StatusRequest {}, WITHIN))).await })?;
-    let role = |m: &api::MasterStatus| match (m.leader, m.voter) {
+    let request = grpc_status::request(api::StatusRequest {}, WITHIN);
+    let status = block_on(async { answered(client.status(request)).await })?;
+
+    let role = |master: &api::MasterStatus| match (master.leader, master.voter) {
         (true, _) => "leader",
         (false, true) => "voter",
         (false, false) => "learner",
     };
-    stdout::print(match format(of) {
+    stdout::print(match format(matches) {
         "json" => {
-            let master = |m: &api::MasterStatus| {
+            let as_json = |master: &api::MasterStatus| {
                 json!({
-                    "id": m.id, "address": m.address, "role": role(m), "matched": m.matched, "log_bytes": m.log_bytes,
-                    "log_entries": m.log_entries, "snapshot_bytes": m.snapshot_bytes,
+                    "id": master.id, "address": master.address, "role": role(master), "matched": master.matched,
+                    "log_bytes": master.log_bytes, "log_entries": master.log_entries,
+                    "snapshot_bytes": master.snapshot_bytes,
                 })
             };
-            let masters: Vec<Value> = s.masters.iter().map(master).collect();
-            let all = json!({
-                "cluster": s.cluster, "term": s.term, "applied": s.applied, "masters": masters, "workers": s.workers,
-                "slots": s.slots, "busy_slots": s.busy_slots, "queued_jobs": s.queued_jobs,
-                "running_jobs": s.running_jobs, "state_digest": s.state_digest, "version": s.version,
-                "feature_level": s.feature_level,
+            let masters: Vec<Value> = status.masters.iter().map(as_json).collect();
+            let json = json!({
+                "cluster": status.cluster, "term": status.term, "applied": status.applied, "masters": masters,
+                "workers": status.workers, "slots": status.slots, "busy_slots": status.busy_slots,
+                "queued_jobs": status.queued_jobs, "running_jobs": status.running_jobs,
+                "state_digest": status.state_digest, "version": status.version, "feature_level": status.feature_level,
             });
-            all.to_string() + "\n"
+            json.to_string() + "\n"
         }
-        "name" => s.cluster + "\n",
+        "name" => status.cluster + "\n",
         _ => {
             let head = format!(
                 "cluster {}, term {}, {}, {} of {} busy, {} running, {} queued\n",
-                s.cluster,
-                s.term,
-                counted(s.workers.into(), "worker"),
-                s.busy_slots,
-                counted(s.slots.into(), "slot"),
-                counted(s.running_jobs.into(), "job"),
-                s.queued_jobs
+                status.cluster,
+                status.term,
+                counted(status.workers.into(), "worker"),
+                status.busy_slots,
+                counted(status.slots.into(), "slot"),
+                counted(status.running_jobs.into(), "job"),
+                status.queued_jobs
             );
-            let row = |m: &api::MasterStatus| {
-                let log = match m.log_bytes {
+            let row = |master: &api::MasterStatus| {
+                let log = match master.log_bytes {
                     0 => "log size unknown".into(),
-                    bytes => format!("log {}, entries since snapshot: {}", Size(bytes), m.log_entries),
+                    bytes => format!("log {}, entries since snapshot: {}", Size(bytes), master.log_entries),
                 };
-                let replicated = match m.matched {
-                    0 if !m.leader => "has not answered the leader".into(),
+                let replicated = match master.matched {
+                    0 if !master.leader => "has not answered the leader".into(),
                     entry => format!("replicated to entry {entry}"),
                 };
-                vec![role(m).to_string(), m.id.clone(), m.address.clone(), replicated, log]
+                vec![role(master).to_string(), master.id.clone(), master.address.clone(), replicated, log]
             };
-            head + &table(&s.masters.iter().map(row).collect::<Vec<_>>())
+            head + &table(&status.masters.iter().map(row).collect::<Vec<_>>())
         }
     })
 }

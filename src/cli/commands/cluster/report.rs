@@ -19,27 +19,35 @@ pub(super) fn text(report: &Report) -> String {
             format!("planned in {}, published in {}", seconds(report.planning_ms), seconds(report.publishing_ms)),
         ),
     ];
-    head.extend(report.error.iter().map(|error| ("error", error.clone())));
+    if let Some(error) = &report.error {
+        head.push(("error", error.clone()));
+    }
+
     let pair = |(name, value): (&str, String)| vec![name.to_string(), value];
     let mut text = table(&head.into_iter().map(pair).collect::<Vec<_>>());
+
     let head = ["STAGE", "DONE", "ATTEMPTS", "FAILED", "BACKUPS", "TOOK", "SKEW"];
     section(&mut text, head, report.stages.iter().map(counts));
+
     let head = ["OF A TASK", "LEAST", "25%", "MEDIAN", "75%", "MOST"];
     section(&mut text, head, report.stages.iter().flat_map(spreads));
+
     let slow = |s: &SlowAttempt| vec![s.task.clone(), seconds(s.took_ms), s.worker.clone()];
     section(&mut text, ["SLOWEST", "TOOK", "WORKER"], report.slowest.iter().map(slow));
+
     let heavy = |h: &HeavyKey| vec![h.key.escape_default().to_string(), grouped(h.values), h.part.to_string()];
     section(&mut text, ["HEAVIEST KEY", "VALUES", "PART"], report.heaviest.iter().map(heavy));
-    let worker = |(name, w): (&String, &WorkerReport)| {
-        vec![name.clone(), w.done.to_string(), w.failed.to_string(), seconds(w.busy_ms)]
-    };
 
+    let worker = |(name, worker): (&String, &WorkerReport)| {
+        vec![name.clone(), worker.done.to_string(), worker.failed.to_string(), seconds(worker.busy_ms)]
+    };
     section(&mut text, ["WORKER", "DONE", "FAILED", "BUSY"], report.workers.iter().map(worker));
+
     let failed = |f: &Failed| vec![f.task.clone(), f.attempt.clone(), f.worker.clone(), f.reason.clone()];
     section(&mut text, ["FAILED", "ATTEMPT", "WORKER", "REASON"], report.failures.iter().map(failed));
     if report.failures_left_out > 0 {
-        let _ =
-            writeln!(text, "{} omitted; see job events", counted(report.failures_left_out as u64, "earlier failure"));
+        let omitted = counted(report.failures_left_out as u64, "earlier failure");
+        let _ = writeln!(text, "{omitted} omitted; see job events");
     }
 
     let counter = |(name, n): (&String, &u64)| vec![name.clone(), signed(n.cast_signed())];
@@ -50,13 +58,19 @@ pub(super) fn text(report: &Report) -> String {
 fn counts(stage: &StageReport) -> Vec<String> {
     let skew = stage.skew.map_or_else(String::new, |skew| format!("{skew:.1}x"));
     let counts = [stage.tasks_done, stage.attempts, stage.failed, stage.backups].map(|n| n.to_string());
-    [vec![stage.name.into()], counts.to_vec(), vec![seconds(stage.took_ms), skew]].concat()
+
+    let mut row = vec![stage.name.into()];
+    row.extend(counts);
+    row.extend([seconds(stage.took_ms), skew]);
+    row
 }
 
 fn spreads(stage: &StageReport) -> Vec<Vec<String>> {
-    let row = |what: &str, spread: Option<Spread>, told: fn(u64) -> String| {
-        let values = spread.filter(|spread| spread[4] > 0)?.map(told).to_vec();
-        Some([vec![format!("{} {what}", stage.name)], values].concat())
+    let row = |measure: &str, spread: Option<Spread>, display: fn(u64) -> String| {
+        let spread = spread.filter(|spread| spread[4] > 0)?;
+        let mut row = vec![format!("{} {measure}", stage.name)];
+        row.extend(spread.map(display));
+        Some(row)
     };
     let size = |bytes| Size(bytes).to_string();
     let rows = [

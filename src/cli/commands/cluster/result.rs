@@ -23,11 +23,11 @@ const BUFFER: usize = 256 << 10;
 /// Maximum number of downloaded pieces of a part that are queued for the printer.
 const PIECES: usize = 4;
 
-pub(super) fn result(client: &Client, job: &str, of: &ArgMatches) -> Result<(), Failure> {
-    let part = of.get_one::<u32>("part").copied();
+pub(super) fn result(client: &Client, job: &str, matches: &ArgMatches) -> Result<(), Failure> {
+    let part = matches.get_one::<u32>("part").copied();
     let status = finish(client.status(job))?;
     let name = format!("the result of job {job}");
-    if of.get_flag("raw") {
+    if matches.get_flag("raw") {
         let download = finish(client.parts(job, part))?;
         let mut out = Printer::new(stdout::open()?, None);
         block_on(each_piece(download, &mut |piece| Ok(out.push(piece)?)))?;

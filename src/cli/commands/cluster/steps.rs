@@ -11,12 +11,12 @@ use crate::cli::output::progress::{ProgressObserver, if_slow};
 use crate::cli::{program, signals};
 
 /// Loads an app whose files are on this machine, and returns its steps, if any. Prints nothing unless `talks` is set.
-pub(super) fn load(entry: &Entry, of: &ArgMatches, talks: bool) -> Result<Option<Steps>, Failure> {
+pub(super) fn load(entry: &Entry, matches: &ArgMatches, talks: bool) -> Result<Option<Steps>, Failure> {
     let load = || -> Result<_, Failure> {
         let exec = Threads::new(1).map_err(|e| Failure::System("start threads", e))?;
-        let context =
-            Context { exec: &exec, observer: &ProgressObserver::new(&program(), talks), stop: &signals::STOP };
-        Ok(entry.job(of, Files::Here)?.steps(&Options::default(), &context)?)
+        let observer = ProgressObserver::new(&program(), talks);
+        let context = Context { exec: &exec, observer: &observer, stop: &signals::STOP };
+        Ok(entry.job(matches, Files::Here)?.steps(&Options::default(), &context)?)
     };
     if talks { if_slow("loading the job", load) } else { load() }
 }
@@ -37,9 +37,9 @@ pub(super) fn load_pushed(
         std::os::unix::fs::symlink(before.join(file), link).map_err(failed)?;
     }
 
-    let of = entry.command().no_binary_name(true).try_get_matches_from(flags)?;
+    let matches = entry.command().no_binary_name(true).try_get_matches_from(flags)?;
     std::env::set_current_dir(&folder).map_err(failed)?;
-    let steps = load(entry, &of, true);
+    let steps = load(entry, &matches, true);
     std::env::set_current_dir(before).map_err(failed)?;
     steps
 }

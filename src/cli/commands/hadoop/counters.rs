@@ -7,11 +7,11 @@ use gristmill_engine::job::Report;
 
 use crate::cli::output::one_line;
 
-/// The message with a job's counters. `read` is the size of its input files in bytes.
+/// The message with a job's counters.
 ///
 /// mrjob parses this text by its indentation (`_INDENTED_COUNTER_RE` and `_INDENTED_COUNTER_GROUP_RE` in
 /// `logs/step.py`).
-pub(super) fn text(report: &Report, read: u64) -> String {
+pub(super) fn text(report: &Report, input_bytes: u64) -> String {
     let records = match report.emitted {
         // No pairs went to reducers.
         0 => vec![("Map output records", report.output_records)],
@@ -21,16 +21,16 @@ pub(super) fn text(report: &Report, read: u64) -> String {
     group(&mut lines, "Map-Reduce Framework", records);
 
     // These two names end in a space in Hadoop.
-    group(&mut lines, "File Input Format Counters ", [("Bytes Read", read)]);
+    group(&mut lines, "File Input Format Counters ", [("Bytes Read", input_bytes)]);
     group(&mut lines, "File Output Format Counters ", [("Bytes Written", report.output_bytes)]);
-    let mut of_scripts: BTreeMap<&str, Vec<(&str, i64)>> = BTreeMap::new();
+    let mut script_counters: BTreeMap<&str, Vec<(&str, i64)>> = BTreeMap::new();
     for (name, n) in &report.counters {
         // Counters of scripts are named `GROUP:NAME`.
         let (group, name) = name.split_once(':').unwrap_or(("Counters", name));
-        of_scripts.entry(group).or_default().push((name, *n));
+        script_counters.entry(group).or_default().push((name, *n));
     }
 
-    for (name, mut counters) in of_scripts {
+    for (name, mut counters) in script_counters {
         // Negative counters come last: mrjob mistakes them for group names, and loses the counters after them.
         counters.sort_by_key(|(_, n)| *n < 0);
         group(&mut lines, name, counters);

@@ -63,10 +63,10 @@ impl Item {
         let failed = |e: io::Error| fault(&self.place, &e);
         // Two folders may link to each other, so check every folder on the path that led to this one.
         let contains_this = |target: PathBuf| {
-            let mut above = self.place.path.ancestors().filter_map(|folder| folder.canonicalize().ok());
-            above.any(|folder| folder.starts_with(&target))
+            let mut ancestors = self.place.path.ancestors().filter_map(|folder| folder.canonicalize().ok());
+            ancestors.any(|folder| folder.starts_with(&target))
         };
-        let mut all = Vec::new();
+        let mut children = Vec::new();
 
         for entry in fs::read_dir(&self.place.path).map_err(failed)? {
             let entry = entry.map_err(failed)?;
@@ -79,12 +79,12 @@ impl Item {
             // the file.
             let is_gone = entry.metadata().is_err_and(|e| e.kind() == io::ErrorKind::NotFound);
             if !is_gone {
-                all.push(Self::at(self.place.child(&entry.file_name()))?);
+                children.push(Self::at(self.place.child(&entry.file_name()))?);
             }
         }
 
-        all.sort_by(|a, b| a.place.path.cmp(&b.place.path));
-        Ok(all)
+        children.sort_by(|a, b| a.place.path.cmp(&b.place.path));
+        Ok(children)
     }
 
     /// Counts folders, files and bytes.
@@ -92,21 +92,26 @@ impl Item {
         if !self.is_folder() {
             return Ok(Summary { folders: 0, files: 1, bytes: self.len() });
         }
-        self.children()?.iter().try_fold(Summary { folders: 1, ..Summary::default() }, |sum, item| {
-            let Summary { folders, files, bytes } = item.summary()?;
-            Ok(Summary { folders: sum.folders + folders, files: sum.files + files, bytes: sum.bytes + bytes })
-        })
+
+        let mut total = Summary { folders: 1, ..Summary::default() };
+        for child in &self.children()? {
+            let Summary { folders, files, bytes } = child.summary()?;
+            total.folders += folders;
+            total.files += files;
+            total.bytes += bytes;
+        }
+        Ok(total)
     }
 
     /// Permissions as in `rwxr-xr-x`.
     pub(super) fn permissions(&self) -> String {
         let mode = self.meta.mode();
-        let bit = |at: usize| if mode >> (8 - at) & 1 == 1 { b"rwx"[at % 3].into() } else { '-' };
-        let mut all: String = (0..9).map(bit).collect();
+        let bit = |index: usize| if mode >> (8 - index) & 1 == 1 { b"rwx"[index % 3].into() } else { '-' };
+        let mut text: String = (0..9).map(bit).collect();
         if mode & 0o1000 != 0 {
-            all.replace_range(8.., if mode & 1 == 1 { "t" } else { "T" });
+            text.replace_range(8.., if mode & 1 == 1 { "t" } else { "T" });
         }
-        all
+        text
     }
 }
 

@@ -16,8 +16,8 @@ pub(super) fn matches(root: &Path, names: &[String]) -> Result<Option<Vec<Vec<St
 
     let mut found = vec![Vec::new()];
     for name in names {
-        let matcher = is_pattern(name).then(|| compile(name)).transpose()?;
-        found = found.iter().flat_map(|folder| next(root, folder, name, matcher.as_ref())).collect();
+        let matcher = if is_pattern(name) { Some(compile(name)?) } else { None };
+        found = found.iter().flat_map(|folder| matching_entries(root, folder, name, matcher.as_ref())).collect();
     }
     Ok(Some(found))
 }
@@ -28,10 +28,11 @@ fn compile(name: &str) -> Result<GlobMatcher, String> {
 }
 
 /// The entries of `folder` that match one path component, as full paths.
-fn next(root: &Path, folder: &[String], name: &str, matcher: Option<&GlobMatcher>) -> Vec<Vec<String>> {
+fn matching_entries(root: &Path, folder: &[String], name: &str, matcher: Option<&GlobMatcher>) -> Vec<Vec<String>> {
     let path = folder.iter().fold(root.to_path_buf(), |path, name| path.join(name));
     let mut names = match matcher {
-        None => Vec::from_iter(path.join(name).symlink_metadata().is_ok().then(|| name.to_string())),
+        None if path.join(name).symlink_metadata().is_ok() => vec![name.to_string()],
+        None => Vec::new(),
         // Skip names that are not UTF-8, because they could not be passed in a job's flags.
         Some(matcher) => fs::read_dir(path)
             .into_iter()

@@ -23,7 +23,7 @@ const NOT_BEGUN: u8 = 5;
 
 /// The kind of paths in a flag's value.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Names {
+enum PathKind {
     /// HDFS paths, separated by commas.
     Inputs,
     /// An HDFS path.
@@ -35,14 +35,14 @@ enum Names {
 }
 
 /// Flags whose values name files.
-const FLAGS: [(&str, Names); 7] = [
-    ("input", Names::Inputs),
-    ("output", Names::Output),
-    ("file", Names::Shipped),
-    ("files", Names::Shipped),
-    ("archives", Names::Shipped),
-    ("cacheFile", Names::Cached),
-    ("cacheArchive", Names::Cached),
+const FLAGS: [(&str, PathKind); 7] = [
+    ("input", PathKind::Inputs),
+    ("output", PathKind::Output),
+    ("file", PathKind::Shipped),
+    ("files", PathKind::Shipped),
+    ("archives", PathKind::Shipped),
+    ("cacheFile", PathKind::Cached),
+    ("cacheArchive", PathKind::Cached),
 ];
 
 /// Whether `hadoop jar` with this jar and these flags is a job of Hadoop Streaming.
@@ -65,7 +65,8 @@ pub(super) fn run(
         [class, flags @ ..] if class == "streamjob" || class.starts_with("org.apache.hadoop.streaming.") => flags,
         flags => flags,
     };
-    let matches = here(hdfs, flags).map_err(Failure::Usage).and_then(|flags| parsed(program, tree, hdfs, flags));
+    let matches =
+        localise_flags(hdfs, flags).map_err(Failure::Usage).and_then(|flags| parsed(program, tree, hdfs, flags));
     let mut job = match matches.and_then(|matches| checked(UnlistedJob::new(entry, &matches)?.list()?)) {
         Ok(job) => job,
         Err(Failure::Arguments(e)) if !e.use_stderr() => return Err(e.into()),
@@ -77,14 +78,14 @@ pub(super) fn run(
     }
 
     let log = JobLog::begin(!job.flags.talks());
-    for note in job.notes().iter() {
+    for note in &job.notes() {
         log.info(STREAM_JOB, note);
     }
 
-    let read = job.listing.inputs.iter().map(|input| input.len).sum();
+    let input_bytes = job.listing.inputs.iter().map(|input| input.len).sum();
     let report = job.run(&log).map_err(|e| failed(&log, &e))?;
     log.info(JOB, &format!("Job {} completed successfully", log.job()));
-    log.info(JOB, &counters::text(&report, read));
+    log.info(JOB, &counters::text(&report, input_bytes));
     let output = job.flags.folder().map(|path| hdfs.url(path)).unwrap_or_default();
     log.info(STREAM_JOB, &format!("Output directory: {output}"));
     Ok(())
@@ -111,12 +112,16 @@ fn parsed(program: &str, tree: &mut Command, hdfs: &Hdfs, flags: Vec<OsString>) 
     let root = hdfs.root();
     let read = format!("--sandbox-read={root}");
     let variable = format!("--cmdenv={VARIABLE}={root}");
-    let words = [program, "run", STREAMING, "--sandbox-write=/tmp", &read, &variable].map(OsString::from);
+    let mut words = [program, "run", STREAMING, "--sandbox-write=/tmp", &read, &variable].map(OsString::from).to_vec();
 
     // Let tasks read this executable: they call `hadoop fs` too, which is often a symlink to it.
-    let itself = std::env::current_exe().ok().filter(|path| path.is_file());
-    let itself = itself.into_iter().flat_map(|path| ["--sandbox-read".into(), path.into_os_string()]);
-    let words = words.into_iter().chain(itself).chain(flags);
+    if let Ok(executable) = std::env::current_exe()
+        && executable.is_file()
+    {
+        words.extend(["--sandbox-read".into(), executable.into_os_string()]);
+    }
+    words.extend(flags);
+
     let matches = tree.try_get_matches_from_mut(words)?;
     let of_app = matches.subcommand_matches("run").and_then(|run| run.subcommand_matches(STREAMING)).cloned();
     let matches = of_app.ok_or_else(|| Failure::Bug("the flags of a job were not parsed".into()))?;
@@ -135,38 +140,43 @@ fn parsed(program: &str, tree: &mut Command, hdfs: &Hdfs, flags: Vec<OsString>) 
 }
 
 /// Replaces HDFS paths in flags by paths on this machine.
-fn here(hdfs: &Hdfs, flags: &[String]) -> Result<Vec<OsString>, String> {
+fn localise_flags(hdfs: &Hdfs, flags: &[String]) -> Result<Vec<OsString>, String> {
     let flags = normalise_flags::flags(flags.iter().map(OsString::from).collect());
     let mut flags = flags.iter().map(|flag| flag.to_string_lossy());
-    let mut all = Vec::new();
+    let mut localised = Vec::new();
     while let Some(flag) = flags.next() {
-        let (name, value) = flag.split_once('=').map_or((&*flag, None), |(name, value)| (name, Some(value.into())));
-        let Some((_, names)) = FLAGS.iter().find(|(known, _)| name.strip_prefix("--") == Some(known)) else {
-            all.push(OsString::from(&*flag));
+        let (name, value) = match flag.split_once('=') {
+            Some((name, value)) => (name, Some(value.into())),
+            None => (&*flag, None),
+        };
+        let Some((_, kind)) = FLAGS.iter().find(|(known, _)| name.strip_prefix("--") == Some(known)) else {
+            localised.push(OsString::from(&*flag));
             continue;
         };
         let value = value.or_else(|| flags.next()).ok_or_else(|| format!("{name} needs a value"))?;
-        all.extend([name.into(), mapped(hdfs, *names, &value)?.into()]);
+        localised.extend([name.into(), localise_value(hdfs, *kind, &value)?.into()]);
     }
-    Ok(all)
+    Ok(localised)
 }
 
-fn mapped(hdfs: &Hdfs, names: Names, value: &str) -> Result<String, String> {
+fn localise_value(hdfs: &Hdfs, kind: PathKind, value: &str) -> Result<String, String> {
     let local = |path: &str| {
-        let place = if names == Names::Shipped { hdfs.local(path) } else { hdfs.place(path) }?;
-        if names == Names::Output {
+        let place = if kind == PathKind::Shipped { hdfs.local(path)? } else { hdfs.place(path)? };
+        if kind == PathKind::Output {
             place.replaceable()?;
         }
         place.path.into_os_string().into_string().map_err(|path| format!("{} is not UTF-8", path.display()))
     };
-    match names {
-        Names::Output => local(value),
-        Names::Inputs => {
-            let all: Result<Vec<_>, _> =
-                inputs::divided(value.as_ref()).iter().map(|path| local(&path.to_string_lossy())).collect();
-            Ok(all?.join(","))
+    match kind {
+        PathKind::Output => local(value),
+        PathKind::Inputs => {
+            let mut paths = Vec::new();
+            for path in &inputs::divided(value.as_ref()) {
+                paths.push(local(&path.to_string_lossy())?);
+            }
+            Ok(paths.join(","))
         }
-        Names::Shipped | Names::Cached => {
+        PathKind::Shipped | PathKind::Cached => {
             let named = |file: &str| match file.split_once('#') {
                 Some((path, name)) => Ok(format!("{}#{name}", local(path)?)),
                 None => local(file),
@@ -205,9 +215,10 @@ mod tests {
 
     #[test]
     fn paths_of_hdfs_become_paths_of_this_machine() {
-        let here = |line: &str| {
+        let localise_flags = |line: &str| {
             let flags: Vec<String> = line.split(' ').map(String::from).collect();
-            here(&Hdfs::for_tests(), &flags).map(|flags| flags.join(std::ffi::OsStr::new(" ")).into_string().unwrap())
+            localise_flags(&Hdfs::for_tests(), &flags)
+                .map(|flags| flags.join(std::ffi::OsStr::new(" ")).into_string().unwrap())
         };
         for (line, want) in [
             ("-input a,/b/{c,d} -input hdfs://node/e/*", "--input /data/user/ann/a,/data/b/{c,d} --input /data/e/*"),
@@ -217,10 +228,10 @@ mod tests {
             ("--cacheFile /a#b --cacheArchive hdfs:///c.zip#d", "--cacheFile /data/a#b --cacheArchive /data/c.zip#d"),
             ("-mapper /bin/cat -reducer NONE", "--mapper /bin/cat --reducer NONE"),
         ] {
-            assert_eq!(here(line).unwrap(), want);
+            assert_eq!(localise_flags(line).unwrap(), want);
         }
         for wrong in ["-input", "-output /", "-input ftp://host/a"] {
-            assert!(here(wrong).is_err(), "{wrong}");
+            assert!(localise_flags(wrong).is_err(), "{wrong}");
         }
     }
 

@@ -26,8 +26,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// Writes a record. Write errors are ignored.
 pub(super) fn record(level: &str, class: &str, message: &str) {
-    let at = time::local(SystemTime::now(), "%Y-%m-%d %H:%M:%S,%3f");
-    let _ = io::stderr().write_all(format!("{at} {level} {class}: {message}\n").as_bytes());
+    let timestamp = time::local(SystemTime::now(), "%Y-%m-%d %H:%M:%S,%3f");
+    let _ = io::stderr().write_all(format!("{timestamp} {level} {class}: {message}\n").as_bytes());
 }
 
 /// The log of a job while it runs.
@@ -91,10 +91,10 @@ impl JobLog {
         record("INFO", JOB, &format!("Task Id : {attempt}, Status : FAILED{words}\nError: {}", one_line(&code.what)));
     }
 
-    fn change(&self, change: impl FnOnce(&mut Progress), now: bool) {
+    fn change(&self, change: impl FnOnce(&mut Progress), log_at_once: bool) {
         let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut progress);
-        if now || progress.logged.0.elapsed() >= PAUSE {
+        if log_at_once || progress.logged.0.elapsed() >= PAUSE {
             let text = progress.text();
             if text != progress.logged.1 {
                 self.info(JOB, &text);
@@ -106,7 +106,12 @@ impl JobLog {
 
 impl Observer for JobLog {
     fn phase(&self, phase: Phase, total: u64) {
-        self.change(|progress| (progress.phase, progress.total, progress.done) = (phase, total, 0), true);
+        let begin_phase = |progress: &mut Progress| {
+            progress.phase = phase;
+            progress.total = total;
+            progress.done = 0;
+        };
+        self.change(begin_phase, true);
     }
 
     fn advance(&self, n: u64) {

@@ -68,12 +68,12 @@ pub(crate) fn command(program: &str) -> Command {
 }
 
 /// Runs a `hadoop` subcommand. `tree` is the whole program's command tree, which is used to parse the flags of jobs.
-pub(crate) fn hadoop(program: &str, tree: &mut Command, apps: &[Entry], of: &ArgMatches) -> Result<(), Failure> {
-    let Some((name, of)) = of.subcommand() else { return Ok(()) };
-    let rest = || of.get_many::<String>("rest").unwrap_or_default().cloned().collect::<Vec<_>>();
+pub(crate) fn hadoop(program: &str, tree: &mut Command, apps: &[Entry], matches: &ArgMatches) -> Result<(), Failure> {
+    let Some((name, matches)) = matches.subcommand() else { return Ok(()) };
+    let rest = || matches.get_many::<String>("rest").unwrap_or_default().cloned().collect::<Vec<_>>();
     match name {
         "fs" => fs::run(&Hdfs::open()?, &rest()),
-        "jar" => match of.get_one::<String>("jar") {
+        "jar" => match matches.get_one::<String>("jar") {
             Some(name) if !jar::is_streaming(name, &rest()) => {
                 // mrjob reports a line that begins with "Not a valid JAR" as the cause of the failure
                 // (`_NOT_A_VALID_JAR_RE` in its `logs/step.py`).

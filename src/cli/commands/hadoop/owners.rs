@@ -18,12 +18,15 @@ pub(super) fn group(id: u32) -> String {
 
 /// Looks up `id` in the contents of `/etc/passwd` or `/etc/group`. In both files, lines begin with `NAME:PASSWORD:ID`.
 fn name(lines: &[u8], id: u32) -> String {
-    let found = lines.split(|byte| *byte == b'\n').find_map(|line| {
+    let id = id.to_string();
+    for line in lines.split(|byte| *byte == b'\n') {
         let mut fields = line.split(|byte| *byte == b':');
-        let (name, _, number) = (fields.next()?, fields.next()?, fields.next()?);
-        (number == id.to_string().as_bytes()).then(|| String::from_utf8_lossy(name).into_owned())
-    });
-    found.unwrap_or_else(|| id.to_string())
+        let name = fields.next().unwrap_or_default();
+        if fields.nth(1) == Some(id.as_bytes()) {
+            return String::from_utf8_lossy(name).into_owned();
+        }
+    }
+    id
 }
 
 #[cfg(test)]

@@ -144,10 +144,9 @@ impl Hdfs {
         }
         let shared = names.iter().zip(&self.home).take_while(|(name, home)| name == home).count();
         let up = self.home[shared..].iter().map(|_| "..");
-        match up.chain(names[shared..].iter().map(String::as_str)).collect::<Vec<_>>().join("/") {
-            here if here.is_empty() => ".".into(),
-            path => path,
-        }
+        let down = names[shared..].iter().map(String::as_str);
+        let path = up.chain(down).collect::<Vec<_>>().join("/");
+        if path.is_empty() { ".".into() } else { path }
     }
 }
 
@@ -177,26 +176,27 @@ impl Place {
 
         let real = |folder: &Path| folder.canonicalize().ok();
         let folder = self.path.ancestors().skip(1).find_map(real);
-        match real(&self.root).zip(folder) {
-            Some((root, folder)) if !folder.starts_with(&root) => {
-                Err(format!("`{}': a symbolic link leads out of the folder for HDFS", self.shown))
-            }
-            _ => Ok(()),
+        if let Some(root) = real(&self.root)
+            && let Some(folder) = folder
+            && !folder.starts_with(&root)
+        {
+            return Err(format!("`{}': a symbolic link leads out of the folder for HDFS", self.shown));
         }
+        Ok(())
     }
 
     /// Like `replaceable`, but for writing into a file. In HDFS, the file itself must not be a link either.
     pub(super) fn writable(&self) -> Result<(), String> {
-        match self.path.is_symlink() && self.root != Path::new("/") {
-            true => Err(format!("`{}': Is a symbolic link", self.shown)),
-            false => self.replaceable(),
+        if self.path.is_symlink() && self.root != Path::new("/") {
+            return Err(format!("`{}': Is a symbolic link", self.shown));
         }
+        self.replaceable()
     }
 }
 
 /// Splits a URL into its scheme, everything before its path, and its path. Any other text is only a path.
 fn url(text: &str) -> (&str, &str, &str) {
-    let colon = text.find([':', '/']).filter(|at| *at > 0 && text[*at..].starts_with(":/"));
+    let colon = text.find([':', '/']).filter(|index| *index > 0 && text[*index..].starts_with(":/"));
     let Some(colon) = colon else { return ("", "", text) };
     let rest = &text[colon + 1..];
     let host = rest.strip_prefix("//").map_or(0, |host| 2 + host.find('/').unwrap_or(host.len()));
@@ -226,10 +226,18 @@ fn variable(name: &str) -> Option<std::ffi::OsString> {
 }
 
 fn folder() -> Result<PathBuf, Failure> {
-    let home = || variable("HOME").map(|home| PathBuf::from(home).join(".local/share"));
-    let data = || variable("XDG_DATA_HOME").map(PathBuf::from).or_else(home).map(|data| data.join("gristmill/hdfs"));
-    let none = || Failure::Usage(format!("cannot locate the folder that stands for HDFS; set {VARIABLE}"));
-    variable(VARIABLE).map(PathBuf::from).or_else(data).ok_or_else(none)
+    if let Some(folder) = variable(VARIABLE) {
+        return Ok(folder.into());
+    }
+
+    let data = if let Some(data) = variable("XDG_DATA_HOME") {
+        PathBuf::from(data)
+    } else if let Some(home) = variable("HOME") {
+        PathBuf::from(home).join(".local/share")
+    } else {
+        return Err(Failure::Usage(format!("cannot locate the folder that stands for HDFS; set {VARIABLE}")));
+    };
+    Ok(data.join("gristmill/hdfs"))
 }
 
 /// The user's name. Relative paths start in this user's home folder.

@@ -37,25 +37,24 @@ pub(super) fn command(program: &str) -> Command {
         .after_help(format!("Example:\n  {program} raft inspect /var/lib/gristmill"))
 }
 
-pub(super) fn inspect(program: &str, of: &ArgMatches) -> Result<(), Failure> {
-    let Some(folder) = of.get_one::<PathBuf>("folder") else { return Ok(()) };
+pub(super) fn inspect(program: &str, matches: &ArgMatches) -> Result<(), Failure> {
+    let Some(folder) = matches.get_one::<PathBuf>("folder") else { return Ok(()) };
     // In a master's data folder, the log is in the subfolder `raft`.
-    let within = folder.join("raft");
-    let folder = if within.is_dir() { &within } else { folder };
+    let raft_folder = folder.join("raft");
+    let folder = if raft_folder.is_dir() { &raft_folder } else { folder };
     let system = std::env::temp_dir();
-    let scratch = of.get_one::<PathBuf>("temp-dir").unwrap_or(&system);
+    let scratch = matches.get_one::<PathBuf>("temp-dir").unwrap_or(&system);
     TempFolder::remove_abandoned(scratch);
-    let copied = TempFolder::new(scratch, "inspect");
-    let copied =
-        copied.map_err(|source| Failure::File { action: "create a folder in", path: scratch.clone(), source })?;
-    let checked = check(folder, copied.path());
-    match checked {
-        Ok(report) if of.get_flag("json") => stdout::print(format!("{}\n", of_report(&report))),
+    let copy = TempFolder::new(scratch, "inspect");
+    let copy = copy.map_err(|source| Failure::File { action: "create a folder in", path: scratch.clone(), source })?;
+
+    match check(folder, copy.path()) {
+        Ok(report) if matches.get_flag("json") => stdout::print(format!("{}\n", report_json(&report))),
         Ok(report) => stdout::print(format!("{report}\nchecks     {CHECKS}\n")),
         Err(error) => {
             let failure = Failure::Node(error);
-            if of.get_flag("json") {
-                stdout::print(format!("{}\n", of_failure(program, folder, &failure)))?;
+            if matches.get_flag("json") {
+                stdout::print(format!("{}\n", failure_json(program, folder, &failure)))?;
             }
             Err(failure)
         }
@@ -75,7 +74,7 @@ fn check(folder: &Path, scratch: &Path) -> Result<Report, Error> {
     })
 }
 
-fn of_report(report: &Report) -> Value {
+fn report_json(report: &Report) -> Value {
     let place = |place: Place| json!({"term": place.term, "index": place.index});
     let peers = |peers: &[gristmill_raft::net::Peer]| {
         let peers = peers.iter().map(|peer| json!({"id": id_text(peer.id), "address": peer.address}));
@@ -103,7 +102,7 @@ fn of_report(report: &Report) -> Value {
     })
 }
 
-fn of_failure(program: &str, folder: &Path, failure: &Failure) -> Value {
+fn failure_json(program: &str, folder: &Path, failure: &Failure) -> Value {
     let node = match failure {
         Failure::Node(Error::Log { node, .. } | Error::Snapshot { node, .. }) => *node,
         _ => None,

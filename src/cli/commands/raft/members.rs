@@ -2,7 +2,7 @@
 //! leader carries out the changes.
 
 use clap::{Arg, ArgMatches, Command};
-use gristmill_proto::internal::v1::NodeStatus;
+use gristmill_proto::internal::v1::{Member, NodeStatus};
 use serde_json::json;
 
 use super::{ask, asking, id_text, json, parse_id};
@@ -38,20 +38,20 @@ fn id_arg() -> Arg {
     Arg::new("id").value_name("ID").value_parser(parse_id)
 }
 
-pub(super) fn members(of: &ArgMatches) -> Result<(), Failure> {
-    let status = ask(of, |client| async move { client.status().await })?;
-    stdout::print(if of.get_flag("json") { as_json(&status) } else { as_text(&status) })
+pub(super) fn members(matches: &ArgMatches) -> Result<(), Failure> {
+    let status = ask(matches, |client| async move { client.status().await })?;
+    stdout::print(if matches.get_flag("json") { as_json(&status) } else { as_text(&status) })
 }
 
-pub(super) fn remove(of: &ArgMatches) -> Result<(), Failure> {
-    let id = of.get_one("id").copied().unwrap_or(0);
-    ask(of, |client| async move { client.remove(id).await })?;
+pub(super) fn remove(matches: &ArgMatches) -> Result<(), Failure> {
+    let id = matches.get_one("id").copied().unwrap_or(0);
+    ask(matches, |client| async move { client.remove(id).await })?;
     stdout::print(format!("removed node {}\n", id_text(id)))
 }
 
-pub(super) fn transfer(of: &ArgMatches) -> Result<(), Failure> {
-    let to = of.get_one("id").copied();
-    let leader = ask(of, |client| async move { client.transfer(to).await })?;
+pub(super) fn transfer(matches: &ArgMatches) -> Result<(), Failure> {
+    let target = matches.get_one("id").copied();
+    let leader = ask(matches, |client| async move { client.transfer(target).await })?;
     stdout::print(format!("node {} at {} leads\n", id_text(leader.id), leader.address))
 }
 
@@ -61,24 +61,34 @@ fn leads(status: &NodeStatus, id: u64) -> bool {
 
 fn as_text(status: &NodeStatus) -> String {
     let mut text = format!("cluster {}, term {}\n", id_text(status.cluster), status.term);
-    let voters = status.voters.iter().map(|m| (if leads(status, m.id) { "leader" } else { "voter" }, m));
-    for (role, member) in voters.chain(status.learners.iter().map(|m| ("learner", m))) {
-        text += &format!("{role:<8}  {}  {}\n", id_text(member.id), member.address);
+    let line = |role: &str, member: &Member| format!("{role:<8}  {}  {}\n", id_text(member.id), member.address);
+    for voter in &status.voters {
+        let role = if leads(status, voter.id) { "leader" } else { "voter" };
+        text += &line(role, voter);
+    }
+    for learner in &status.learners {
+        text += &line("learner", learner);
     }
     text
 }
 
 fn as_json(status: &NodeStatus) -> String {
-    let member = |votes| move |m: &gristmill_proto::internal::v1::Member| json!({"id": id_text(m.id), "address": m.address, "votes": votes, "leads": leads(status, m.id)});
-    let members = status.voters.iter().map(member(true)).chain(status.learners.iter().map(member(false)));
+    let member_json = |member: &Member, votes: bool| {
+        let is_leader = leads(status, member.id);
+        json!({"id": id_text(member.id), "address": member.address, "votes": votes, "leads": is_leader})
+    };
+    let voters = status.voters.iter().map(|voter| member_json(voter, true));
+    let learners = status.learners.iter().map(|learner| member_json(learner, false));
+    let members: Vec<_> = voters.chain(learners).collect();
+
     let asked = json!({
         "id": id_text(status.id), "role": status.role, "last": status.last, "committed": status.committed,
         "applied": status.applied, "snapshot": status.snapshot,
     });
     let leader = status.leader.as_ref().map(|leader| id_text(leader.id));
-    let all = json!({
+    let cluster = json!({
         "cluster": id_text(status.cluster), "term": status.term, "leader": leader,
-        "members": members.collect::<Vec<_>>(), "asked": asked,
+        "members": members, "asked": asked,
     });
-    format!("{all}\n")
+    format!("{cluster}\n")
 }

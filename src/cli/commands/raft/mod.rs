@@ -27,12 +27,12 @@ pub(crate) fn command(program: &str) -> Command {
         .subcommand(members::transfer_command(program))
 }
 
-pub(crate) fn raft(program: &str, of: &ArgMatches) -> Result<(), Failure> {
-    match of.subcommand() {
-        Some(("inspect", of)) => inspect::inspect(program, of),
-        Some(("members", of)) => members::members(of),
-        Some(("remove", of)) => members::remove(of),
-        Some(("transfer", of)) => members::transfer(of),
+pub(crate) fn raft(program: &str, matches: &ArgMatches) -> Result<(), Failure> {
+    match matches.subcommand() {
+        Some(("inspect", matches)) => inspect::inspect(program, matches),
+        Some(("members", matches)) => members::members(matches),
+        Some(("remove", matches)) => members::remove(matches),
+        Some(("transfer", matches)) => members::transfer(matches),
         _ => Ok(()),
     }
 }
@@ -50,19 +50,21 @@ fn json() -> Arg {
 }
 
 /// Sends a request to a node, and waits for the answer.
-fn ask<T, F>(of: &ArgMatches, ask: impl FnOnce(Client) -> F) -> Result<T, Failure>
+fn ask<T, F>(matches: &ArgMatches, ask: impl FnOnce(Client) -> F) -> Result<T, Failure>
 where
     F: Future<Output = Result<T, gristmill_server::api::admin::Error>>,
 {
-    let (address, finder) = ClusterArgs::from_arg_matches(of)?.found()?;
+    let (address, finder) = ClusterArgs::from_arg_matches(matches)?.found()?;
     let wire = &finder.connector.wire;
-    finder.named.iter().try_for_each(|at| wire.check(at)).map_err(gristmill_server::api::admin::Error::from)?;
+    for address in &finder.named {
+        wire.check(address).map_err(gristmill_server::api::admin::Error::from)?;
+    }
 
     // Do not wait for a leader, because these commands are also used to repair a cluster that has none.
     let finder = Finder { wants_leader: false, ..finder };
-    let (_, anonymous) = ClusterArgs::from_arg_matches(of)?.open()?;
+    let (_, anonymous) = ClusterArgs::from_arg_matches(matches)?.open()?;
     let bearer = finish(anonymous.with_saved_login(&address))?.bearer.value();
-    let within = Duration::from_secs(of.get_one("timeout").copied().unwrap_or(30));
+    let within = Duration::from_secs(matches.get_one("timeout").copied().unwrap_or(30));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|e| Failure::System("start network threads", e))?;
     runtime.block_on(async {

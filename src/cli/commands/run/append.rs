@@ -21,16 +21,20 @@ pub(crate) struct Appending {
 }
 
 /// The state of the table that a job appends to, read before the job's inputs were listed.
-pub(super) struct Before<'f> {
+pub(super) struct TableSnapshot<'f> {
     flags: &'f JobFlags,
     output: &'f Path,
     table: Option<Table>,
 }
 
-impl<'f> Before<'f> {
+impl<'f> TableSnapshot<'f> {
     /// Reads the table. `None` if the job does not append to one.
     pub(super) fn read(flags: &'f JobFlags) -> Result<Option<Self>, Failure> {
-        let Some(output) = flags.folder().filter(|_| flags.table.appends()) else { return Ok(None) };
+        let Some(output) = flags.folder() else { return Ok(None) };
+        if !flags.table.appends() {
+            return Ok(None);
+        }
+
         #[cfg(feature = "objects")]
         if crate::cli::location::is_bucket(output) {
             return Ok(Some(Self { flags, output, table: crate::cli::buckets::table(output)? }));
@@ -41,18 +45,18 @@ impl<'f> Before<'f> {
     /// Begins the append. With `--only-new`, removes the inputs that were already added to the table.
     pub(super) fn begin(self, listing: &mut Listing, named: &mut Named) -> Result<Appending, Failure> {
         let mut append = Append::new(self.table.as_ref(), self.flags.table.replace_partitions);
-        let once = &self.flags.table.only_new;
-        if let Some(name) = once.iter().find(|name| *name != ALL_INPUTS && !named.contains_key(*name)) {
+        let only_new = &self.flags.table.only_new;
+        if let Some(name) = only_new.iter().find(|name| *name != ALL_INPUTS && !named.contains_key(*name)) {
             return Err(Failure::Usage(format!("--only-new={name}: the job has no input of this name")));
         }
 
-        if named.is_empty() && !once.is_empty() {
+        if named.is_empty() && !only_new.is_empty() {
             self.keep_new(&mut listing.inputs, &mut append)?;
-        } else if !once.is_empty() {
-            for (_, inputs) in
-                named.iter_mut().filter(|(name, _)| once.iter().any(|one| one == ALL_INPUTS || one == *name))
-            {
-                self.keep_new(inputs, &mut append)?;
+        } else if !only_new.is_empty() {
+            for (name, inputs) in named.iter_mut() {
+                if only_new.iter().any(|selected| selected == ALL_INPUTS || selected == name) {
+                    self.keep_new(inputs, &mut append)?;
+                }
             }
             listing.inputs = named.values().flatten().cloned().collect();
         }
@@ -66,7 +70,10 @@ impl<'f> Before<'f> {
         for input in std::mem::take(inputs) {
             let (name, version) = identity(&input, &mut folders)?;
             let is_new = append.admit(self.table.as_ref(), &name, (input.len, &version));
-            inputs.extend(is_new.map_err(|why| Error::Table { table: self.output.into(), why })?.then_some(input));
+            let is_new = is_new.map_err(|why| Error::Table { table: self.output.into(), why })?;
+            if is_new {
+                inputs.push(input);
+            }
         }
         Ok(())
     }

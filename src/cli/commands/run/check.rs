@@ -64,11 +64,11 @@ fn app(entry: &Entry) -> Result<Command, Failure> {
     Ok(command.arg(allow.help_heading("Checking")).long_about(format!("{about}\n\n{DETAILS}")).about(about))
 }
 
-pub(crate) fn check(program: &str, of: &ArgMatches) -> Result<(), Failure> {
+pub(crate) fn check(program: &str, matches: &ArgMatches) -> Result<(), Failure> {
     let check = Check::new(&signals::STOP);
     let apps = check.apps();
-    let Some((entry, of)) = app_of(&apps, of) else { return Ok(()) };
-    let mut job = UnlistedJob::new(entry, of)?;
+    let Some((entry, matches)) = app_of(&apps, matches) else { return Ok(()) };
+    let mut job = UnlistedJob::new(entry, matches)?;
     if job.flags.wants_own_report() {
         return Err(Failure::Usage("check has no --explain, --json or --ui; use these with run".into()));
     }
@@ -78,9 +78,10 @@ pub(crate) fn check(program: &str, of: &ArgMatches) -> Result<(), Failure> {
     job.flags.sync = false;
     job.flags.threads = Some(1);
     let job = job.list()?;
-    let limit = of.get_one(LIMIT).copied().unwrap_or(DEFAULT_LIMIT);
-    let allowed = Vec::from_iter(of.get_many::<Allowed>(ALLOW).into_iter().flatten().copied());
-    let verdict = if_slow(&job.flags, "checking the job", || verdict(program, &check, &job, (limit, &allowed)));
+    let limit = matches.get_one(LIMIT).copied().unwrap_or(DEFAULT_LIMIT);
+    let allowed: Vec<_> = matches.get_many::<Allowed>(ALLOW).into_iter().flatten().copied().collect();
+
+    let verdict = if_slow(&job.flags, "checking the job", || verdict(program, &check, &job, limit, &allowed));
     match verdict.map_err(or_interrupted)? {
         Verdict::Mistake(report) => {
             // Ignore a write error: the exit code must report the mistake even if the reader has closed the pipe.
@@ -102,7 +103,13 @@ pub(crate) fn check(program: &str, of: &ArgMatches) -> Result<(), Failure> {
     }
 }
 
-fn verdict(program: &str, check: &Check, prepared: &PreparedJob, asked: (u64, &[Allowed])) -> Result<Verdict, Failure> {
+fn verdict(
+    program: &str,
+    check: &Check,
+    prepared: &PreparedJob,
+    limit: u64,
+    allowed: &[Allowed],
+) -> Result<Verdict, Failure> {
     let PreparedJob { app, flags, job, listing, named, options, .. } = prepared;
     signals::listen().map_err(|e| Failure::System("install signal handlers", e))?;
     let exec = prepared.exec()?;
@@ -119,5 +126,5 @@ fn verdict(program: &str, check: &Check, prepared: &PreparedJob, asked: (u64, &[
         Some(steps) => LocalJob { app, steps, inputs, options, keep: None }.run(target, context).map(drop),
         None => job.run(app, inputs.concat(), options, target, context).map(drop),
     };
-    Ok(check.run(&run, inputs, asked, &context)?)
+    Ok(check.run(&run, inputs, (limit, allowed), &context)?)
 }

@@ -36,9 +36,9 @@ impl<'f> Destination<'f> {
             return Ok(Self::Bucket(Box::new(output)));
         }
 
-        match flags.folder().filter(|_| flags.table.appends()) {
-            Some(table) => Ok(Self::Table(Staging::begin(table)?)),
-            None => Ok(Self::Local(flags)),
+        match flags.folder() {
+            Some(table) if flags.table.appends() => Ok(Self::Table(Staging::begin(table)?)),
+            _ => Ok(Self::Local(flags)),
         }
     }
 
@@ -66,13 +66,14 @@ impl<'f> Destination<'f> {
     /// Publishes the output of a completed job in a bucket, or adds it to its table. The engine has already published
     /// all other kinds of output.
     pub(crate) fn publish(self, appending: Option<&Appending>) -> Result<(), Failure> {
-        Ok(match (self, appending) {
-            (Self::Table(staging), Some(Appending { append, job })) => staging.commit(append, job),
+        match (self, appending) {
+            (Self::Table(staging), Some(Appending { append, job })) => staging.commit(append, job)?,
             #[cfg(feature = "objects")]
-            (Self::Bucket(output), Some(Appending { append, job })) => output.append(append, job, &signals::STOP),
+            (Self::Bucket(output), Some(Appending { append, job })) => output.append(append, job, &signals::STOP)?,
             #[cfg(feature = "objects")]
-            (Self::Bucket(output), None) => output.publish(&signals::STOP),
-            _ => Ok(()),
-        }?)
+            (Self::Bucket(output), None) => output.publish(&signals::STOP)?,
+            _ => {}
+        }
+        Ok(())
     }
 }

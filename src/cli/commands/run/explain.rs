@@ -34,7 +34,8 @@ pub(crate) type PlannedSteps = (Graph, Vec<Vec<Input>>);
 /// and folders that are skipped because of their names.
 pub(crate) fn explain(
     app: &str,
-    (plan, steps): (Plan, Option<PlannedSteps>),
+    plan: Plan,
+    steps: Option<PlannedSteps>,
     hidden: u64,
     flags: &JobFlags,
 ) -> Result<(), Failure> {
@@ -64,25 +65,32 @@ pub(crate) fn explain(
         lines.splice(1..1, step_lines(steps, &plan, has_reducers));
     }
 
-    lines.extend(refused.map(|e| ("refused", e)));
+    if let Some(reason) = refused {
+        lines.push(("refused", reason));
+    }
     stdout::print(lines.iter().map(|(label, text)| format!("{label:14}{}\n", one_line(text))).collect::<String>())
 }
 
 fn step_lines((graph, files): &PlannedSteps, plan: &Plan, has_reducers: bool) -> Vec<(&'static str, String)> {
-    let inputs = graph.inputs.iter().zip(files).map(|(input, files)| {
+    let mut lines = Vec::new();
+    for (input, files) in graph.inputs.iter().zip(files) {
         let count = counted(files.len() as u64, "file");
         let size = Size(files.iter().map(|file| file.len).sum());
-        ("input", format!("{}: {count} of {size}, as {}", input.name, input.format.as_ref().unwrap_or(&plan.format)))
-    });
-    let step = |step: &Step| {
+        let format = input.format.as_ref().unwrap_or(&plan.format);
+        lines.push(("input", format!("{}: {count} of {size}, as {format}", input.name)));
+    }
+
+    for step in &graph.steps {
+        let mut text = format!("{}: {step}", step.name);
         let writes_output = graph.steps.last() == Some(step) && step.repeat.is_none();
-        let choice = match step.join {
-            Some(_) if has_reducers && writes_output => Some("; with --reducers, both sorted".into()),
-            _ => likely_join(step, graph, files).map(|how| format!("; by the size of the files, probably {how}")),
-        };
-        ("step", format!("{}: {step}{}", step.name, choice.unwrap_or_default()))
-    };
-    inputs.chain(graph.steps.iter().map(step)).collect()
+        if step.join.is_some() && has_reducers && writes_output {
+            text += "; with --reducers, both sorted";
+        } else if let Some(strategy) = likely_join(step, graph, files) {
+            text += &format!("; by the size of the files, probably {strategy}");
+        }
+        lines.push(("step", text));
+    }
+    lines
 }
 
 /// The likely strategy for a join of two inputs, assuming that each side's key-value pairs are as large as its files.
@@ -91,7 +99,10 @@ fn likely_join(step: &Step, graph: &Graph, files: &[Vec<Input>]) -> Option<Strin
     let bytes = |side: usize| {
         let name = &step.sources.get(side)?.name;
         let (_, files) = graph.inputs.iter().zip(files).find(|(input, _)| input.name == *name)?;
-        files.iter().map(|file| (file.len > 0 && file.compression.is_none()).then_some(file.len)).sum::<Option<u64>>()
+        if files.iter().any(|file| file.len == 0 || file.compression.is_some()) {
+            return None;
+        }
+        Some(files.iter().map(|file| file.len).sum::<u64>())
     };
     Some(match step.join?.broadcast([bytes(0)?, bytes(1)?]) {
         Some(side) => format!("{} in memory", step.sources[side].name),

@@ -34,7 +34,7 @@ use crate::cli::output::progress::{self, ProgressDisplay, ProgressObserver};
 use crate::cli::output::report::Summary;
 use crate::cli::output::{Failure, say, stdout};
 use crate::cli::{inputs, program, signals};
-use append::{Appending, Before};
+use append::{Appending, TableSnapshot};
 use destination::Destination;
 
 /// Input size in bytes below which the output is always left in the page cache, without write-behind.
@@ -61,11 +61,7 @@ impl UnlistedJob {
         }
 
         #[cfg(feature = "scripts")]
-        if matches.ids().any(|id| {
-            let id = id.as_str();
-            gristmill_code::python::SERIAL.contains(&id)
-                && matches.value_source(id) == Some(clap::parser::ValueSource::CommandLine)
-        }) {
+        if has_serial_flag(matches) {
             flags.threads = Some(1);
         }
 
@@ -99,8 +95,8 @@ impl UnlistedJob {
         let observer = ProgressObserver::new(&program(), self.flags.talks());
         let context = Context { exec: &exec, observer: &observer, stop: &signals::STOP };
         for input in &mut self.flags.input {
-            if let Some(own) = self.job.own_input(Path::new(input), &options, &context)? {
-                *input = own.into();
+            if let Some(generated) = self.job.own_input(Path::new(input), &options, &context)? {
+                *input = generated.into();
             }
         }
         Ok(())
@@ -116,11 +112,14 @@ impl UnlistedJob {
         let Self { app, flags, request, mut job, is_passed_on, .. } = self;
         // Read the table before listing the inputs, so that the commit detects concurrent appends, which may have added
         // the same inputs.
-        let table = Before::read(&flags)?;
+        let table = TableSnapshot::read(&flags)?;
         let listed = if_slow(&flags, "listing the inputs", || inputs::list(&flags, &request.inputs));
         let (mut listing, mut named) = listed.map_err(or_interrupted)?;
-        let appending = table.map(|table| table.begin(&mut listing, &mut named)).transpose()?;
-        for appending in appending.iter() {
+        let appending = match table {
+            Some(table) => Some(table.begin(&mut listing, &mut named)?),
+            None => None,
+        };
+        if let Some(appending) = &appending {
             job.keep_schema(appending.append.schema());
         }
 
@@ -143,6 +142,13 @@ impl UnlistedJob {
         options.write_behind = !is_passed_on && bytes >= LARGE && bytes > limit::whole() / 10;
         Ok(PreparedJob { app, begun, flags, request, job, is_passed_on, listing, named, appending, options, threads })
     }
+}
+
+/// Whether the command line has a flag that makes a Python job run on one thread.
+#[cfg(feature = "scripts")]
+fn has_serial_flag(matches: &ArgMatches) -> bool {
+    let is_given = |id: &str| matches.value_source(id) == Some(clap::parser::ValueSource::CommandLine);
+    matches.ids().map(clap::Id::as_str).any(|id| gristmill_code::python::SERIAL.contains(&id) && is_given(id))
 }
 
 /// A job whose flags and inputs are checked.
@@ -188,7 +194,8 @@ impl PreparedJob {
                     LocalJob { app, steps: &steps, inputs, options, keep }.run(destination.target()?, &context)?
                 }
             };
-            destination.publish(self.appending.as_ref()).map(|()| report)
+            destination.publish(self.appending.as_ref())?;
+            Ok(report)
         };
         run().map_err(or_interrupted)
     }
@@ -226,17 +233,24 @@ impl PreparedJob {
         };
         let steps = if_slow(flags, "loading the job", || self.steps(&context))?;
         let plan = if_slow(flags, "dividing the inputs", || job.plan(&listing.inputs, options, *threads))?;
-        let steps = steps.map(|Steps { graph, .. }| {
-            let inputs = graph.assign(self.named.clone(), listing.inputs.clone());
-            inputs.map(|inputs| (graph, inputs)).map_err(Failure::Usage)
-        });
-        explain::explain(app, (plan, steps.transpose()?), listing.hidden, flags)
+        let steps = match steps {
+            Some(Steps { graph, .. }) => {
+                let inputs = graph.assign(self.named.clone(), listing.inputs.clone()).map_err(Failure::Usage)?;
+                Some((graph, inputs))
+            }
+            None => None,
+        };
+        explain::explain(app, plan, steps, listing.hidden, flags)
     }
 
     /// Notes for the user about the job and its inputs.
     pub(crate) fn notes(&self) -> Vec<String> {
-        let idle = self.has_nothing_new().then(|| "no input is new, so the output stays as it is".into());
-        [self.job.notes(), inputs::notes(&self.listing, self.threads), Vec::from_iter(idle)].concat()
+        let mut notes = self.job.notes();
+        notes.extend(inputs::notes(&self.listing, self.threads));
+        if self.has_nothing_new() {
+            notes.push("no input is new, so the output stays as it is".into());
+        }
+        notes
     }
 }
 
@@ -249,7 +263,9 @@ pub(crate) fn run_prepared(program: &str, prepared: PreparedJob, repeated: Optio
     }
 
     let mut notes = prepared.notes();
-    notes.extend(repeated.map(|flag| format!("{flag} is given several times; the last one is used")));
+    if let Some(flag) = repeated {
+        notes.push(format!("{flag} is given several times; the last one is used"));
+    }
     if flags.talks() {
         for note in notes.drain(..) {
             say(&format!("{program}: {note}"));
@@ -277,16 +293,17 @@ fn run_and_report(
 ) -> Result<Report, Failure> {
     let inputs = &prepared.listing.inputs;
     let compressed_inputs = inputs.iter().filter(|input| input.compression.is_some()).count();
-    let shown = ProgressDisplay::begin(program, watch, &prepared.flags, inputs.iter().all(Input::is_splittable));
+    let display = ProgressDisplay::begin(program, watch, &prepared.flags, inputs.iter().all(Input::is_splittable));
     let result = prepared.run(&**watch);
     let PreparedJob { app, begun, flags, is_passed_on, options, threads, .. } = &prepared;
     let time = begun.elapsed();
-    shown.end();
+    display.end();
+
     let report = result?;
     notes.extend(watch.take_notes());
-    let done = Summary {
+    let summary = Summary {
         app,
-        folder: flags.folder().filter(|_| !is_passed_on),
+        folder: if *is_passed_on { None } else { flags.folder() },
         report: &report,
         bad_records: prepared.bad_records(),
         compressed_inputs,
@@ -298,21 +315,21 @@ fn run_and_report(
     };
 
     if flags.talks() {
-        for line in done.lines() {
+        for line in summary.lines() {
             say(&format!("{program}: {line}"));
         }
     }
 
     if flags.json {
-        print(&done)?;
+        print(&summary)?;
     }
     Ok(report)
 }
 
 /// Like [`progress::if_slow`], unless the flags ask for silence.
-fn if_slow<T>(flags: &JobFlags, what: &str, work: impl FnOnce() -> T) -> T {
+fn if_slow<T>(flags: &JobFlags, message: &str, work: impl FnOnce() -> T) -> T {
     let silent = !flags.talks() || matches!(flags.progress, ShowProgress::Never);
-    if silent { work() } else { progress::if_slow(what, work) }
+    if silent { work() } else { progress::if_slow(message, work) }
 }
 
 /// If a signal was received, replaces the error with [`Failure::Interrupted`], because the signal is its real cause.
@@ -324,9 +341,9 @@ fn or_interrupted(e: Failure) -> Failure {
 }
 
 /// Prints the JSON report on standard output, or on standard error if the result is on standard output.
-fn print(done: &Summary<'_>) -> Result<(), Failure> {
-    let line = done.json().map_err(|e| Failure::Bug(e.to_string()))?;
-    match done.folder {
+fn print(summary: &Summary<'_>) -> Result<(), Failure> {
+    let line = summary.json().map_err(|e| Failure::Bug(e.to_string()))?;
+    match summary.folder {
         Some(_) => stdout::print(line + "\n"),
         None => {
             say(&line);

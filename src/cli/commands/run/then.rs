@@ -30,27 +30,28 @@ pub(crate) fn parse(command: &Command, text: &str) -> Result<ArgMatches, Failure
     let words = words.ok_or_else(|| {
         Failure::Usage(format!("--then {text:?}: a quote is not closed, or the name of the app is missing"))
     })?;
-    let wrong = |e: clap::Error| {
-        let text_of = e.render().to_string();
-        let line = text_of.lines().next().unwrap_or_default().trim_start_matches("error: ").to_string();
+    let usage_error = |e: clap::Error| {
+        let rendered = e.render().to_string();
+        let line = rendered.lines().next().unwrap_or_default().trim_start_matches("error: ").to_string();
         Failure::Usage(format!("--then {text:?}: {line}"))
     };
 
     let words = [String::new(), command.get_name().into()].into_iter().chain(words).map(OsString::from);
     let words = &crate::cli::normalised(words.collect())[1..];
     dashes::check(command, words)?;
-    command.clone().try_get_matches_from(words).map_err(wrong)
+    command.clone().try_get_matches_from(words).map_err(usage_error)
 }
 
 /// Runs an app, and the jobs after it. `repeated` is a flag that was given several times.
 pub(crate) fn run(
     program: &str,
     apps: &[Entry],
-    (entry, of): (&Entry, &ArgMatches),
+    entry: &Entry,
+    matches: &ArgMatches,
     mut repeated: Option<String>,
 ) -> Result<(), Failure> {
-    let mut jobs = vec![UnlistedJob::new(entry, of)?];
-    let texts: Vec<&String> = of.try_get_many(ID).into_iter().flatten().flatten().collect();
+    let mut jobs = vec![UnlistedJob::new(entry, matches)?];
+    let texts: Vec<&String> = matches.try_get_many(ID).into_iter().flatten().flatten().collect();
     if !texts.is_empty() {
         let command = tree::run(program, apps)?;
         for text in &texts {
@@ -61,48 +62,55 @@ pub(crate) fn run(
     if jobs[0].flags.explain {
         let is_json = jobs[0].flags.json;
         run::run_prepared(program, jobs.swap_remove(0).list()?, None)?;
-        let lines = texts.iter().filter(|_| !is_json).map(|text| format!("{:14}{}\n", "then", one_line(text)));
-        return stdout::print(lines.collect::<String>());
+
+        let mut lines = String::new();
+        if !is_json {
+            for text in &texts {
+                lines += &format!("{:14}{}\n", "then", one_line(text));
+            }
+        }
+        return stdout::print(lines);
     }
 
-    let _between = if texts.is_empty() { None } else { Some(connect(&mut jobs)?) };
+    let _intermediate = if texts.is_empty() { None } else { Some(connect(&mut jobs)?) };
     let mut temporary = None;
     for job in jobs {
-        let output = job.flags.output.clone().filter(|_| job.is_passed_on);
+        let output = if job.is_passed_on { job.flags.output.clone() } else { None };
         run::run_prepared(program, job.list()?, repeated.take())?;
-        if let Some(read) = std::mem::replace(&mut temporary, output) {
+        if let Some(consumed) = std::mem::replace(&mut temporary, output) {
             // Errors are ignored: leftovers are removed with the whole temporary folder.
-            let _ = std::fs::remove_dir_all(read);
+            let _ = std::fs::remove_dir_all(consumed);
         }
     }
     Ok(())
 }
 
 /// The job of a `--then`. It inherits the first job's flags for resources and reporting, unless it sets its own.
-fn follower(apps: &[Entry], of: &ArgMatches, first: &UnlistedJob) -> Result<UnlistedJob, Failure> {
-    let (entry, of) = crate::cli::app_of(apps, of)
+fn follower(apps: &[Entry], matches: &ArgMatches, first: &UnlistedJob) -> Result<UnlistedJob, Failure> {
+    let (entry, matches) = crate::cli::app_of(apps, matches)
         .ok_or_else(|| Failure::Usage("--then must begin with the name of an app".into()))?;
-    let is_given =
-        |id: &str| of.try_contains_id(id).is_ok_and(|has| has) && of.value_source(id) == Some(ValueSource::CommandLine);
+    let is_given = |id: &str| {
+        matches.try_contains_id(id).unwrap_or(false) && matches.value_source(id) == Some(ValueSource::CommandLine)
+    };
     if is_given(ID) || is_given("job.explain") {
         return Err(Failure::Usage("put --then and --explain outside of the quoted arguments of --then".into()));
     }
 
-    let mut job = UnlistedJob::new(entry, of)?;
-    let own = &mut job.flags;
+    let mut job = UnlistedJob::new(entry, matches)?;
+    let flags = &mut job.flags;
     let first = &first.flags;
     #[cfg(feature = "ui")]
-    if own.ui.or(first.ui).is_some() {
+    if flags.ui.or(first.ui).is_some() {
         return Err(Failure::Usage("--ui shows one job; leave it out, or run the jobs of --then on their own".into()));
     }
 
-    own.threads = own.threads.or(first.threads);
-    own.memory = own.memory.or(first.memory);
-    own.temp_dir = own.temp_dir.take().or_else(|| first.temp_dir.clone());
-    own.quiet = own.quiet || first.quiet;
-    own.json = own.json || first.json;
+    flags.threads = flags.threads.or(first.threads);
+    flags.memory = flags.memory.or(first.memory);
+    flags.temp_dir = flags.temp_dir.take().or_else(|| first.temp_dir.clone());
+    flags.quiet = flags.quiet || first.quiet;
+    flags.json = flags.json || first.json;
     if !is_given("job.progress") {
-        own.progress = first.progress;
+        flags.progress = first.progress;
     }
     Ok(job)
 }
@@ -112,8 +120,9 @@ fn follower(apps: &[Entry], of: &ArgMatches, first: &UnlistedJob) -> Result<Unli
 fn connect(jobs: &mut [UnlistedJob]) -> Result<TempFolder, Failure> {
     for (n, job) in jobs.iter().enumerate() {
         Destination::check(&job.flags)?;
-        let is_taken = |folder: &_| jobs[..n].iter().any(|earlier| earlier.flags.folder() == Some(*folder));
-        if let Some(folder) = job.flags.folder().filter(is_taken) {
+        if let Some(folder) = job.flags.folder()
+            && jobs[..n].iter().any(|earlier| earlier.flags.folder() == Some(folder))
+        {
             return Err(Failure::Usage(format!(
                 "two jobs write to {}; give each a folder of its own",
                 folder.display()
@@ -123,25 +132,25 @@ fn connect(jobs: &mut [UnlistedJob]) -> Result<TempFolder, Failure> {
 
     // Install the signal handlers first, so that a signal cannot end the process before it removes the temporary
     // folder.
-    signals::listen().map_err(|e| Failure::System("install signal handlers", e))?;
+    signals::listen().map_err(|message| Failure::System("install signal handlers", message))?;
     let path = jobs[0].flags.options().scratch;
-    let between = TempFolder::new(&path, "then");
-    let between = between.map_err(|source| Failure::File { action: "create a folder in", path, source })?;
+    let intermediate = TempFolder::new(&path, "then");
+    let intermediate = intermediate.map_err(|source| Failure::File { action: "create a folder in", path, source })?;
     let prints_result = jobs.last().is_some_and(|last| last.flags.folder().is_none());
 
     for n in 1..jobs.len() {
         let [job, next] = &mut jobs[n - 1..=n] else { continue };
         job.is_passed_on = job.flags.folder().is_none();
         if job.is_passed_on && next.has_inputs() {
-            let e = format!(
+            let message = format!(
                 "job {} names its own inputs, so nothing reads the result before it; give that job -o DIR",
                 n + 1
             );
-            return Err(Failure::Usage(e));
+            return Err(Failure::Usage(message));
         }
 
         if job.is_passed_on {
-            job.flags.output = Some(between.path().join(n.to_string()));
+            job.flags.output = Some(intermediate.path().join(n.to_string()));
         }
 
         // Suppress the JSON report of an intermediate job if it has no output folder, or if it would be mixed into the
@@ -151,9 +160,11 @@ fn connect(jobs: &mut [UnlistedJob]) -> Result<TempFolder, Failure> {
             job.flags.quiet = true;
         }
 
-        if !next.has_inputs() {
-            next.flags.input.extend(job.flags.output.clone().map(OsString::from));
+        if !next.has_inputs()
+            && let Some(output) = &job.flags.output
+        {
+            next.flags.input.push(output.into());
         }
     }
-    Ok(between)
+    Ok(intermediate)
 }

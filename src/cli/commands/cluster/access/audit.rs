@@ -47,14 +47,15 @@ fn as_text(event: &api::AuditEvent) -> String {
     one_line(line.trim_end()) + "\n"
 }
 
-pub(super) fn audit(of: &ArgMatches) -> Result<(), Failure> {
-    let json = format(of) == "json";
-    let wanted = api::AuditRequest { from: of.get_one::<u64>("from").copied().unwrap_or(0), user: text(of, "user") };
-    let mut client = users(of)?;
+pub(super) fn audit(matches: &ArgMatches) -> Result<(), Failure> {
+    let json = format(matches) == "json";
+    let request =
+        api::AuditRequest { from: matches.get_one::<u64>("from").copied().unwrap_or(0), user: text(matches, "user") };
+    let mut client = users(matches)?;
     let mut out = stdout::open()?;
     block_on(async {
         // Only the start of the stream has a deadline, because the log can be arbitrarily long.
-        let mut events = answered(client.audit(wanted)).await?;
+        let mut events = answered(client.audit(request)).await?;
         let failed = |status: tonic::Status| Failure::Cluster(grpc_status::outcome(&status).to_string());
         while let Some(event) = events.message().await.map_err(failed)? {
             let line = if json { as_json(&event) } else { as_text(&event) };

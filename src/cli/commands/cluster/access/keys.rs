@@ -50,21 +50,22 @@ pub(super) fn commands(program: &str) -> [Command; 2] {
     [key, policy]
 }
 
-pub(super) fn key(program: &str, of: &ArgMatches) -> Result<(), Failure> {
-    let Some((what, of)) = of.subcommand() else { return Ok(()) };
-    let mut client = users(of)?;
-    if what == "ls" {
-        return ls(of, &done(client.keys(request(api::KeysRequest {})))?.keys);
+pub(super) fn key(program: &str, matches: &ArgMatches) -> Result<(), Failure> {
+    let Some((subcommand, matches)) = matches.subcommand() else { return Ok(()) };
+    let mut client = users(matches)?;
+    if subcommand == "ls" {
+        let keys = done(client.keys(request(api::KeysRequest {})))?.keys;
+        return ls(matches, &keys);
     }
 
-    let at_once = of.get_flag("at-once");
+    let at_once = matches.get_flag("at-once");
     let kid = done(client.rotate_keys(request(api::RotateKeysRequest { at_once })))?.kid;
     let earlier = if at_once { "are rejected from now on" } else { "stay valid until they expire" };
     say(&format!("{program}: key {kid} now signs new tokens; tokens of earlier keys {earlier}"));
     Ok(())
 }
 
-fn ls(of: &ArgMatches, found: &[api::SigningKey]) -> Result<(), Failure> {
+fn ls(matches: &ArgMatches, keys: &[api::SigningKey]) -> Result<(), Failure> {
     let row = |key: &api::SigningKey| {
         let state = match key.expires_ms {
             0 => "signing".to_string(),
@@ -74,19 +75,19 @@ fn ls(of: &ArgMatches, found: &[api::SigningKey]) -> Result<(), Failure> {
     };
     let json =
         |key: &api::SigningKey| json!({"kid": key.kid, "created_ms": key.created_ms, "expires_ms": key.expires_ms});
-    list(of, found, (&["KEY", "CREATED", "STATE"], 3), row, json)
+    list(matches, keys, &["KEY", "CREATED", "STATE"], 3, row, json)
 }
 
-pub(super) fn policy(of: &ArgMatches) -> Result<(), Failure> {
-    let Some((what, of)) = of.subcommand() else { return Ok(()) };
-    let mut client = users(of)?;
-    if what == "set" {
-        let registration = text(of, "registration") == "open";
+pub(super) fn policy(matches: &ArgMatches) -> Result<(), Failure> {
+    let Some((subcommand, matches)) = matches.subcommand() else { return Ok(()) };
+    let mut client = users(matches)?;
+    if subcommand == "set" {
+        let registration = text(matches, "registration") == "open";
         return done(client.set_policy(request(api::AccessPolicy { registration }))).map(drop);
     }
     let open = done(client.policy(request(api::PolicyRequest {})))?.registration;
     let word = if open { "open" } else { "closed" };
-    show(of, word, vec![("registration", word.into())], &json!({ "registration": word }))
+    show(matches, word, vec![("registration", word.into())], &json!({ "registration": word }))
 }
 
 #[cfg(test)]

@@ -61,30 +61,32 @@ pub(super) fn commands(program: &str) -> [Command; 5] {
     [login, logout, whoami, passwd, register]
 }
 
-pub(super) fn login(program: &str, of: &ArgMatches) -> Result<(), Failure> {
-    let (address, channel) = ClusterArgs::from_arg_matches(of)?.open()?;
+pub(super) fn login(program: &str, matches: &ArgMatches) -> Result<(), Failure> {
+    let (address, channel) = ClusterArgs::from_arg_matches(matches)?.open()?;
     let store = Store::new()?;
-    let passwords = Passwords::of(of);
+    let passwords = Passwords::of(matches);
     if !passwords.is_stdin() && std::io::stdin().is_terminal() {
         // Make a cheap call first, so that a wrong address is reported before the user types a password.
         done(AccessClient::new(channel.clone()).jwks(request(api::JwksRequest {})))?;
     }
 
-    let user = match of.get_one::<String>("user") {
+    let user = match matches.get_one::<String>("user") {
         Some(user) => user.clone(),
         None if passwords.is_stdin() => {
             return Err(Failure::Usage("--password-stdin needs a user name: login USER --password-stdin".into()));
         }
-        None => terminal::word("user: ", "pass the user name and the password: login USER --password-stdin")?,
+        None => terminal::read_echoed("user: ", "pass the user name and the password: login USER --password-stdin")?,
     };
     let password = passwords.read_existing(&format!("password of {user} at {address}: "))?;
     let answer = finish(channel.begin_session(&user, &password))?;
     let must_change = answer.must_change;
     let entry = Entry::of(answer);
     finish(store.keep(&address, Some(entry.clone())))?;
+
     let user = &entry.user;
     let until = date(entry.session_expires_ms);
     say(&format!("{program}: logged in to {address} as {user} until {until} UTC"));
+
     let channel = channel.with_token(&entry.access_token)?;
     finish(masters::learn(&address, &channel))?;
     if bearer::from_environment()?.is_some() {
@@ -93,28 +95,27 @@ pub(super) fn login(program: &str, of: &ArgMatches) -> Result<(), Failure> {
         ));
     }
 
-    match must_change {
-        true => change_first(program, &passwords, &channel, &password),
-        false => Ok(()),
+    if must_change {
+        change_first(program, &passwords, &channel, &password)?;
     }
+    Ok(())
 }
 
 /// Asks for a new password, when the cluster requires a change before any other request. If standard input has no new
 /// password, the session is kept, and a message advises running `passwd`.
 fn change_first(program: &str, passwords: &Passwords, channel: &Client, old: &Secret) -> Result<(), Failure> {
-    let first = format!("{program}: change your password before you continue");
-    let new = match passwords.is_stdin() {
-        true => terminal::line()?.filter(|line| !line.is_empty()),
-        false => {
-            say(&first);
-            Some(passwords.new_one("new password: ")?)
-        }
+    let reminder = format!("{program}: change your password before you continue");
+    let new = if passwords.is_stdin() {
+        terminal::line()?.filter(|line| !line.is_empty())
+    } else {
+        say(&reminder);
+        Some(passwords.read_new("new password: ")?)
     };
 
     match new {
         Some(new) => change(program, channel, old, &new),
         None => {
-            say(&format!("{first}: {program} passwd"));
+            say(&format!("{reminder}: {program} passwd"));
             Ok(())
         }
     }
@@ -126,18 +127,18 @@ fn change(program: &str, channel: &Client, old: &Secret, new: &Secret) -> Result
     Ok(())
 }
 
-pub(super) fn passwd(program: &str, of: &ArgMatches) -> Result<(), Failure> {
-    let channel = ClusterArgs::from_arg_matches(of)?.channel()?;
-    let passwords = Passwords::of(of);
+pub(super) fn passwd(program: &str, matches: &ArgMatches) -> Result<(), Failure> {
+    let channel = ClusterArgs::from_arg_matches(matches)?.channel()?;
+    let passwords = Passwords::of(matches);
     let old = passwords.read_existing("old password: ")?;
-    let new = passwords.new_one("new password: ")?;
+    let new = passwords.read_new("new password: ")?;
     change(program, &channel, &old, &new)
 }
 
-pub(super) fn register(program: &str, of: &ArgMatches) -> Result<(), Failure> {
-    let (address, channel) = ClusterArgs::from_arg_matches(of)?.open()?;
-    let user = text(of, "user");
-    let password = Passwords::of(of).new_one(&format!("password for {user} at {address}: "))?;
+pub(super) fn register(program: &str, matches: &ArgMatches) -> Result<(), Failure> {
+    let (address, channel) = ClusterArgs::from_arg_matches(matches)?.open()?;
+    let user = text(matches, "user");
+    let password = Passwords::of(matches).read_new(&format!("password for {user} at {address}: "))?;
     let register = api::RegisterRequest { user: user.clone(), password: password.to_string() };
     done(AccessClient::new(channel).register(request(register)))?;
     say(&format!(
@@ -154,70 +155,77 @@ enum Ended {
     /// The session had already ended.
     Before,
     /// The request failed with this error, so the session may still be valid.
-    Unsaid(String),
+    Failed(String),
 }
 
 fn end(channel: Client, all: bool) -> Result<Ended, Failure> {
     let mut client = AccessClient::new(channel);
-    let asked = client.logout(request(api::LogoutRequest { all }));
-    Ok(match block_on(async { Ok(tokio::time::timeout(deadline(WITHIN)?, asked).await) })? {
+    let call = client.logout(request(api::LogoutRequest { all }));
+    let reply = block_on(async { Ok(tokio::time::timeout(deadline(WITHIN)?, call).await) })?;
+    Ok(match reply {
         Ok(Ok(answer)) => Ended::Now(answer.into_inner().sessions),
         Ok(Err(status)) if status.code() == Code::Unauthenticated => Ended::Before,
-        Ok(Err(status)) => Ended::Unsaid(grpc_status::outcome(&status).to_string()),
-        Err(_) => Ended::Unsaid(format!("no answer within {WITHIN:?}")),
+        Ok(Err(status)) => Ended::Failed(grpc_status::outcome(&status).to_string()),
+        Err(_) => Ended::Failed(format!("no answer within {WITHIN:?}")),
     })
 }
 
-pub(super) fn logout(program: &str, of: &ArgMatches) -> Result<(), Failure> {
-    let (address, channel) = ClusterArgs::from_arg_matches(of)?.open()?;
-    let given = bearer::from_environment()?;
+pub(super) fn logout(program: &str, matches: &ArgMatches) -> Result<(), Failure> {
+    let (address, channel) = ClusterArgs::from_arg_matches(matches)?.open()?;
+    let environment_token = bearer::from_environment()?;
 
     // A token from an environment variable is not in the credentials file, so leave that file alone.
-    let store = if given.is_some() { None } else { Store::new().ok() };
-    let stored = store
-        .as_ref()
-        .map_or(Ok(address.clone()), |store| finish(masters::login_address(store, &address, &channel)))?;
-    let kept = store.as_ref().map(|store| store.get(&stored)).transpose()?.flatten();
-    if given.is_none() && kept.is_none() {
+    let store = if environment_token.is_some() { None } else { Store::new().ok() };
+    let login_address = match &store {
+        Some(store) => finish(masters::login_address(store, &address, &channel))?,
+        None => address.clone(),
+    };
+    let saved_entry = match &store {
+        Some(store) => store.get(&login_address)?,
+        None => None,
+    };
+    if environment_token.is_none() && saved_entry.is_none() {
         say(&format!("{program}: not logged in to {address}"));
         return Ok(());
     }
 
-    let ended = end(finish(channel.with_saved_login(&stored))?, of.get_flag("all"))?;
-    let until = kept.as_ref().map_or(0, |entry| entry.session_expires_ms);
-    let holds = match until {
+    let channel = finish(channel.with_saved_login(&login_address))?;
+    let ended = end(channel, matches.get_flag("all"))?;
+
+    let until = saved_entry.as_ref().map_or(0, |entry| entry.session_expires_ms);
+    let still_valid = match until {
         0 => "the session is still valid".to_string(),
         until => format!("the session is still valid until {} UTC", date(until)),
     };
-    let told = match ended {
+    let message = match ended {
         Ended::Now(n) => format!("logged out of {address}: {} ended", counted(n.into(), "session")),
         Ended::Before => format!("logged out of {address}: the session had already ended"),
-        Ended::Unsaid(_) if of.get_flag("forget") => format!("forgot the session with {address}; {holds}"),
-        Ended::Unsaid(why) => {
+        Ended::Failed(_) if matches.get_flag("forget") => format!("forgot the session with {address}; {still_valid}"),
+        Ended::Failed(why) => {
             return Err(Failure::Cluster(format!(
-                "{why}; {holds}; use --forget to remove its tokens from this machine anyway"
+                "{why}; {still_valid}; use --forget to remove its tokens from this machine anyway"
             )));
         }
     };
 
     if let Some(store) = store {
-        finish(store.keep(&stored, None))?;
+        finish(store.keep(&login_address, None))?;
     }
 
-    say(&format!("{program}: {told}"));
+    say(&format!("{program}: {message}"));
     Ok(())
 }
 
-pub(super) fn whoami(of: &ArgMatches) -> Result<(), Failure> {
-    let me = done(access(of)?.who_am_i(request(api::WhoAmIRequest {})))?;
+pub(super) fn whoami(matches: &ArgMatches) -> Result<(), Failure> {
+    let me = done(access(matches)?.who_am_i(request(api::WhoAmIRequest {})))?;
     let json = json!({
         "user": me.user, "role": me.role, "rights": me.rights, "session": me.session, "expires_ms": me.expires_ms,
         "must_change": me.must_change, "prefix": me.prefix, "quota": quota_json(me.quota.as_ref()),
     });
-    let left = Duration::from_millis(me.expires_ms.saturating_sub(now_ms()));
+    let remaining = Duration::from_millis(me.expires_ms.saturating_sub(now_ms()));
     let expires = match me.expires_ms {
         0 => String::new(),
-        ms => format!("{} UTC, in {} min", date(ms), left.as_secs() / 60),
+        ms => format!("{} UTC, in {} min", date(ms), remaining.as_secs() / 60),
     };
 
     let rows = vec![
@@ -230,5 +238,5 @@ pub(super) fn whoami(of: &ArgMatches) -> Result<(), Failure> {
         ("files", me.prefix),
         ("quota", quota_text(me.quota.as_ref())),
     ];
-    show(of, &me.user, rows, &json)
+    show(matches, &me.user, rows, &json)
 }

@@ -21,28 +21,29 @@ use crate::cli::client::{Client, ClusterArgs, channel, done};
 use crate::cli::output::{Failure, format, stdout, table};
 use crate::client::request;
 
-/// Adds the access commands to `all`.
-pub(super) fn commands(program: &str, all: Command) -> Command {
-    let own = login::commands(program).into_iter();
-    let ours = [users::command(program), tokens::command(program), roles::command(program)].into_iter();
-    let ours = own.chain(ours).chain(keys::commands(program)).chain([audit::command(program)]);
-    all.subcommands(ours.map(ClusterArgs::augment_args))
+/// Adds the access commands to `root`.
+pub(super) fn commands(program: &str, root: Command) -> Command {
+    let mut commands = Vec::from(login::commands(program));
+    commands.extend([users::command(program), tokens::command(program), roles::command(program)]);
+    commands.extend(keys::commands(program));
+    commands.push(audit::command(program));
+    root.subcommands(commands.into_iter().map(ClusterArgs::augment_args))
 }
 
 /// Runs an access command. Returns `None` for any other command.
-pub(super) fn command(program: &str, (name, of): (&str, &ArgMatches)) -> Option<Result<(), Failure>> {
+pub(super) fn command(program: &str, name: &str, matches: &ArgMatches) -> Option<Result<(), Failure>> {
     Some(match name {
-        "login" => login::login(program, of),
-        "logout" => login::logout(program, of),
-        "whoami" => login::whoami(of),
-        "passwd" => login::passwd(program, of),
-        "register" => login::register(program, of),
-        "user" => users::run(program, of),
-        "token" => tokens::run(program, of),
-        "role" => roles::run(program, of),
-        "key" => keys::key(program, of),
-        "policy" => keys::policy(of),
-        "audit" => audit::audit(of),
+        "login" => login::login(program, matches),
+        "logout" => login::logout(program, matches),
+        "whoami" => login::whoami(matches),
+        "passwd" => login::passwd(program, matches),
+        "register" => login::register(program, matches),
+        "user" => users::run(program, matches),
+        "token" => tokens::run(program, matches),
+        "role" => roles::run(program, matches),
+        "key" => keys::key(program, matches),
+        "policy" => keys::policy(matches),
+        "audit" => audit::audit(matches),
         _ => return None,
     })
 }
@@ -67,53 +68,55 @@ fn password_stdin(help: &'static str) -> Arg {
     Arg::new("password-stdin").long("password-stdin").action(ArgAction::SetTrue).help(help)
 }
 
-fn text(of: &ArgMatches, id: &str) -> String {
-    of.get_one::<String>(id).cloned().unwrap_or_default()
+fn text(matches: &ArgMatches, id: &str) -> String {
+    matches.get_one::<String>(id).cloned().unwrap_or_default()
 }
 
-fn access(of: &ArgMatches) -> Result<AccessClient<Client>, Failure> {
-    Ok(AccessClient::new(channel(of)?))
+fn access(matches: &ArgMatches) -> Result<AccessClient<Client>, Failure> {
+    Ok(AccessClient::new(channel(matches)?))
 }
 
-fn users(of: &ArgMatches) -> Result<UsersClient<Client>, Failure> {
-    Ok(UsersClient::new(channel(of)?))
+fn users(matches: &ArgMatches) -> Result<UsersClient<Client>, Failure> {
+    Ok(UsersClient::new(channel(matches)?))
 }
 
-/// The column names of a listing, and how many of them are shown without `-o wide`.
-type Columns<'c> = (&'c [&'c str], usize);
-
-/// Prints a listing in the format of `--output`. The first cell of a row is the name.
+/// Prints a listing in the format of `--output`. The first cell of a row is the name. Only the first `narrow` columns
+/// are shown without `-o wide`.
 fn list<T>(
-    of: &ArgMatches,
-    found: &[T],
-    (head, narrow): Columns<'_>,
+    matches: &ArgMatches,
+    items: &[T],
+    head: &[&str],
+    narrow: usize,
     row: impl Fn(&T) -> Vec<String>,
     json: impl Fn(&T) -> Value,
 ) -> Result<(), Failure> {
-    stdout::print(match format(of) {
-        "json" => Value::from(found.iter().map(json).collect::<Vec<_>>()).to_string() + "\n",
-        "name" => found.iter().map(|one| row(one).into_iter().next().unwrap_or_default() + "\n").collect(),
+    stdout::print(match format(matches) {
+        "json" => Value::from(items.iter().map(json).collect::<Vec<_>>()).to_string() + "\n",
+        "name" => items.iter().map(|item| row(item).into_iter().next().unwrap_or_default() + "\n").collect(),
         format => {
             let columns = if format == "wide" { head.len() } else { narrow };
-            let head = head.iter().map(ToString::to_string).collect();
-            let rows = std::iter::once(head).chain(found.iter().map(row));
-            table(&rows.map(|row: Vec<String>| row.into_iter().take(columns).collect()).collect::<Vec<_>>())
+            let mut rows = vec![head.iter().map(ToString::to_string).collect::<Vec<_>>()];
+            rows.extend(items.iter().map(row));
+            for row in &mut rows {
+                row.truncate(columns);
+            }
+            table(&rows)
         }
     })
 }
 
 /// Prints a single record in the format of `--output`. The table leaves out empty values.
-fn show(of: &ArgMatches, name: &str, rows: Vec<(&str, String)>, json: &Value) -> Result<(), Failure> {
-    stdout::print(match format(of) {
+fn show(matches: &ArgMatches, name: &str, rows: Vec<(&str, String)>, json: &Value) -> Result<(), Failure> {
+    stdout::print(match format(matches) {
         "json" => format!("{json}\n"),
         "name" => format!("{name}\n"),
         _ => {
-            let told = rows.into_iter().filter(|(_, value)| !value.is_empty());
-            table(&told.map(|(name, value)| vec![name.to_string(), value]).collect::<Vec<_>>())
+            let filled = rows.into_iter().filter(|(_, value)| !value.is_empty());
+            table(&filled.map(|(name, value)| vec![name.to_string(), value]).collect::<Vec<_>>())
         }
     })
 }
 
-fn yes(is: bool) -> String {
-    if is { "yes".into() } else { String::new() }
+fn yes(flag: bool) -> String {
+    if flag { "yes".into() } else { String::new() }
 }

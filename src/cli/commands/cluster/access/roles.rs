@@ -47,46 +47,46 @@ pub(super) fn command(program: &str) -> Command {
         .after_help(format!("Example:\n  {program} role ls"))
 }
 
-pub(super) fn run(program: &str, of: &ArgMatches) -> Result<(), Failure> {
-    let Some((what, of)) = of.subcommand() else { return Ok(()) };
-    match what {
-        "ls" => ls(of),
-        "rights" => rights(of),
-        "put" => put(program, of),
+pub(super) fn run(program: &str, matches: &ArgMatches) -> Result<(), Failure> {
+    let Some((subcommand, matches)) = matches.subcommand() else { return Ok(()) };
+    match subcommand {
+        "ls" => ls(matches),
+        "rights" => rights(matches),
+        "put" => put(program, matches),
         _ => {
-            let name = text(of, "name");
-            done(users(of)?.remove_role(request(api::RemoveRoleRequest { name: name.clone() })))?;
+            let name = text(matches, "name");
+            done(users(matches)?.remove_role(request(api::RemoveRoleRequest { name: name.clone() })))?;
             say(&format!("{program}: removed role {name}"));
             Ok(())
         }
     }
 }
 
-fn ls(of: &ArgMatches) -> Result<(), Failure> {
-    let found = done(users(of)?.roles(request(api::RolesRequest {})))?.roles;
+fn ls(matches: &ArgMatches) -> Result<(), Failure> {
+    let roles = done(users(matches)?.roles(request(api::RolesRequest {})))?.roles;
     let row = |role: &api::Role| {
         let rights = role.rights.join(" ");
         vec![role.name.clone(), yes(role.built_in), role.rights.len().to_string(), rights]
     };
     let json = |role: &api::Role| json!({"name": role.name, "built_in": role.built_in, "rights": role.rights});
-    list(of, &found, (&["ROLE", "BUILT-IN", "RIGHTS", "WHICH"], 3), row, json)
+    list(matches, &roles, &["ROLE", "BUILT-IN", "RIGHTS", "WHICH"], 3, row, json)
 }
 
 /// A right, its name, and what it allows.
 type RightRow = (Right, &'static str, &'static str);
 
 /// Prints the rights that this version of the program knows.
-fn rights(of: &ArgMatches) -> Result<(), Failure> {
+fn rights(matches: &ArgMatches) -> Result<(), Failure> {
     let row = |(_, name, about): &RightRow| vec![name.to_string(), about.to_string()];
     let json = |(_, name, about): &RightRow| json!({"right": name, "allows": about});
-    list(of, RIGHTS, (&["RIGHT", "ALLOWS"], 2), row, json)
+    list(matches, RIGHTS, &["RIGHT", "ALLOWS"], 2, row, json)
 }
 
-fn put(program: &str, of: &ArgMatches) -> Result<(), Failure> {
-    let rights: Vec<String> = of.get_many::<String>("right").into_iter().flatten().cloned().collect();
-    let name = text(of, "name");
-    let n = rights.len();
-    done(users(of)?.put_role(request(api::Role { name: name.clone(), rights, built_in: false })))?;
-    say(&format!("{program}: role {name} now has {}", counted(n as u64, "right")));
+fn put(program: &str, matches: &ArgMatches) -> Result<(), Failure> {
+    let rights: Vec<String> = matches.get_many::<String>("right").into_iter().flatten().cloned().collect();
+    let name = text(matches, "name");
+    let count = rights.len();
+    done(users(matches)?.put_role(request(api::Role { name: name.clone(), rights, built_in: false })))?;
+    say(&format!("{program}: role {name} now has {}", counted(count as u64, "right")));
     Ok(())
 }

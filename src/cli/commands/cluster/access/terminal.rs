@@ -13,7 +13,7 @@ use crate::cli::output::Failure;
 
 /// Initial capacity of a line, in bytes. Passwords fit, so the buffer is never reallocated, which would leave a copy
 /// of the password in freed memory.
-const ROOM: usize = 4 << 10;
+const LINE_CAPACITY: usize = 4 << 10;
 /// Maximum length of a line, in bytes.
 const MAX_LINE: usize = 64 << 10;
 
@@ -28,7 +28,7 @@ pub(in crate::cli::commands::cluster) fn line() -> Result<Option<Secret>, Failur
 
 /// Reads a line like `line`. Reading the byte `interrupt`, the terminal's Ctrl-C character, aborts the command.
 fn line_until(interrupt: Option<u8>) -> Result<Option<Secret>, Failure> {
-    let mut line = Zeroizing::new(Vec::<u8>::with_capacity(ROOM));
+    let mut line = Zeroizing::new(Vec::<u8>::with_capacity(LINE_CAPACITY));
     loop {
         let mut byte = [0_u8];
         match rustix::io::read(stdin(), &mut byte) {
@@ -56,16 +56,16 @@ fn ask(prompt: &str) {
     let _ = io::stderr().write_all(prompt.as_bytes()).and_then(|()| io::stderr().flush());
 }
 
-fn needs_terminal(instead: &str) -> Result<(), Failure> {
-    match io::stdin().is_terminal() {
-        true => Ok(()),
-        false => Err(Failure::Usage(format!("standard input is not a terminal; {instead}"))),
+fn require_terminal(advice: &str) -> Result<(), Failure> {
+    if !io::stdin().is_terminal() {
+        return Err(Failure::Usage(format!("standard input is not a terminal; {advice}")));
     }
+    Ok(())
 }
 
 /// Asks for a text that is echoed while the user types it.
-pub(super) fn word(prompt: &str, instead: &str) -> Result<String, Failure> {
-    needs_terminal(instead)?;
+pub(super) fn read_echoed(prompt: &str, advice: &str) -> Result<String, Failure> {
+    require_terminal(advice)?;
     ask(prompt);
     let line = line()?.ok_or(Failure::Interrupted { begun: false })?;
     Ok(line.trim().to_string())
@@ -81,18 +81,18 @@ struct HiddenInput {
 impl HiddenInput {
     fn begin() -> io::Result<Self> {
         let before = tcgetattr(stdin())?;
-        let mut unseen = before.clone();
+        let mut settings = before.clone();
         let key = before.special_codes[SpecialCodeIndex::VINTR];
 
         // 0 means that the terminal has no interrupt key.
-        let interrupt = (key != 0).then_some(key);
-        unseen.local_modes.remove(LocalModes::ECHO);
+        let interrupt = if key == 0 { None } else { Some(key) };
+        settings.local_modes.remove(LocalModes::ECHO);
         if let Some(key) = interrupt {
-            unseen.local_modes.remove(LocalModes::ISIG);
-            unseen.special_codes[SpecialCodeIndex::VEOL] = key;
+            settings.local_modes.remove(LocalModes::ISIG);
+            settings.special_codes[SpecialCodeIndex::VEOL] = key;
         }
 
-        tcsetattr(stdin(), OptionalActions::Now, &unseen)?;
+        tcsetattr(stdin(), OptionalActions::Now, &settings)?;
         Ok(Self { before, interrupt })
     }
 }
@@ -104,12 +104,12 @@ impl Drop for HiddenInput {
     }
 }
 
-fn unseen(prompt: &str) -> Result<Secret, Failure> {
-    needs_terminal("pass the password on standard input with --password-stdin")?;
-    let unseen = HiddenInput::begin().map_err(|e| Failure::System("turn off the terminal's echo", e))?;
+fn read_hidden(prompt: &str) -> Result<Secret, Failure> {
+    require_terminal("pass the password on standard input with --password-stdin")?;
+    let hidden_input = HiddenInput::begin().map_err(|e| Failure::System("turn off the terminal's echo", e))?;
     ask(prompt);
-    let line = line_until(unseen.interrupt);
-    drop(unseen);
+    let line = line_until(hidden_input.interrupt);
+    drop(hidden_input);
     ask("\n");
     line?.ok_or(Failure::Interrupted { begun: false })
 }
@@ -121,8 +121,8 @@ pub(super) struct Passwords {
 
 impl Passwords {
     /// Reads from standard input if `--password-stdin` is given, and otherwise from the terminal.
-    pub(super) fn of(of: &ArgMatches) -> Self {
-        Self { stdin: of.get_flag("password-stdin") }
+    pub(super) fn of(matches: &ArgMatches) -> Self {
+        Self { stdin: matches.get_flag("password-stdin") }
     }
 
     /// Whether passwords are read from standard input.
@@ -133,16 +133,17 @@ impl Passwords {
     /// Reads an existing password.
     pub(super) fn read_existing(&self, prompt: &str) -> Result<Secret, Failure> {
         if !self.stdin {
-            return unseen(prompt);
+            return read_hidden(prompt);
         }
-        let none = || Failure::Usage("standard input ended before the password; write it on a line of its own".into());
-        line()?.filter(|line| !line.is_empty()).ok_or_else(none)
+        let missing =
+            || Failure::Usage("standard input ended before the password; write it on a line of its own".into());
+        line()?.filter(|line| !line.is_empty()).ok_or_else(missing)
     }
 
     /// Reads a new password. On a terminal it has to be typed twice.
-    pub(super) fn new_one(&self, prompt: &str) -> Result<Secret, Failure> {
+    pub(super) fn read_new(&self, prompt: &str) -> Result<Secret, Failure> {
         let first = self.read_existing(prompt)?;
-        if !self.stdin && *unseen("again: ")? != *first {
+        if !self.stdin && *read_hidden("again: ")? != *first {
             return Err(Failure::Usage("the two passwords differ; the password was not changed".into()));
         }
         Ok(first)

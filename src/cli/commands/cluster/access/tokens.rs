@@ -49,30 +49,30 @@ pub(super) fn command(program: &str) -> Command {
         .after_help(format!("Example:\n  {program} token create --label nightly"))
 }
 
-pub(super) fn run(program: &str, of: &ArgMatches) -> Result<(), Failure> {
-    let Some((what, of)) = of.subcommand() else { return Ok(()) };
-    match what {
-        "create" => create(program, of),
+pub(super) fn run(program: &str, matches: &ArgMatches) -> Result<(), Failure> {
+    let Some((subcommand, matches)) = matches.subcommand() else { return Ok(()) };
+    match subcommand {
+        "create" => create(program, matches),
         "ls" => {
-            let own = api::SessionsRequest { user: String::new() };
-            let mut found = done(users(of)?.sessions(request(own)))?.sessions;
-            found.retain(|session| session.token);
-            list_sessions(of, &found)
+            let query = api::SessionsRequest { user: String::new() };
+            let mut sessions = done(users(matches)?.sessions(request(query)))?.sessions;
+            sessions.retain(|session| session.token);
+            list_sessions(matches, &sessions)
         }
-        _ => end_session(program, of),
+        _ => end_session(program, matches),
     }
 }
 
-fn create(program: &str, of: &ArgMatches) -> Result<(), Failure> {
-    let ttl_s = of.get_one::<u64>("ttl").copied().unwrap_or(0);
-    let create = api::CreateTokenRequest { label: text(of, "label"), ttl_s, role: text(of, "role") };
-    let made = done(users(of)?.create_token(request(create)))?;
-    if format(of) == "json" {
-        let json = json!({"token": made.token, "session": made.session, "expires_ms": made.expires_ms});
+fn create(program: &str, matches: &ArgMatches) -> Result<(), Failure> {
+    let ttl_s = matches.get_one::<u64>("ttl").copied().unwrap_or(0);
+    let create = api::CreateTokenRequest { label: text(matches, "label"), ttl_s, role: text(matches, "role") };
+    let created = done(users(matches)?.create_token(request(create)))?;
+    if format(matches) == "json" {
+        let json = json!({"token": created.token, "session": created.session, "expires_ms": created.expires_ms});
         return stdout::print(format!("{json}\n"));
     }
-    say(&format!("{program}: token {} is valid until {} UTC", made.session, date(made.expires_ms)));
-    stdout::print(made.token + "\n")
+    say(&format!("{program}: token {} is valid until {} UTC", created.session, date(created.expires_ms)));
+    stdout::print(created.token + "\n")
 }
 
 #[cfg(test)]
@@ -82,8 +82,8 @@ mod tests {
     #[test]
     fn ttl_sets_how_long_a_token_is_valid() {
         let ttl = |line: &str| {
-            let of = command("g").no_binary_name(true).try_get_matches_from(line.split(' '));
-            of.map(|of| of.subcommand().and_then(|(_, of)| of.get_one::<u64>("ttl").copied()))
+            let matches = command("g").no_binary_name(true).try_get_matches_from(line.split(' '));
+            matches.map(|matches| matches.subcommand().and_then(|(_, matches)| matches.get_one::<u64>("ttl").copied()))
         };
         assert_eq!(ttl("create").unwrap(), Some(30 * 24 * 3600));
         assert_eq!(ttl("create --ttl 12h").unwrap(), Some(12 * 3600));

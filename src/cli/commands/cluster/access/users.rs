@@ -53,10 +53,10 @@ fn prefix() -> Arg {
 
 pub(super) fn command(program: &str) -> Command {
     let name = || named("name", "NAME", "The user's name");
-    let one = |what: &'static str, about: &'static str| {
-        Command::new(what).about(about).arg(name()).after_help(format!("Example:\n  {program} user {what} ann"))
+    let user_command = |verb: &'static str, about: &'static str| {
+        Command::new(verb).about(about).arg(name()).after_help(format!("Example:\n  {program} user {verb} ann"))
     };
-    let add = one("add", "Create a user; a password is generated and printed, unless one is given")
+    let add = user_command("add", "Create a user; a password is generated and printed, unless one is given")
         .arg(
             Arg::new("role")
                 .long("role")
@@ -74,35 +74,38 @@ pub(super) fn command(program: &str) -> Command {
         .arg(prefix())
         .arg(account());
     let role = Arg::new("role").value_name("ROLE").required(true);
-    let set_role = one("set-role", "Give a user another role; its sessions and tokens end")
+    let set_role = user_command("set-role", "Give a user another role; its sessions and tokens end")
         .arg(role.help("The role; '' for none"))
         .after_help(format!("Example:\n  {program} user set-role ann user"));
     let account = Arg::new("account").value_name("NAMESPACE/NAME").required(true);
-    let set_account = one("set-account", "Bind a user to a service account of Kubernetes; its sessions and tokens end")
-        .arg(account.help("The service account; '' for none"))
-        .after_help(format!("Example:\n  {program} user set-account loader batch/loader"));
-    let changed = ArgGroup::new("changed").args(QUOTA).arg("prefix").multiple(true).required(true);
+    let set_account =
+        user_command("set-account", "Bind a user to a service account of Kubernetes; its sessions and tokens end")
+            .arg(account.help("The service account; '' for none"))
+            .after_help(format!("Example:\n  {program} user set-account loader batch/loader"));
+    let quota_group = ArgGroup::new("changed").args(QUOTA).arg("prefix").multiple(true).required(true);
     let set_quota =
-        quota_flags(one("set-quota", "Change a user's quotas; quotas without a flag stay as they are")).arg(prefix());
+        quota_flags(user_command("set-quota", "Change a user's quotas; quotas without a flag stay as they are"))
+            .arg(prefix());
     let set_quota = set_quota
-        .group(changed)
+        .group(quota_group)
         .after_help(format!("Example:\n  {program} user set-quota ann --jobs 10 --stored 100GiB"));
-    let reset = one("reset-password", "Set a new password, to be changed at the next login; sessions and tokens end")
-        .arg(password_stdin(
-            "Read the password from the first line of standard input; by default one is generated and printed",
-        ));
+    let reset =
+        user_command("reset-password", "Set a new password, to be changed at the next login; sessions and tokens end")
+            .arg(password_stdin(
+                "Read the password from the first line of standard input; by default one is generated and printed",
+            ));
     group("user", "Manage users: their roles, quotas, passwords and sessions")
         .subcommand(quota_flags(add).after_help(format!(
             "Examples:\n  {program} user add ann --role user\n  {program} user add ann --role user --jobs 10 --stored 100GiB"
         )))
-        .subcommand(one("rm", "Remove a user, but not the user's jobs, files and apps"))
+        .subcommand(user_command("rm", "Remove a user, but not the user's jobs, files and apps"))
         .subcommand(ls(program))
-        .subcommand(one("show", "Show a user").arg(output()))
+        .subcommand(user_command("show", "Show a user").arg(output()))
         .subcommand(set_role)
         .subcommand(set_account)
         .subcommand(set_quota)
-        .subcommand(one("disable", "Refuse a user's logins; its sessions and tokens end"))
-        .subcommand(one("enable", "Allow a user's logins again"))
+        .subcommand(user_command("disable", "Refuse a user's logins; its sessions and tokens end"))
+        .subcommand(user_command("enable", "Allow a user's logins again"))
         .subcommand(reset)
         .subcommand(sessions_command(program))
         .subcommand(end_session_command(program))
@@ -129,62 +132,76 @@ fn end_session_command(program: &str) -> Command {
         .after_help(format!("Example:\n  {program} user end-session 2a"))
 }
 
-pub(super) fn run(program: &str, of: &ArgMatches) -> Result<(), Failure> {
-    let Some((what, of)) = of.subcommand() else { return Ok(()) };
-    let name = of.try_get_one::<String>("name").ok().flatten().cloned().unwrap_or_default();
+pub(super) fn run(program: &str, matches: &ArgMatches) -> Result<(), Failure> {
+    let Some((subcommand, matches)) = matches.subcommand() else { return Ok(()) };
+    let name = matches.try_get_one::<String>("name").ok().flatten().cloned().unwrap_or_default();
     let change = api::ChangeUserRequest { name: name.clone(), ..Default::default() };
-    match what {
-        "add" => add(program, name, of),
-        "ls" => list_users(of),
-        "show" => show_user(&name, of),
+    match subcommand {
+        "add" => add(program, name, matches),
+        "ls" => list_users(matches),
+        "show" => show_user(&name, matches),
         "set-role" => {
-            let role = text(of, "role");
-            let told = if role.is_empty() { "now has no role".into() } else { format!("now has the role {role}") };
-            changed(program, of, api::ChangeUserRequest { role: Some(role), ..change }, &told)
+            let role = text(matches, "role");
+            let outcome = if role.is_empty() { "now has no role".into() } else { format!("now has the role {role}") };
+            change_user(program, matches, api::ChangeUserRequest { role: Some(role), ..change }, &outcome)
         }
         "set-account" => {
-            let account = text(of, "account");
-            let none = || "now has no service account".to_string();
-            let told = if account.is_empty() { none() } else { format!("now has the service account {account}") };
-            changed(program, of, api::ChangeUserRequest { service_account: Some(account), ..change }, &told)
+            let account = text(matches, "account");
+            let outcome = if account.is_empty() {
+                "now has no service account".to_string()
+            } else {
+                format!("now has the service account {account}")
+            };
+            change_user(program, matches, api::ChangeUserRequest { service_account: Some(account), ..change }, &outcome)
         }
         "set-quota" => {
-            let quota = if of_quota(of) { Some(quota(of, find(&name, of)?.quota.unwrap_or_default())) } else { None };
-            let prefix = of.get_one::<String>("prefix").cloned();
-            changed(program, of, api::ChangeUserRequest { quota, prefix, ..change }, "was updated")
+            let quota = if has_quota_flag(matches) {
+                let before = find(&name, matches)?.quota.unwrap_or_default();
+                Some(quota(matches, before))
+            } else {
+                None
+            };
+            let prefix = matches.get_one::<String>("prefix").cloned();
+            change_user(program, matches, api::ChangeUserRequest { quota, prefix, ..change }, "was updated")
         }
-        "disable" => {
-            changed(program, of, api::ChangeUserRequest { disabled: Some(true), ..change }, "can no longer log in")
-        }
-        "enable" => {
-            changed(program, of, api::ChangeUserRequest { disabled: Some(false), ..change }, "can log in again")
-        }
-        "reset-password" => reset(program, name, of),
+        "disable" => change_user(
+            program,
+            matches,
+            api::ChangeUserRequest { disabled: Some(true), ..change },
+            "can no longer log in",
+        ),
+        "enable" => change_user(
+            program,
+            matches,
+            api::ChangeUserRequest { disabled: Some(false), ..change },
+            "can log in again",
+        ),
+        "reset-password" => reset(program, name, matches),
         "rm" => {
-            done(users(of)?.remove(request(api::RemoveUserRequest { name: name.clone() })))?;
+            done(users(matches)?.remove(request(api::RemoveUserRequest { name: name.clone() })))?;
             say(&format!("{program}: removed user {name}"));
             Ok(())
         }
         "sessions" => {
-            let found = done(users(of)?.sessions(request(api::SessionsRequest { user: name })))?.sessions;
-            list_sessions(of, &found)
+            let found = done(users(matches)?.sessions(request(api::SessionsRequest { user: name })))?.sessions;
+            list_sessions(matches, &found)
         }
-        _ => end_session(program, of),
+        _ => end_session(program, matches),
     }
 }
 
 /// Whether a flag sets any part of the quota.
-fn of_quota(of: &ArgMatches) -> bool {
-    QUOTA.into_iter().any(|flag| of.contains_id(flag))
+fn has_quota_flag(matches: &ArgMatches) -> bool {
+    QUOTA.into_iter().any(|flag| matches.contains_id(flag))
 }
 
 /// Builds a quota from the flags. Limits that no flag sets keep their value from `before`.
-fn quota(of: &ArgMatches, before: api::Quota) -> api::Quota {
-    let number = |name: &str, before: u32| of.get_one::<u32>(name).copied().unwrap_or(before);
+fn quota(matches: &ArgMatches, before: api::Quota) -> api::Quota {
+    let number = |name: &str, before: u32| matches.get_one::<u32>(name).copied().unwrap_or(before);
     api::Quota {
         jobs: number("jobs", before.jobs),
         cores: number("cores", before.cores),
-        stored_bytes: of.get_one::<u64>("stored").copied().unwrap_or(before.stored_bytes),
+        stored_bytes: matches.get_one::<u64>("stored").copied().unwrap_or(before.stored_bytes),
         submissions_a_minute: number("submissions-per-minute", before.submissions_a_minute),
     }
 }
@@ -194,9 +211,17 @@ pub(super) fn quota_text(quota: Option<&api::Quota>) -> String {
     let quota = quota.copied().unwrap_or_default();
     let counts =
         [(quota.jobs, "jobs"), (quota.cores, "tasks at a time"), (quota.submissions_a_minute, "submissions a minute")];
-    let counts = counts.into_iter().filter(|(n, _)| *n > 0).map(|(n, what)| format!("{n} {what}"));
-    let stored = (quota.stored_bytes > 0).then(|| format!("{} stored", Size(quota.stored_bytes)));
-    counts.chain(stored).collect::<Vec<_>>().join(", ")
+
+    let mut limits = Vec::new();
+    for (count, unit) in counts {
+        if count > 0 {
+            limits.push(format!("{count} {unit}"));
+        }
+    }
+    if quota.stored_bytes > 0 {
+        limits.push(format!("{} stored", Size(quota.stored_bytes)));
+    }
+    limits.join(", ")
 }
 
 pub(super) fn quota_json(quota: Option<&api::Quota>) -> Value {
@@ -208,43 +233,51 @@ pub(super) fn quota_json(quota: Option<&api::Quota>) -> Value {
 }
 
 /// The password from standard input with `--password-stdin`; otherwise empty, so that the cluster generates one.
-fn password_from_stdin(of: &ArgMatches) -> Result<String, Failure> {
-    let passwords = Passwords::of(of);
-    Ok(if passwords.is_stdin() { passwords.read_existing("")?.to_string() } else { String::new() })
+fn password_from_stdin(matches: &ArgMatches) -> Result<String, Failure> {
+    let passwords = Passwords::of(matches);
+    if !passwords.is_stdin() {
+        return Ok(String::new());
+    }
+    Ok(passwords.read_existing("")?.to_string())
 }
 
 /// Prints the password if the cluster generated one.
-fn print_made_up(password: String) -> Result<(), Failure> {
+fn print_generated(password: String) -> Result<(), Failure> {
     if password.is_empty() { Ok(()) } else { stdout::print(password + "\n") }
 }
 
-fn add(program: &str, name: String, of: &ArgMatches) -> Result<(), Failure> {
+fn add(program: &str, name: String, matches: &ArgMatches) -> Result<(), Failure> {
     let user = api::AddUserRequest {
         name: name.clone(),
-        role: text(of, "role"),
-        password: password_from_stdin(of)?,
-        keep_password: of.get_flag("keep-password"),
-        quota: of_quota(of).then(|| quota(of, api::Quota::default())),
-        prefix: text(of, "prefix"),
-        service_account: text(of, "service-account"),
+        role: text(matches, "role"),
+        password: password_from_stdin(matches)?,
+        keep_password: matches.get_flag("keep-password"),
+        quota: if has_quota_flag(matches) { Some(quota(matches, api::Quota::default())) } else { None },
+        prefix: text(matches, "prefix"),
+        service_account: text(matches, "service-account"),
     };
 
-    let made = done(users(of)?.add(request(user)))?;
+    let reply = done(users(matches)?.add(request(user)))?;
     say(&format!("{program}: added user {name}"));
-    print_made_up(made.password)
+    print_generated(reply.password)
 }
 
-fn reset(program: &str, name: String, of: &ArgMatches) -> Result<(), Failure> {
-    let reset = api::ResetPasswordRequest { name: name.clone(), password: password_from_stdin(of)? };
-    let made = done(users(of)?.reset_password(request(reset)))?;
+fn reset(program: &str, name: String, matches: &ArgMatches) -> Result<(), Failure> {
+    let reset = api::ResetPasswordRequest { name: name.clone(), password: password_from_stdin(matches)? };
+    let reply = done(users(matches)?.reset_password(request(reset)))?;
     say(&format!("{program}: {name} has a new password, and must change it at the next login"));
-    print_made_up(made.password)
+    print_generated(reply.password)
 }
 
-fn changed(program: &str, of: &ArgMatches, change: api::ChangeUserRequest, told: &str) -> Result<(), Failure> {
+fn change_user(
+    program: &str,
+    matches: &ArgMatches,
+    change: api::ChangeUserRequest,
+    outcome: &str,
+) -> Result<(), Failure> {
     let name = change.name.clone();
-    done(users(of)?.change(request(change)))?;
-    say(&format!("{program}: {name} {told}"));
+    done(users(matches)?.change(request(change)))?;
+    say(&format!("{program}: {name} {outcome}"));
     Ok(())
 }
 
@@ -264,14 +297,14 @@ fn state(user: &api::User) -> &'static str {
     }
 }
 
-fn list_users(of: &ArgMatches) -> Result<(), Failure> {
-    let mut client = users(of)?;
-    let mut all = Vec::new();
+fn list_users(matches: &ArgMatches) -> Result<(), Failure> {
+    let mut client = users(matches)?;
+    let mut accounts = Vec::new();
     let mut page_token = String::new();
     loop {
         let page = api::ListUsersRequest { name: String::new(), page_size: PAGE, page_token };
         let page = done(client.list(request(page)))?;
-        all.extend(page.users);
+        accounts.extend(page.users);
         page_token = page.next_page_token;
         if page_token.is_empty() {
             break;
@@ -280,28 +313,31 @@ fn list_users(of: &ArgMatches) -> Result<(), Failure> {
 
     let head = ["USER", "ROLE", "STATE", "JOBS", "SESSIONS", "FILES", "QUOTA", "CREATED", "ACCOUNT"];
     let row = |user: &api::User| {
-        let jobs = user.jobs.to_string();
-        let sessions = user.sessions.to_string();
-        let quota = quota_text(user.quota.as_ref());
-        let created = date(user.created_ms);
-        let name = user.name.clone();
-        let role = user.role.clone();
-        let files = user.prefix.clone();
-        vec![name, role, state(user).into(), jobs, sessions, files, quota, created, user.service_account.clone()]
+        vec![
+            user.name.clone(),
+            user.role.clone(),
+            state(user).into(),
+            user.jobs.to_string(),
+            user.sessions.to_string(),
+            user.prefix.clone(),
+            quota_text(user.quota.as_ref()),
+            date(user.created_ms),
+            user.service_account.clone(),
+        ]
     };
-    list(of, &all, (&head, 5), row, as_json)
+    list(matches, &accounts, &head, 5, row, as_json)
 }
 
 /// Fetches one user by name.
-fn find(name: &str, of: &ArgMatches) -> Result<api::User, Failure> {
-    let wanted = api::ListUsersRequest { name: name.into(), ..Default::default() };
-    let found = done(users(of)?.list(request(wanted)))?.users;
-    let none = || Failure::Cluster(format!("user {name} does not exist; list users with user ls"));
-    found.into_iter().next().ok_or_else(none)
+fn find(name: &str, matches: &ArgMatches) -> Result<api::User, Failure> {
+    let query = api::ListUsersRequest { name: name.into(), ..Default::default() };
+    let found = done(users(matches)?.list(request(query)))?.users;
+    let not_found = || Failure::Cluster(format!("user {name} does not exist; list users with user ls"));
+    found.into_iter().next().ok_or_else(not_found)
 }
 
-fn show_user(name: &str, of: &ArgMatches) -> Result<(), Failure> {
-    let user = find(name, of)?;
+fn show_user(name: &str, matches: &ArgMatches) -> Result<(), Failure> {
+    let user = find(name, matches)?;
     let rows = vec![
         ("user", user.name.clone()),
         ("role", user.role.clone()),
@@ -313,10 +349,10 @@ fn show_user(name: &str, of: &ArgMatches) -> Result<(), Failure> {
         ("created", date(user.created_ms)),
         ("account", user.service_account.clone()),
     ];
-    show(of, &user.name, rows, &as_json(&user))
+    show(matches, &user.name, rows, &as_json(&user))
 }
 
-pub(super) fn list_sessions(of: &ArgMatches, found: &[api::Session]) -> Result<(), Failure> {
+pub(super) fn list_sessions(matches: &ArgMatches, sessions: &[api::Session]) -> Result<(), Failure> {
     let head = ["SESSION", "USER", "TOKEN", "LABEL", "ENDS", "ROLE", "CREATED", "USED"];
     let row = |session: &api::Session| {
         let api::Session { id, user, token, label, role, created_ms, used_ms, expires_ms } = session.clone();
@@ -329,12 +365,12 @@ pub(super) fn list_sessions(of: &ArgMatches, found: &[api::Session]) -> Result<(
             "expires_ms": session.expires_ms,
         })
     };
-    list(of, found, (&head, 5), row, json)
+    list(matches, sessions, &head, 5, row, json)
 }
 
-pub(super) fn end_session(program: &str, of: &ArgMatches) -> Result<(), Failure> {
-    let session = text(of, "session");
-    done(users(of)?.end_session(request(api::EndSessionRequest { session: session.clone() })))?;
+pub(super) fn end_session(program: &str, matches: &ArgMatches) -> Result<(), Failure> {
+    let session = text(matches, "session");
+    done(users(matches)?.end_session(request(api::EndSessionRequest { session: session.clone() })))?;
     say(&format!("{program}: ended session {session}"));
     Ok(())
 }
@@ -351,10 +387,10 @@ mod tests {
     #[test]
     fn quota_values_without_a_flag_are_kept() {
         let before = api::Quota { jobs: 1, cores: 2, stored_bytes: 3, submissions_a_minute: 4 };
-        assert!(!of_quota(&parsed("")));
+        assert!(!has_quota_flag(&parsed("")));
         assert_eq!(quota(&parsed(""), before), before);
         let said = parsed("--jobs 0 --stored 1GiB");
-        assert!(of_quota(&said));
+        assert!(has_quota_flag(&said));
         assert_eq!(quota(&said, before), api::Quota { jobs: 0, stored_bytes: 1 << 30, ..before });
         assert_eq!((bytes("0"), bytes("1k")), (Ok(0), Ok(1024)));
     }

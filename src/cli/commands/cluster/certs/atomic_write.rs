@@ -31,16 +31,22 @@ pub(super) struct File<'a> {
 ///
 /// Fails if a file exists already or cannot be written.
 pub(super) fn put(folder: &Path, files: &[File<'_>], force: bool) -> Result<(), Failure> {
-    if let Some(taken) = files.iter().map(|file| folder.join(&file.name)).find(|path| path.exists() && !force) {
-        return Err(exists(&taken));
+    for file in files {
+        let path = folder.join(&file.name);
+        if path.exists() && !force {
+            return Err(exists(&path));
+        }
     }
 
     std::fs::create_dir_all(folder).map_err(failed(folder))?;
     // Write all files under temporary names before renaming any of them.
-    let written = files.iter().map(|file| write(folder, file).map_err(failed(&folder.join(&file.name))));
-    let written = written.collect::<Result<Vec<TempPath>, _>>()?;
-    let mut fresh = Fresh::default();
+    let mut written = Vec::new();
+    for file in files {
+        let path = folder.join(&file.name);
+        written.push(write(folder, file).map_err(failed(&path))?);
+    }
 
+    let mut fresh = CreatedFiles::default();
     for (file, text) in files.iter().zip(written) {
         let path = folder.join(&file.name);
         if force {
@@ -69,9 +75,9 @@ fn failed(path: &Path) -> impl FnOnce(io::Error) -> Failure + use<> {
 
 /// Newly created files that did not replace existing ones. Dropping this deletes them.
 #[derive(Default)]
-struct Fresh(Vec<PathBuf>);
+struct CreatedFiles(Vec<PathBuf>);
 
-impl Drop for Fresh {
+impl Drop for CreatedFiles {
     fn drop(&mut self) {
         for path in &self.0 {
             // Ignore errors: the failure that caused this cleanup is reported instead.

@@ -116,11 +116,11 @@ fn key_of(name: &str) -> String {
     format!("{name}-key")
 }
 
-pub(super) fn certs(program: &str, of: &ArgMatches) -> Result<(), Failure> {
-    match of.subcommand() {
-        Some(("init", of)) => init(program, of),
-        Some(("issue", of)) => issue(of),
-        Some(("show", of)) => show(of),
+pub(super) fn certs(program: &str, matches: &ArgMatches) -> Result<(), Failure> {
+    match matches.subcommand() {
+        Some(("init", matches)) => init(program, matches),
+        Some(("issue", matches)) => issue(matches),
+        Some(("show", matches)) => show(matches),
         _ => Ok(()),
     }
 }
@@ -129,35 +129,36 @@ fn failed(e: Error) -> Failure {
     Failure::Usage(e.to_string())
 }
 
-fn folder(of: &ArgMatches) -> PathBuf {
-    of.get_one::<PathBuf>("dir").cloned().unwrap_or_default()
+fn folder(matches: &ArgMatches) -> PathBuf {
+    matches.get_one::<PathBuf>("dir").cloned().unwrap_or_default()
 }
 
 /// Signs a certificate for the host names in `--name`, valid for `--days`.
-fn sign(authority: &Authority, roles: Roles, of: &ArgMatches) -> Result<Pair, Failure> {
-    let names: Vec<String> = of.get_many::<String>("name").into_iter().flatten().cloned().collect();
-    let days = of.get_one::<u32>("days").copied().unwrap_or(NODE_DAYS);
+fn sign(authority: &Authority, roles: Roles, matches: &ArgMatches) -> Result<Pair, Failure> {
+    let names: Vec<String> = matches.get_many::<String>("name").into_iter().flatten().cloned().collect();
+    let days = matches.get_one::<u32>("days").copied().unwrap_or(NODE_DAYS);
     authority.sign(roles, &names, SystemTime::now(), days).map_err(failed)
 }
 
 /// Writes certificates and their keys, either all files or none.
-fn put(of: &ArgMatches, pairs: &[(String, Pair)]) -> Result<(), Failure> {
-    let files = pairs.iter().flat_map(|(name, pair)| {
-        let key = File { name: format!("{}.pem", key_of(name)), text: &pair.key, secret: true };
-        [key, File { name: format!("{name}.pem"), text: &pair.certificate, secret: false }]
-    });
-    atomic_write::put(&folder(of), &files.collect::<Vec<_>>(), of.get_flag("force"))
+fn put(matches: &ArgMatches, pairs: &[(String, Pair)]) -> Result<(), Failure> {
+    let mut files = Vec::new();
+    for (name, pair) in pairs {
+        files.push(File { name: format!("{}.pem", key_of(name)), text: &pair.key, secret: true });
+        files.push(File { name: format!("{name}.pem"), text: &pair.certificate, secret: false });
+    }
+    atomic_write::put(&folder(matches), &files, matches.get_flag("force"))
 }
 
-fn init(program: &str, of: &ArgMatches) -> Result<(), Failure> {
-    let (authority, own) = Authority::new(SystemTime::now()).map_err(failed)?;
-    let mut pairs = vec![(AUTHORITY.to_string(), own)];
+fn init(program: &str, matches: &ArgMatches) -> Result<(), Failure> {
+    let (authority, authority_pair) = Authority::new(SystemTime::now()).map_err(failed)?;
+    let mut pairs = vec![(AUTHORITY.to_string(), authority_pair)];
     for (name, roles) in ROLES {
-        pairs.push((name.to_string(), sign(&authority, roles, of)?));
+        pairs.push((name.to_string(), sign(&authority, roles, matches)?));
     }
 
-    put(of, &pairs)?;
-    let dir = folder(of);
+    put(matches, &pairs)?;
+    let dir = folder(matches);
     let dir = dir.display();
     let next = format!(
         "created in {dir}: an authority, valid for {AUTHORITY_DAYS} days, and certificates for a master, a worker and a \
@@ -167,15 +168,15 @@ fn init(program: &str, of: &ArgMatches) -> Result<(), Failure> {
     stdout::print(next)
 }
 
-fn issue(of: &ArgMatches) -> Result<(), Failure> {
-    let dir = folder(of);
+fn issue(matches: &ArgMatches) -> Result<(), Failure> {
+    let dir = folder(matches);
     let certificate = read(&dir.join(format!("{AUTHORITY}.pem")))?;
     let key = read(&dir.join(format!("{}.pem", key_of(AUTHORITY))))?;
     let authority = Authority::of(&certificate, &key).map_err(failed)?;
-    let role = of.get_one::<String>("role").map_or("", String::as_str);
+    let role = matches.get_one::<String>("role").map_or("", String::as_str);
     let roles = ROLES.iter().find(|(name, _)| *name == role).map_or(Roles::NONE, |(_, roles)| *roles);
-    let name = of.get_one::<String>("out").cloned().unwrap_or_default();
-    put(of, &[(name, sign(&authority, roles, of)?)])
+    let name = matches.get_one::<String>("out").cloned().unwrap_or_default();
+    put(matches, &[(name, sign(&authority, roles, matches)?)])
 }
 
 /// Reads a PEM file. It may contain a key, so its text is zeroed when dropped.
@@ -184,33 +185,35 @@ fn read(path: &Path) -> Result<Zeroizing<String>, Failure> {
     read.map_err(|source| Failure::File { action: "read", path: path.into(), source })
 }
 
-fn show(of: &ArgMatches) -> Result<(), Failure> {
-    let path = of.get_one::<PathBuf>("file").cloned().unwrap_or_default();
+fn show(matches: &ArgMatches) -> Result<(), Failure> {
+    let path = matches.get_one::<PathBuf>("file").cloned().unwrap_or_default();
     let text = read(&path)?;
-    let wrong = |why: String| Failure::Usage(format!("cannot show {}: {why}", path.display()));
-    let mut shown = Vec::new();
+    let cannot_show = |why: String| Failure::Usage(format!("cannot show {}: {why}", path.display()));
+    let mut tables = Vec::new();
     for der in CertificateDer::pem_slice_iter(text.as_bytes()) {
-        let der = der.map_err(|e| wrong(e.to_string()))?;
-        let none = || wrong("it contains an invalid certificate".into());
-        shown.push(table(&rows(&der, &x509::Certificate::read(&der).ok_or_else(none)?)));
+        let der = der.map_err(|e| cannot_show(e.to_string()))?;
+        let Some(certificate) = x509::Certificate::read(&der) else {
+            return Err(cannot_show("it contains an invalid certificate".into()));
+        };
+        tables.push(table(&rows(&der, &certificate)));
     }
 
-    if shown.is_empty() {
-        return Err(wrong("it contains no certificate; use a PEM file, with a line 'BEGIN CERTIFICATE'".into()));
+    if tables.is_empty() {
+        return Err(cannot_show("it contains no certificate; use a PEM file, with a line 'BEGIN CERTIFICATE'".into()));
     }
-    stdout::print(shown.join("\n"))
+    stdout::print(tables.join("\n"))
 }
 
 /// The table's rows for one certificate.
-fn rows(der: &CertificateDer<'_>, read: &x509::Certificate) -> Vec<Vec<String>> {
+fn rows(der: &CertificateDer<'_>, certificate: &x509::Certificate) -> Vec<Vec<String>> {
     let digest: [u8; 32] = Sha256::digest(der).into();
     let row = |name: &str, value: &str| vec![name.to_string(), one_line(value)];
     vec![
-        row("subject", &read.subject),
-        row("names", &read.names.join(", ")),
+        row("subject", &certificate.subject),
+        row("names", &certificate.names.join(", ")),
         row("roles", &Roles::of(der).to_string()),
-        row("not before", &read.begins),
-        row("not after", &read.ends),
+        row("not before", &certificate.begins),
+        row("not after", &certificate.ends),
         row("sha256", &digest.map(|byte| format!("{byte:02x}")).join(":")),
     ]
 }

@@ -66,10 +66,10 @@ pub(super) fn command(program: &str, overwrite: Arg) -> Command {
 }
 
 fn checksum(text: &str) -> Result<String, String> {
-    match text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        true => Ok(text.to_ascii_lowercase()),
-        false => Err("write a SHA-256 as 64 hexadecimal digits".into()),
+    if text.len() != 64 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return Err("write a SHA-256 as 64 hexadecimal digits".into());
     }
+    Ok(text.to_ascii_lowercase())
 }
 
 /// The name in the store for the file at a URL.
@@ -97,38 +97,38 @@ fn client() -> Result<Client, Failure> {
     client.map_err(|e| Failure::System("set up an HTTP client", io::Error::other(e)))
 }
 
-pub(super) fn fetch(program: &str, store: &crate::client::Client, of: &ArgMatches) -> Result<(), Failure> {
-    let given = values(of, "source");
-    let dest = of.get_one::<String>("dest").cloned().unwrap_or_default();
-    let sha256 = of.get_one::<String>("sha256");
-    if sha256.is_some() && given.len() > 1 {
+pub(super) fn fetch(program: &str, store: &crate::client::Client, matches: &ArgMatches) -> Result<(), Failure> {
+    let urls = values(matches, "source");
+    let dest = matches.get_one::<String>("dest").cloned().unwrap_or_default();
+    let sha256 = matches.get_one::<String>("sha256");
+    if sha256.is_some() && urls.len() > 1 {
         return Err(Failure::Usage("--sha256 works with a single URL; fetch the files one by one".into()));
     }
 
-    let mut wanted = Vec::new();
-    for one in &given {
-        let url = Url::parse(one).map_err(|e| Failure::Usage(format!("'{one}' is not a URL: {e}")))?;
+    let mut downloads = Vec::new();
+    for text in &urls {
+        let url = Url::parse(text).map_err(|e| Failure::Usage(format!("'{text}' is not a URL: {e}")))?;
         if !matches!(url.scheme(), "http" | "https") {
             return Err(Failure::Usage(format!("{url}: use an http:// or https:// URL")));
         }
-        let name = name_of(&url, &dest, given.len() > 1)?;
+        let name = name_of(&url, &dest, urls.len() > 1)?;
         Name::new(name.as_str()).map_err(|e| Failure::Usage(e.to_string()))?;
-        wanted.push((url, name));
+        downloads.push((url, name));
     }
 
-    let temp = of.get_one::<PathBuf>("temp").cloned().unwrap_or_else(std::env::temp_dir);
+    let temp = matches.get_one::<PathBuf>("temp").cloned().unwrap_or_else(std::env::temp_dir);
     let web = client()?;
     let mut files = 0;
     let mut bytes = 0;
 
-    for (url, name) in wanted {
+    for (url, name) in downloads {
         let file = tempfile::tempfile_in(&temp);
         let mut file =
             file.map_err(|source| Failure::File { action: "create a file in", path: temp.clone(), source })?;
         let bar = transfer::bar(None);
         block_on(download(&web, &url, &mut file, &bar))?;
-        if let Some(want) = sha256 {
-            check(&url, &mut file, want)?;
+        if let Some(expected) = sha256 {
+            check(&url, &mut file, expected)?;
         }
 
         bar.finish_and_clear();
@@ -136,12 +136,12 @@ pub(super) fn fetch(program: &str, store: &crate::client::Client, of: &ArgMatche
         file.rewind().map_err(on_disk)?;
         let length = file.metadata().map_err(on_disk)?.len();
         let bar = transfer::bar(Some(length));
-        let overwrite = of.get_flag("overwrite");
+        let overwrite = matches.get_flag("overwrite");
         finish(store.upload(&name, overwrite, Box::new(bar.wrap_read(file)), Path::new(url.as_str())))?;
         bar.finish_and_clear();
         stdout::print(name + "\n")?;
-        files = files + 1;
-        bytes = bytes + length;
+        files += 1;
+        bytes += length;
     }
 
     say(&format!("{program}: fetched {}, {}", counted(files, "file"), Size(bytes)));
@@ -149,42 +149,42 @@ pub(super) fn fetch(program: &str, store: &crate::client::Client, of: &ArgMatche
 }
 
 /// Why an attempt failed.
-enum End {
+enum AttemptError {
     /// A later attempt may succeed.
-    Later(String),
-    Never(Failure),
+    Transient(String),
+    Permanent(Failure),
 }
 
-fn permanent(url: &Url, why: impl std::fmt::Display) -> End {
-    End::Never(Failure::Output(format!("cannot fetch {url}: {why}")))
+fn permanent(url: &Url, why: impl std::fmt::Display) -> AttemptError {
+    AttemptError::Permanent(Failure::Output(format!("cannot fetch {url}: {why}")))
 }
 
 /// Downloads a URL into a file, with retries.
 async fn download(web: &Client, url: &Url, file: &mut File, bar: &ProgressBar) -> Result<(), Failure> {
     // Version of the remote file that the bytes downloaded so far came from. Needed to resume.
     let mut version = None;
-    let mut tried = 1;
+    let mut attempts = 1;
     let mut pause = PAUSE.0;
 
     loop {
         let before = length(file)?;
         let why = match attempt(web, url, file, &mut version, bar).await {
             Ok(()) => return Ok(()),
-            Err(End::Never(failure)) => return Err(failure),
-            Err(End::Later(why)) => why,
+            Err(AttemptError::Permanent(failure)) => return Err(failure),
+            Err(AttemptError::Transient(why)) => why,
         };
         if length(file)? > before {
-            tried = 1;
+            attempts = 1;
             pause = PAUSE.0;
         }
 
-        if tried >= TRIES {
+        if attempts >= TRIES {
             return Err(Failure::Output(format!(
                 "cannot fetch {url}: {why}; gave up after {TRIES} attempts, try again later"
             )));
         }
 
-        tried += 1;
+        attempts += 1;
         tokio::time::sleep(pause).await;
         pause = PAUSE.1.min(pause * 2);
     }
@@ -200,59 +200,62 @@ async fn attempt(
     file: &mut File,
     version: &mut Option<String>,
     bar: &ProgressBar,
-) -> Result<(), End> {
-    let here = length(file).map_err(End::Never)?;
+) -> Result<(), AttemptError> {
+    let offset = length(file).map_err(AttemptError::Permanent)?;
     let mut request = web.get(url.clone());
-    if here > 0
+    if offset > 0
         && let Some(version) = version.as_deref()
     {
-        request = request.header(RANGE, format!("bytes={here}-")).header(IF_RANGE, version);
+        request = request.header(RANGE, format!("bytes={offset}-")).header(IF_RANGE, version);
     }
 
-    let later = |e: reqwest::Error| End::Later(words(&e));
-    let mut answer = match request.send().await {
-        Err(e) if e.is_redirect() || e.is_builder() => return Err(permanent(url, words(&e))),
-        answer => answer.map_err(later)?,
+    let transient = |e: reqwest::Error| AttemptError::Transient(root_cause(&e));
+    let mut response = match request.send().await {
+        Err(e) if e.is_redirect() || e.is_builder() => return Err(permanent(url, root_cause(&e))),
+        response => response.map_err(transient)?,
     };
-    let disk = |e| End::Never(Failure::System("write a temporary file", e));
-    let from = match answer.status() {
-        StatusCode::PARTIAL_CONTENT if begins_at(&answer, here) => here,
+    let disk = |e| AttemptError::Permanent(Failure::System("write a temporary file", e));
+    let from = match response.status() {
+        StatusCode::PARTIAL_CONTENT if begins_at(&response, offset) => offset,
         StatusCode::OK => 0,
         StatusCode::PARTIAL_CONTENT | StatusCode::RANGE_NOT_SATISFIABLE => {
             // The server cannot resume at this offset, so start again from the beginning.
             *version = None;
             file.set_len(0).map_err(disk)?;
-            return Err(End::Later(format!("the server did not resume the download ({})", answer.status())));
+            return Err(AttemptError::Transient(format!(
+                "the server did not resume the download ({})",
+                response.status()
+            )));
         }
         status if status.is_server_error() || matches!(status.as_u16(), 408 | 425 | 429) => {
-            return Err(End::Later(format!("the server answered {status}")));
+            return Err(AttemptError::Transient(format!("the server answered {status}")));
         }
         status => return Err(permanent(url, format!("the server answered {status}; check the URL"))),
     };
 
     file.set_len(from).map_err(disk)?;
     file.seek(io::SeekFrom::Start(from)).map_err(disk)?;
-    *version = version_of(answer.headers());
-    let length = answer.headers().get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
+    *version = version_of(response.headers());
+    let length = response.headers().get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
     bar.set_position(from);
-    while let Some(piece) = answer.chunk().await.map_err(later)? {
+    while let Some(piece) = response.chunk().await.map_err(transient)? {
         file.write_all(&piece).map_err(disk)?;
         bar.inc(piece.len() as u64);
     }
 
-    let came = self::length(file).map_err(End::Never)? - from;
+    let received = self::length(file).map_err(AttemptError::Permanent)? - from;
     match length {
-        Some(length) if length != came => {
-            Err(End::Later(format!("the connection ended after {came} of {length} bytes")))
+        Some(length) if length != received => {
+            Err(AttemptError::Transient(format!("the connection ended after {received} of {length} bytes")))
         }
         _ => Ok(()),
     }
 }
 
-/// Whether a partial response starts at byte `here`.
-fn begins_at(answer: &Response, here: u64) -> bool {
-    let range = answer.headers().get(CONTENT_RANGE).and_then(|range| range.to_str().ok());
-    range.is_some_and(|range| range.starts_with(&format!("bytes {here}-")))
+/// Whether a partial response starts at byte `offset`.
+fn begins_at(response: &Response, offset: u64) -> bool {
+    let range = response.headers().get(CONTENT_RANGE).and_then(|range| range.to_str().ok());
+    range.is_some_and(|range| range.starts_with(&format!("bytes {offset}-")))
 }
 
 /// Identifies a version of a file: its strong ETag, else its modification time.
@@ -262,12 +265,12 @@ fn version_of(headers: &HeaderMap) -> Option<String> {
 }
 
 /// The innermost cause of an error. The caller adds the URL.
-fn words(e: &reqwest::Error) -> String {
+fn root_cause(e: &reqwest::Error) -> String {
     let causes = std::iter::successors(std::error::Error::source(e), |e| (*e).source());
     causes.last().map_or_else(|| e.to_string(), ToString::to_string)
 }
 
-fn check(url: &Url, file: &mut File, want: &str) -> Result<(), Failure> {
+fn check(url: &Url, file: &mut File, expected: &str) -> Result<(), Failure> {
     let mut hash = || {
         file.rewind()?;
         let mut digest = Sha256::new();
@@ -281,11 +284,13 @@ fn check(url: &Url, file: &mut File, want: &str) -> Result<(), Failure> {
     };
 
     let digest = hash().map_err(|e: io::Error| Failure::System("read a temporary file", e))?;
-    let is: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
-    match is == want {
-        true => Ok(()),
-        false => Err(Failure::Output(format!("{url} has the SHA-256 {is} instead of {want}; the file was not stored"))),
+    let actual: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
+    if actual != expected {
+        return Err(Failure::Output(format!(
+            "{url} has the SHA-256 {actual} instead of {expected}; the file was not stored"
+        )));
     }
+    Ok(())
 }
 
 #[cfg(test)]

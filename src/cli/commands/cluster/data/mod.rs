@@ -77,22 +77,22 @@ pub(super) fn command(program: &str) -> Command {
     data
 }
 
-pub(super) fn run(program: &str, of: &ArgMatches) -> Result<(), Failure> {
-    let Some((what, of)) = of.subcommand() else { return Ok(()) };
-    let client = &channel(of)?;
-    match what {
-        "ls" => ls(client, of),
-        "put" => transfer::put(program, client, of),
-        "get" => transfer::get(program, client, of),
+pub(super) fn run(program: &str, matches: &ArgMatches) -> Result<(), Failure> {
+    let Some((subcommand, matches)) = matches.subcommand() else { return Ok(()) };
+    let client = &channel(matches)?;
+    match subcommand {
+        "ls" => ls(client, matches),
+        "put" => transfer::put(program, client, matches),
+        "get" => transfer::get(program, client, matches),
         #[cfg(feature = "objects")]
-        "fetch" => fetch::fetch(program, client, of),
-        _ => rm(program, client, of),
+        "fetch" => fetch::fetch(program, client, matches),
+        _ => rm(program, client, matches),
     }
 }
 
 /// The values of an argument.
-fn values(of: &ArgMatches, name: &str) -> Vec<String> {
-    of.get_many::<String>(name).into_iter().flatten().cloned().collect()
+fn values(matches: &ArgMatches, name: &str) -> Vec<String> {
+    matches.get_many::<String>(name).into_iter().flatten().cloned().collect()
 }
 
 /// All files that match a pattern.
@@ -104,14 +104,14 @@ pub(super) fn list(client: &Client, pattern: &str) -> Result<Vec<api::FileInfo>,
     Ok(found.files)
 }
 
-fn ls(client: &Client, of: &ArgMatches) -> Result<(), Failure> {
-    let pattern = of.get_one::<String>("pattern").cloned().unwrap_or_default();
+fn ls(client: &Client, matches: &ArgMatches) -> Result<(), Failure> {
+    let pattern = matches.get_one::<String>("pattern").cloned().unwrap_or_default();
     let files = list(client, &pattern)?;
     if files.is_empty() && !pattern.is_empty() {
-        return Err(none(&pattern));
+        return Err(no_match(&pattern));
     }
 
-    stdout::print(match format(of) {
+    stdout::print(match format(matches) {
         "json" => {
             let file = |f: &api::FileInfo| json!({"name": f.name, "bytes": f.bytes, "modified_ms": f.modified_ms});
             Value::from(files.iter().map(file).collect::<Vec<_>>()).to_string() + "\n"
@@ -119,28 +119,29 @@ fn ls(client: &Client, of: &ArgMatches) -> Result<(), Failure> {
         "name" => files.iter().map(|file| file.name.clone() + "\n").collect(),
         format => {
             let wide = format == "wide";
-            let mut rows = vec![vec!["NAME".to_string(), if wide { "BYTES" } else { "SIZE" }.into()]];
-            rows[0].extend(wide.then(|| "MODIFIED".into()));
-            rows.extend(files.iter().map(|file| {
-                let size = if wide { file.bytes.to_string() } else { Size(file.bytes).to_string() };
-                let mut row = vec![file.name.clone(), size];
-                row.extend(wide.then(|| date(file.modified_ms)));
-                row
-            }));
+            let head: &[&str] = if wide { &["NAME", "BYTES", "MODIFIED"] } else { &["NAME", "SIZE"] };
+            let mut rows = vec![head.iter().map(ToString::to_string).collect()];
+            for file in &files {
+                if wide {
+                    rows.push(vec![file.name.clone(), file.bytes.to_string(), date(file.modified_ms)]);
+                } else {
+                    rows.push(vec![file.name.clone(), Size(file.bytes).to_string()]);
+                }
+            }
             table(&rows)
         }
     })
 }
 
-fn none(pattern: &str) -> Failure {
+fn no_match(pattern: &str) -> Failure {
     Failure::Cluster(format!("no file in the store matches {pattern}"))
 }
 
-fn rm(program: &str, client: &Client, of: &ArgMatches) -> Result<(), Failure> {
+fn rm(program: &str, client: &Client, matches: &ArgMatches) -> Result<(), Failure> {
     let mut client = DataClient::new(client.clone());
     let mut files = 0;
-    for name in values(of, "source") {
-        let request = api::RemoveDataRequest { name, recursive: of.get_flag("recursive") };
+    for name in values(matches, "source") {
+        let request = api::RemoveDataRequest { name, recursive: matches.get_flag("recursive") };
         let request = grpc_status::request(request, REMOVED_WITHIN);
         files += block_on(async { answered_within(REMOVED_WITHIN, client.remove(request)).await })?.files;
     }

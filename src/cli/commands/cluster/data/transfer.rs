@@ -11,7 +11,7 @@ use gristmill_engine::error::Error;
 use gristmill_proto::v1 as api;
 use indicatif::{ProgressBar, ProgressStyle};
 
-use super::{list, none, values};
+use super::{list, no_match, values};
 use crate::cli::client::{Client, block_on, finish};
 use crate::cli::output::{Failure, say, stdout};
 use crate::client::Download;
@@ -45,7 +45,7 @@ fn file_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Fa
 }
 
 /// The last part of a path.
-fn last(path: &Path) -> Result<String, Failure> {
+fn last_component(path: &Path) -> Result<String, Failure> {
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned());
     name.ok_or_else(|| {
         Failure::Usage(format!(
@@ -66,10 +66,10 @@ pub(in crate::cli::commands::cluster) fn walk(
     entries.sort_by_key(fs::DirEntry::file_name);
     for entry in entries {
         let path = entry.path();
-        let Ok(own) = entry.file_name().into_string() else {
+        let Ok(file_name) = entry.file_name().into_string() else {
             return Err(Failure::Usage(format!("the name of {} is not valid UTF-8; rename it", path.display())));
         };
-        let name = if name.is_empty() { own } else { format!("{name}/{own}") };
+        let name = if name.is_empty() { file_name } else { format!("{name}/{file_name}") };
 
         // Links to folders are skipped, because they may form cycles. Links to files are followed.
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
@@ -85,15 +85,15 @@ pub(in crate::cli::commands::cluster) fn walk(
     Ok(())
 }
 
-fn to_store(given: &[String], dest: &str) -> Result<Vec<Source>, Failure> {
+fn upload_sources(paths: &[String], dest: &str) -> Result<Vec<Source>, Failure> {
     let folder = dest.trim_end_matches('/');
-    let into = dest.ends_with('/') || given.len() > 1;
+    let is_into_folder = dest.ends_with('/') || paths.len() > 1;
     let below = |name: String| if folder.is_empty() { name } else { format!("{folder}/{name}") };
     let mut found = Vec::new();
 
-    for one in given {
-        if one == "-" {
-            if into {
+    for argument in paths {
+        if argument == "-" {
+            if is_into_folder {
                 return Err(Failure::Usage(
                     "standard input has no file name; copy it alone, and end DEST with a file name".into(),
                 ));
@@ -102,12 +102,14 @@ fn to_store(given: &[String], dest: &str) -> Result<Vec<Source>, Failure> {
             continue;
         }
 
-        let path = Path::new(one);
+        let path = Path::new(argument);
         let meta = fs::metadata(path).map_err(file_error("look up", path))?;
-        let name = if into && !one.ends_with('/') { below(last(path)?) } else { folder.to_string() };
-        match meta.is_dir() {
-            true => walk(path, &name, &mut found)?,
-            false => found.push(Source { path: Some(path.into()), name, bytes: meta.len() }),
+        let name =
+            if is_into_folder && !argument.ends_with('/') { below(last_component(path)?) } else { folder.to_string() };
+        if meta.is_dir() {
+            walk(path, &name, &mut found)?;
+        } else {
+            found.push(Source { path: Some(path.into()), name, bytes: meta.len() });
         }
     }
 
@@ -118,11 +120,12 @@ fn to_store(given: &[String], dest: &str) -> Result<Vec<Source>, Failure> {
     Ok(found)
 }
 
-pub(super) fn put(program: &str, client: &Client, of: &ArgMatches) -> Result<(), Failure> {
-    let dest = of.get_one::<String>("dest").cloned().unwrap_or_default();
-    let sources = to_store(&values(of, "source"), &dest)?;
-    let known = sources.iter().all(|source| source.path.is_some());
-    let bar = bar(known.then(|| sources.iter().map(|source| source.bytes).sum()));
+pub(super) fn put(program: &str, client: &Client, matches: &ArgMatches) -> Result<(), Failure> {
+    let dest = matches.get_one::<String>("dest").cloned().unwrap_or_default();
+    let sources = upload_sources(&values(matches, "source"), &dest)?;
+    let has_known_size = sources.iter().all(|source| source.path.is_some());
+    let total = if has_known_size { Some(sources.iter().map(|source| source.bytes).sum()) } else { None };
+    let bar = bar(total);
     let mut files = 0;
     let mut bytes = 0;
 
@@ -133,9 +136,9 @@ pub(super) fn put(program: &str, client: &Client, of: &ArgMatches) -> Result<(),
         };
         let shown = source.path.unwrap_or_else(|| "standard input".into());
         let reader = Box::new(bar.wrap_read(reader));
-        let stored = finish(client.upload(&source.name, of.get_flag("overwrite"), reader, &shown))?;
-        files = files + 1;
-        bytes = bytes + stored.bytes;
+        let stored = finish(client.upload(&source.name, matches.get_flag("overwrite"), reader, &shown))?;
+        files += 1;
+        bytes += stored.bytes;
     }
 
     bar.finish_and_clear();
@@ -146,54 +149,54 @@ pub(super) fn put(program: &str, client: &Client, of: &ArgMatches) -> Result<(),
 /// A file's name, relative to the last folder before the pattern's first wildcard.
 fn relative<'n>(pattern: &str, name: &'n str) -> &'n str {
     let folder = match pattern.find(['*', '?', '[', '{']) {
-        Some(at) => pattern[..at].rfind('/').map_or("", |slash| &pattern[..slash]),
+        Some(wildcard) => pattern[..wildcard].rfind('/').map_or("", |slash| &pattern[..slash]),
         None => pattern.trim_end_matches('/'),
     };
     name.strip_prefix(folder).map_or(name, |rest| rest.trim_start_matches('/'))
 }
 
 /// Pairs each file of the store with the local path to download it to.
-fn to_here(
+fn local_targets(
     pattern: &str,
     dest: &str,
     several: bool,
     found: Vec<api::FileInfo>,
 ) -> Result<Vec<(api::FileInfo, PathBuf)>, Failure> {
     let dest = Path::new(dest);
-    let mut all = Vec::new();
+    let mut downloads = Vec::new();
     for file in found {
         // Do not trust the cluster: reject names that would escape the destination folder.
         let name = Name::new(file.name.as_str()).map_err(|e| Failure::Cluster(e.to_string()))?;
-        let own = Path::new(name.as_str());
-        let to = match relative(pattern, name.as_str()) {
+        let stored_path = Path::new(name.as_str());
+        let target = match relative(pattern, name.as_str()) {
             "" if several || dest.is_dir() || dest.as_os_str().to_string_lossy().ends_with('/') => {
-                dest.join(last(own)?)
+                dest.join(last_component(stored_path)?)
             }
             "" => dest.to_path_buf(),
             below => dest.join(below),
         };
-        all.push((file, to));
+        downloads.push((file, target));
     }
-    Ok(all)
+    Ok(downloads)
 }
 
-pub(super) fn get(program: &str, client: &Client, of: &ArgMatches) -> Result<(), Failure> {
-    let patterns = values(of, "source");
-    let dest = of.get_one::<String>("dest").cloned().unwrap_or_default();
-    let mut wanted = Vec::new();
+pub(super) fn get(program: &str, client: &Client, matches: &ArgMatches) -> Result<(), Failure> {
+    let patterns = values(matches, "source");
+    let dest = matches.get_one::<String>("dest").cloned().unwrap_or_default();
+    let mut downloads = Vec::new();
     for pattern in &patterns {
         let found = list(client, pattern)?;
         if found.is_empty() {
-            return Err(none(pattern));
+            return Err(no_match(pattern));
         }
-        wanted.extend(to_here(pattern, &dest, patterns.len() > 1, found)?);
+        downloads.extend(local_targets(pattern, &dest, patterns.len() > 1, found)?);
     }
 
-    let bar = bar(Some(wanted.iter().map(|(file, _)| file.bytes).sum()));
+    let bar = bar(Some(downloads.iter().map(|(file, _)| file.bytes).sum()));
     if dest == "-" {
         let mut out = stdout::open()?;
-        for (file, _) in &wanted {
-            block_on(bring(client, file, &bar, &mut |piece| {
+        for (file, _) in &downloads {
+            block_on(download(client, file, &bar, &mut |piece| {
                 out.write_all(piece).map_err(|e| Error::Stdout(e).into())
             }))?;
         }
@@ -201,10 +204,10 @@ pub(super) fn get(program: &str, client: &Client, of: &ArgMatches) -> Result<(),
         return out.flush().map_err(|e| Error::Stdout(e).into());
     }
 
-    let files = wanted.len() as u64;
-    let bytes = wanted.iter().map(|(file, _)| file.bytes).sum();
-    for (file, to) in &wanted {
-        bring_to(client, file, to, of.get_flag("overwrite"), &bar)?;
+    let files = downloads.len() as u64;
+    let bytes = downloads.iter().map(|(file, _)| file.bytes).sum();
+    for (file, target) in &downloads {
+        download_to(client, file, target, matches.get_flag("overwrite"), &bar)?;
     }
 
     bar.finish_and_clear();
@@ -213,49 +216,53 @@ pub(super) fn get(program: &str, client: &Client, of: &ArgMatches) -> Result<(),
 }
 
 /// Downloads one file atomically.
-fn bring_to(
+fn download_to(
     client: &Client,
     file: &api::FileInfo,
-    to: &Path,
+    target: &Path,
     overwrite: bool,
     bar: &ProgressBar,
 ) -> Result<(), Failure> {
-    let exists = || Failure::Output(format!("{} exists; choose another name or pass --overwrite", to.display()));
-    if !overwrite && to.symlink_metadata().is_ok() {
+    let exists = || Failure::Output(format!("{} exists; choose another name or pass --overwrite", target.display()));
+    if !overwrite && target.symlink_metadata().is_ok() {
         return Err(exists());
     }
 
-    let above = to.parent().filter(|above| !above.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    fs::create_dir_all(above).map_err(file_error("create", above))?;
+    let parent = target.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    fs::create_dir_all(parent).map_err(file_error("create", parent))?;
     let mut builder = tempfile::Builder::new();
     let builder = builder.prefix(".gristmill-").permissions(std::os::unix::fs::PermissionsExt::from_mode(0o644));
-    let mut hidden = builder.tempfile_in(above).map_err(file_error("create a file in", above))?;
-    block_on(bring(client, file, bar, &mut |piece| hidden.write_all(piece).map_err(file_error("write", to))))?;
-    let kept = if overwrite { hidden.persist(to) } else { hidden.persist_noclobber(to) };
-    match kept {
+    let mut temporary = builder.tempfile_in(parent).map_err(file_error("create a file in", parent))?;
+    block_on(download(client, file, bar, &mut |piece| {
+        temporary.write_all(piece).map_err(file_error("write", target))
+    }))?;
+
+    let persisted = if overwrite { temporary.persist(target) } else { temporary.persist_noclobber(target) };
+    match persisted {
         Err(e) if e.error.kind() == io::ErrorKind::AlreadyExists => Err(exists()),
-        kept => kept.map(drop).map_err(|e| file_error("write", to)(e.error)),
+        persisted => persisted.map(drop).map_err(|e| file_error("write", target)(e.error)),
     }
 }
 
 /// Downloads a file, and passes its bytes to `each`.
-async fn bring(
+async fn download(
     client: &Client,
     file: &api::FileInfo,
     bar: &ProgressBar,
     each: &mut dyn FnMut(&[u8]) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let mut got = 0;
+    let mut received = 0;
     each_piece(client.get(&file.name).await?, &mut |piece| {
-        got += piece.len() as u64;
+        received += piece.len() as u64;
         bar.inc(piece.len() as u64);
         each(piece)
     })
     .await?;
-    match got == file.bytes {
-        true => Ok(()),
-        false => Err(Failure::Cluster(format!("{} was replaced during the download; try again", file.name))),
+
+    if received != file.bytes {
+        return Err(Failure::Cluster(format!("{} was replaced during the download; try again", file.name)));
     }
+    Ok(())
 }
 
 /// Passes the pieces of a download to `each`.
@@ -287,6 +294,6 @@ mod tests {
             assert_eq!(relative(pattern, name), want, "{pattern} {name}");
         }
         let file = api::FileInfo { name: "../x".into(), ..Default::default() };
-        assert!(to_here("*", "d", false, vec![file]).is_err());
+        assert!(local_targets("*", "d", false, vec![file]).is_err());
     }
 }

@@ -56,17 +56,21 @@ fn cost(text: &str) -> Result<Cost, String> {
     let fail = || format!("'{text}' is not a valid cost; write memory and passes as in 19MiB,2, with at least 8KiB,1");
     let (memory, passes) = text.split_once(',').ok_or_else(fail)?;
     let memory: Size = memory.parse()?;
-    let memory_kib = u32::try_from(memory.0 >> 10).ok().filter(|_| memory.0 >= MIN_HASH_MEMORY).ok_or_else(fail)?;
+    if memory.0 < MIN_HASH_MEMORY {
+        return Err(fail());
+    }
+
+    let memory_kib = u32::try_from(memory.0 >> 10).map_err(|_| fail())?;
     let cost = Cost { memory_kib, passes: passes.parse().map_err(|_| fail())? };
     if cost.is_possible() { Ok(cost) } else { Err(fail()) }
 }
 
 /// Reads the flags.
-pub(super) fn access(of: &ArgMatches) -> Result<Access, Failure> {
-    let login = !of.get_flag("no-login");
-    let secret = |name| of.get_one::<PathBuf>(name).map(|path| password(path)).transpose();
+pub(super) fn access(matches: &ArgMatches) -> Result<Access, Failure> {
+    let login = !matches.get_flag("no-login");
+    let secret = |name| matches.get_one::<PathBuf>(name).map(|path| password(path)).transpose();
     let accounts = Accounts {
-        cost: of.get_one::<Cost>("password-cost").copied().unwrap_or_default(),
+        cost: matches.get_one::<Cost>("password-cost").copied().unwrap_or_default(),
         first: login,
         password: secret("admin-password-file")?,
         reset: secret("recover-admin")?,
@@ -76,7 +80,7 @@ pub(super) fn access(of: &ArgMatches) -> Result<Access, Failure> {
         login,
         accounts,
         #[cfg(feature = "objects")]
-        kubernetes: super::kubernetes::config(of)?,
+        kubernetes: super::kubernetes::config(matches)?,
     })
 }
 
@@ -95,12 +99,12 @@ fn password(path: &Path) -> Result<Secret, Failure> {
 
     let path = path.display();
     let bytes = line.len();
-    let what = format!(
+    let message = format!(
         "the password in the first line of {path} has {bytes} bytes, but must have {} to {}",
         BYTES.start(),
         BYTES.end()
     );
-    Err(Failure::Usage(what))
+    Err(Failure::Usage(message))
 }
 
 #[cfg(test)]

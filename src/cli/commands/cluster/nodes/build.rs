@@ -15,7 +15,7 @@ use crate::cli::output::Failure;
 pub(super) fn id() -> Result<String, Failure> {
     let read = || {
         let mut program = File::open(std::env::current_exe()?)?;
-        if let Ok(Some(id)) = linked(&ReadCache::new(&mut program)) {
+        if let Ok(Some(id)) = linker_build_id(&ReadCache::new(&mut program)) {
             return Ok(id);
         }
 
@@ -25,17 +25,19 @@ pub(super) fn id() -> Result<String, Failure> {
         let mut piece = vec![0; 1 << 20];
 
         loop {
-            match program.read(&mut piece)? {
-                0 => return Ok(format!("{length:08x}{checksum:08x}")),
-                read => (length, checksum) = (length + read, crc32c::crc32c_append(checksum, &piece[..read])),
+            let read = program.read(&mut piece)?;
+            if read == 0 {
+                return Ok(format!("{length:08x}{checksum:08x}"));
             }
+            length += read;
+            checksum = crc32c::crc32c_append(checksum, &piece[..read]);
         }
     };
     read().map_err(|e| Failure::System("read this program's own file", e))
 }
 
 /// The first 8 bytes of the linker's build ID, in hexadecimal.
-fn linked<'p>(program: impl ReadRef<'p>) -> object::read::Result<Option<String>> {
+fn linker_build_id<'p>(program: impl ReadRef<'p>) -> object::read::Result<Option<String>> {
     let header = FileHeader64::<Endianness>::parse(program)?;
     let endian = header.endian()?;
     for part in header.program_headers(endian, program)? {
@@ -66,9 +68,9 @@ mod tests {
 
     #[test]
     fn the_build_id_of_the_linker_is_found() {
-        assert_eq!(super::linked(&program(b"GNU\0")[..]).unwrap().as_deref(), Some("a0a1a2a3a4a5a6a7"));
-        assert_eq!(super::linked(&program(b"ABC\0")[..]).unwrap(), None);
-        assert!(super::linked(&b"#!/bin/sh"[..]).is_err());
+        assert_eq!(super::linker_build_id(&program(b"GNU\0")[..]).unwrap().as_deref(), Some("a0a1a2a3a4a5a6a7"));
+        assert_eq!(super::linker_build_id(&program(b"ABC\0")[..]).unwrap(), None);
+        assert!(super::linker_build_id(&b"#!/bin/sh"[..]).is_err());
     }
 
     #[test]

@@ -42,10 +42,11 @@ impl FromStr for Provided {
 /// Validates the name of a secret, which is also the name of its environment variable.
 pub(in crate::cli::commands::cluster) fn name(text: &str) -> Result<String, String> {
     let is_word = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-    match text.len() {
-        1..=64 if is_word && !text.starts_with(|first: char| first.is_ascii_digit()) => Ok(text.into()),
-        _ => Err("a secret is named like an environment variable, with at most 64 letters, digits and '_'".into()),
+    let starts_with_digit = text.starts_with(|first: char| first.is_ascii_digit());
+    if !(1..=64).contains(&text.len()) || !is_word || starts_with_digit {
+        return Err("a secret is named like an environment variable, with at most 64 letters, digits and '_'".into());
     }
+    Ok(text.into())
 }
 
 pub(super) fn flag() -> Arg {
@@ -60,16 +61,16 @@ pub(super) fn flag() -> Arg {
         )
 }
 
-pub(in crate::cli::commands::cluster) fn provided(of: &ArgMatches) -> impl Iterator<Item = &Provided> {
-    of.get_many::<Provided>("secret").into_iter().flatten()
+pub(in crate::cli::commands::cluster) fn provided(matches: &ArgMatches) -> impl Iterator<Item = &Provided> {
+    matches.get_many::<Provided>("secret").into_iter().flatten()
 }
 
 /// Builds the node's secrets from its flags. If the node has a worker, checks that every secret's file can be read.
-pub(super) fn secrets(of: &ArgMatches, has_worker: bool) -> Result<Vec<JobSecret>, Failure> {
+pub(super) fn secrets(matches: &ArgMatches, has_worker: bool) -> Result<Vec<JobSecret>, Failure> {
     let secret = |Provided { name, file, roles }: Provided| {
-        let wrong = |why: String| Failure::Usage(format!("--secret {name}: {why}"));
-        if provided(of).filter(|other| other.name == name).count() > 1 {
-            return Err(wrong("it is given twice; list all roles in one flag".into()));
+        let invalid = |why: String| Failure::Usage(format!("--secret {name}: {why}"));
+        if provided(matches).filter(|other| other.name == name).count() > 1 {
+            return Err(invalid("it is given twice; list all roles in one flag".into()));
         }
 
         let secret = JobSecret::new(name.clone(), roles);
@@ -77,11 +78,11 @@ pub(super) fn secrets(of: &ArgMatches, has_worker: bool) -> Result<Vec<JobSecret
             return Ok(secret);
         }
 
-        let file = file.ok_or_else(|| wrong("a worker needs its value; add ,file=FILE".into()))?;
-        read(&file).map_err(wrong)?;
+        let file = file.ok_or_else(|| invalid("a worker needs its value; add ,file=FILE".into()))?;
+        read(&file).map_err(invalid)?;
         Ok(secret.with_value(move || read(&file)))
     };
-    provided(of).cloned().map(secret).collect()
+    provided(matches).cloned().map(secret).collect()
 }
 
 /// The text of a file, without a leading byte order mark and trailing line ends.
@@ -90,8 +91,11 @@ fn read(file: &Path) -> Result<Secret, String> {
     let mut text = String::new();
     let read = std::fs::File::open(file).and_then(|file| file.take(MAX_BYTES + 1).read_to_string(&mut text));
     let bytes = read.map_err(|e| format!("cannot read {shown}: {e}"))?;
+    if bytes as u64 > MAX_BYTES {
+        return Err(format!("{shown} has more than 64 KiB"));
+    }
+
     match text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
-        _ if bytes as u64 > MAX_BYTES => Err(format!("{shown} has more than 64 KiB")),
         "" => Err(format!("{shown} is empty")),
         value if value.contains('\0') => Err(format!("{shown} contains NUL; encode the value as Base64")),
         value => Ok(value.to_string().into()),

@@ -13,9 +13,8 @@ use gristmill_server::api::token_review::{AUDIENCE, Config, FOLDER, api, api_of_
 /// Adds these flags to the command of a master, which must have the flag `no-login`.
 pub(super) fn flags(command: Command) -> Command {
     let accept = Arg::new("kubernetes-tokens").long("kubernetes-tokens").action(ArgAction::SetTrue);
-    let one = |name: &'static str, value: &'static str, help: String| {
-        let one = Arg::new(name).long(name).value_name(value).requires("kubernetes-tokens");
-        one.help(help).help_heading(HEADING)
+    let option = |name: &'static str, value: &'static str, help: String| {
+        Arg::new(name).long(name).value_name(value).requires("kubernetes-tokens").help(help).help_heading(HEADING)
     };
     let folder = format!("Folder with this node's own token, and ca.crt of the API server; by default {FOLDER}");
     command
@@ -24,7 +23,7 @@ pub(super) fn flags(command: Command) -> Command {
              Kubernetes API verifies them",
         ))
         .arg(
-            one(
+            option(
                 "kubernetes-api",
                 "URL",
                 "URL of the Kubernetes API server; by default from the environment variables of a pod".into(),
@@ -33,30 +32,36 @@ pub(super) fn flags(command: Command) -> Command {
             .value_hint(ValueHint::Url),
         )
         .arg(
-            one("kubernetes-folder", "DIR", folder).value_parser(value_parser!(PathBuf)).value_hint(ValueHint::DirPath),
+            option("kubernetes-folder", "DIR", folder)
+                .value_parser(value_parser!(PathBuf))
+                .value_hint(ValueHint::DirPath),
         )
         .arg(
-            one("kubernetes-audience", "NAME", format!("Audience that these tokens must have; by default {AUDIENCE}"))
-                .value_parser(NonEmptyStringValueParser::new()),
+            option(
+                "kubernetes-audience",
+                "NAME",
+                format!("Audience that these tokens must have; by default {AUDIENCE}"),
+            )
+            .value_parser(NonEmptyStringValueParser::new()),
         )
 }
 
 /// Reads the flags. `None` if service account tokens are not accepted.
-pub(super) fn config(of: &ArgMatches) -> Result<Option<Config>, Failure> {
-    if !of.get_flag("kubernetes-tokens") {
+pub(super) fn config(matches: &ArgMatches) -> Result<Option<Config>, Failure> {
+    if !matches.get_flag("kubernetes-tokens") {
         return Ok(None);
     }
 
-    let text = |name| of.get_one::<String>(name).cloned();
-    let nowhere = || {
+    let text = |name| matches.get_one::<String>(name).cloned();
+    let not_found = || {
         Failure::Usage(
             "cannot find the Kubernetes API server outside of a pod; pass its URL with --kubernetes-api".to_string(),
         )
     };
-    let found = text("kubernetes-api").or_else(|| api_of_pod(|name| std::env::var(name).ok()));
+    let server = text("kubernetes-api").or_else(|| api_of_pod(|name| std::env::var(name).ok()));
     let config = Config {
-        api: found.ok_or_else(nowhere)?,
-        folder: of.get_one::<PathBuf>("kubernetes-folder").cloned().unwrap_or_else(|| FOLDER.into()),
+        api: server.ok_or_else(not_found)?,
+        folder: matches.get_one::<PathBuf>("kubernetes-folder").cloned().unwrap_or_else(|| FOLDER.into()),
         audience: text("kubernetes-audience").unwrap_or_else(|| AUDIENCE.into()),
     };
 
@@ -72,16 +77,16 @@ mod tests {
     fn read(line: &str) -> Result<Option<Config>, String> {
         let no_login = Arg::new("no-login").long("no-login").action(ArgAction::SetTrue);
         let command = flags(Command::new("m").no_binary_name(true).arg(no_login));
-        let of = command.try_get_matches_from(line.split_whitespace()).map_err(|e| e.to_string())?;
-        config(&of).map_err(|e| e.to_string())
+        let matches = command.try_get_matches_from(line.split_whitespace()).map_err(|e| e.to_string())?;
+        config(&matches).map_err(|e| e.to_string())
     }
 
     #[test]
     fn kubernetes_tokens_need_their_flag() {
         let folder = tempfile::tempdir().unwrap();
-        let of = folder.path().display();
+        let path = folder.path().display();
         assert!(read("").unwrap().is_none());
-        let line = format!("--kubernetes-tokens --kubernetes-api https://k8s:6443/ --kubernetes-folder {of}");
+        let line = format!("--kubernetes-tokens --kubernetes-api https://k8s:6443/ --kubernetes-folder {path}");
         assert!(read(&line).unwrap_err().contains("token"), "a missing token file is reported");
         for name in ["token", "ca.crt"] {
             std::fs::write(folder.path().join(name), "x").unwrap();

@@ -67,23 +67,22 @@ impl Line {
 pub(super) struct Log {
     program: Arc<str>,
     format: Format,
-    bounds: Arc<Mutex<Bounds>>,
+    rate_limits: Arc<Mutex<RateLimits>>,
 }
 
 impl Log {
     /// A log whose text lines begin with the program's name.
     pub(super) fn new(program: &str, format: Format) -> Self {
-        Self { program: program.into(), format, bounds: Arc::default() }
+        Self { program: program.into(), format, rate_limits: Arc::default() }
     }
 
     /// Logs an event of the master or worker. Some kinds of events are not logged.
     pub(super) fn note(&self, note: &Note) {
-        if let Some(line) = line_of(&self.program, note) {
-            let admitted =
-                self.bounds.lock().unwrap_or_else(PoisonError::into_inner).admit(discriminant(note), Instant::now());
-            for left_out in admitted {
-                self.write(&line, left_out);
-            }
+        let Some(line) = line_of(&self.program, note) else { return };
+        let admitted =
+            self.rate_limits.lock().unwrap_or_else(PoisonError::into_inner).admit(discriminant(note), Instant::now());
+        if let Some(left_out) = admitted {
+            self.write(&line, left_out);
         }
     }
 
@@ -93,9 +92,9 @@ impl Log {
     }
 
     /// Logs that the node is ready.
-    pub(super) fn ready(&self, role: &str, here: &str) {
-        let fields = vec![("role", role.into()), ("address", here.into())];
-        self.write(&Line::new(Level::INFO, "ready", fields, format!("{role} at {here} is ready")), 0);
+    pub(super) fn ready(&self, role: &str, address: &str) {
+        let fields = vec![("role", role.into()), ("address", address.into())];
+        self.write(&Line::new(Level::INFO, "ready", fields, format!("{role} at {address} is ready")), 0);
     }
 
     /// Logs why the node is exiting, in one line.
@@ -129,13 +128,17 @@ fn json(line: &Line, left_out: u64, since: Duration) -> String {
     let ms = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
     let level = line.level.as_str().to_ascii_lowercase();
     let time = format!("{}.{:03}Z", date(ms).replace(' ', "T"), ms % 1000);
-    let head = [("time", Value::from(time)), ("level", level.into()), ("message", line.message.as_str().into())];
-    let tail = (left_out > 0).then(|| ("left_out", left_out.into()));
-    let mut text = Vec::new();
 
+    let mut fields =
+        vec![("time", Value::from(time)), ("level", level.into()), ("message", line.message.as_str().into())];
+    fields.extend(line.fields.iter().cloned());
+    if left_out > 0 {
+        fields.push(("left_out", left_out.into()));
+    }
+
+    let mut text = Vec::new();
     // Writing JSON values to memory does not fail.
-    let _ = serde_json::Serializer::new(&mut text)
-        .collect_map(head.into_iter().chain(line.fields.iter().cloned()).chain(tail));
+    let _ = serde_json::Serializer::new(&mut text).collect_map(fields);
     text.push(b'\n');
     String::from_utf8_lossy(&text).into_owned()
 }
@@ -192,12 +195,8 @@ fn line_of(program: &str, note: &Note) -> Option<Line> {
         }
         Note::WorkerJoined { worker, slots } => {
             let fields = vec![("worker", worker.as_str().into()), ("slots", (*slots).into())];
-            Line::new(
-                Level::INFO,
-                "worker joined",
-                fields,
-                format!("worker {worker} joined, with {}", counted((*slots).into(), "slot")),
-            )
+            let text = format!("worker {worker} joined, with {}", counted((*slots).into(), "slot"));
+            Line::new(Level::INFO, "worker joined", fields, text)
         }
         Note::WorkerLeft { worker, how } => {
             let (level, message, text) = match how {
@@ -240,26 +239,26 @@ fn first_user(program: &str, name: &str, password: Option<&Secret>) -> String {
 /// Rate limits for each kind of line: a burst, and then one line per [`PACE`]. This is the generic cell rate algorithm
 /// (ITU-T I.371, annex A).
 #[derive(Debug, Default)]
-struct Bounds(HashMap<Discriminant<Note>, Bound>);
+struct RateLimits(HashMap<Discriminant<Note>, RateLimit>);
 
 #[derive(Debug)]
-struct Bound {
+struct RateLimit {
     /// The theoretical arrival time: when the next line is due at a rate of one line per [`PACE`].
     due: Instant,
     left_out: u64,
 }
 
-impl Bounds {
+impl RateLimits {
     /// Decides whether to log another line of this kind. Returns the number of lines suppressed since the last logged
     /// one, or `None` to suppress this line too.
     fn admit(&mut self, kind: Discriminant<Note>, now: Instant) -> Option<u64> {
-        let bound = self.0.entry(kind).or_insert(Bound { due: now, left_out: 0 });
-        if bound.due > now + PACE * (BURST - 1) {
-            bound.left_out += 1;
+        let limit = self.0.entry(kind).or_insert(RateLimit { due: now, left_out: 0 });
+        if limit.due > now + PACE * (BURST - 1) {
+            limit.left_out += 1;
             return None;
         }
-        bound.due = bound.due.max(now) + PACE;
-        Some(std::mem::take(&mut bound.left_out))
+        limit.due = limit.due.max(now) + PACE;
+        Some(std::mem::take(&mut limit.left_out))
     }
 }
 
@@ -330,14 +329,18 @@ mod tests {
     #[test]
     fn each_kind_of_line_has_its_own_rate_limit() {
         let [a, b] = [Note::Leads { term: 1 }, Note::Follows { term: 1 }].map(|note| discriminant(&note));
-        let (mut bounds, begun) = (Bounds::default(), Instant::now());
-        let said = (0..1000).filter(|_| bounds.admit(a, begun).is_some()).count();
+        let (mut rate_limits, begun) = (RateLimits::default(), Instant::now());
+        let said = (0..1000).filter(|_| rate_limits.admit(a, begun).is_some()).count();
         assert_eq!(said, BURST as usize);
-        assert_eq!(bounds.admit(b, begun), Some(0), "another kind has its own limit");
-        assert_eq!(bounds.admit(a, begun + PACE), Some(1000 - u64::from(BURST)), "suppressed lines are reported once");
-        assert_eq!(bounds.admit(a, begun + PACE), None);
-        assert_eq!(bounds.admit(a, begun + PACE * 2), Some(1));
+        assert_eq!(rate_limits.admit(b, begun), Some(0), "another kind has its own limit");
+        assert_eq!(
+            rate_limits.admit(a, begun + PACE),
+            Some(1000 - u64::from(BURST)),
+            "suppressed lines are reported once"
+        );
+        assert_eq!(rate_limits.admit(a, begun + PACE), None);
+        assert_eq!(rate_limits.admit(a, begun + PACE * 2), Some(1));
         let later = begun + PACE * 10 * BURST;
-        assert!((0..BURST).all(|_| bounds.admit(a, later).is_some()) && bounds.admit(a, later).is_none());
+        assert!((0..BURST).all(|_| rate_limits.admit(a, later).is_some()) && rate_limits.admit(a, later).is_none());
     }
 }

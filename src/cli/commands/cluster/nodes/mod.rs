@@ -86,7 +86,7 @@ fn node(name: &'static str, listen: &'static str) -> Command {
                 .default_value(listen)
                 .help("Address to listen on, as HOST:PORT"),
         )
-        .args(["tls-ca", "tls-cert", "tls-key"].into_iter().zip(TLS).map(|(name, help)| {
+        .args(["tls-ca", "tls-cert", "tls-key"].into_iter().zip(TLS_HELP).map(|(name, help)| {
             let file = Arg::new(name).long(name).value_name("FILE").value_parser(value_parser!(PathBuf));
             let others = ["tls-ca", "tls-cert", "tls-key"].into_iter().filter(move |other| *other != name);
             file.value_hint(ValueHint::FilePath).help(help).requires_all(others)
@@ -118,7 +118,7 @@ fn node(name: &'static str, listen: &'static str) -> Command {
         )
 }
 
-const TLS: [&str; 3] = [
+const TLS_HELP: [&str; 3] = [
     "Use TLS: certificate of the authority that signed the certificates of all nodes, in PEM",
     "This node's certificate, in PEM, with its role, host names and addresses: see certs",
     "Private key of this node's certificate, in PEM",
@@ -126,11 +126,11 @@ const TLS: [&str; 3] = [
 
 /// The connection settings from the node's flags: TLS if it has certificates, otherwise plain text with the nodes'
 /// shared secret.
-fn wire(role: &str, data: &Path, of: &ArgMatches) -> Result<Wire, Failure> {
-    let file = |name| of.get_one::<PathBuf>(name).cloned();
-    let Some(((authority, cert), key)) = file("tls-ca").zip(file("tls-cert")).zip(file("tls-key")) else {
-        let nodes = secret::proof(role, data, of)?;
-        return Ok(Wire::Plain(Plain { beyond: of.get_flag("insecure"), nodes }));
+fn wire(role: &str, data: &Path, matches: &ArgMatches) -> Result<Wire, Failure> {
+    let file = |name| matches.get_one::<PathBuf>(name).cloned();
+    let (Some(authority), Some(cert), Some(key)) = (file("tls-ca"), file("tls-cert"), file("tls-key")) else {
+        let nodes = secret::proof(role, data, matches)?;
+        return Ok(Wire::Plain(Plain { beyond: matches.get_flag("insecure"), nodes }));
     };
     let roles = match role {
         "master" => Roles::MASTER,
@@ -142,7 +142,7 @@ fn wire(role: &str, data: &Path, of: &ArgMatches) -> Result<Wire, Failure> {
     tls.map(Wire::Tls).map_err(|e| Failure::Usage(e.to_string()))
 }
 
-fn working(command: Command) -> Command {
+fn worker_flags(command: Command) -> Command {
     super::code::flags(command)
         .arg(
             Arg::new("slots")
@@ -211,7 +211,7 @@ fn retention() -> Arg {
 }
 
 pub(super) fn serve_command(program: &str) -> Command {
-    network::flags(accounts::flags(working(node("serve", "127.0.0.1:7070"))))
+    network::flags(accounts::flags(worker_flags(node("serve", "127.0.0.1:7070"))))
         .about("Run a whole cluster in one process: a master and a worker")
         .arg(restore())
         .arg(retention())
@@ -256,7 +256,7 @@ pub(super) fn master_command(program: &str) -> Command {
 pub(super) fn worker_command(program: &str) -> Command {
     let masters = Arg::new("masters").long("masters").value_name("ADDRESSES").required(true).value_delimiter(',');
     let pod = Arg::new("pod-uid").long("pod-uid").value_name("UID");
-    let worker = working(node("worker", "127.0.0.1:0"))
+    let worker = worker_flags(node("worker", "127.0.0.1:0"))
         .about("Run a worker, or manage pools of workers")
         .arg(pod.help("UID of the worker's pod, with which masters identify the pods that they created"))
         .arg(masters.help("Addresses of the masters; name all, so that the worker outlives any one of them"))
@@ -280,34 +280,36 @@ pub(super) fn capability(text: &str) -> Result<String, String> {
 
 /// The default worker name. It stays the same across restarts, so that the restarted worker replaces its old
 /// incarnation at once.
-fn unnamed(data: &Path) -> String {
+fn default_name(data: &Path) -> String {
     let folder = std::path::absolute(data).unwrap_or_else(|_| data.into());
     let digest: [u8; 32] = Sha256::digest(folder.as_os_str().as_encoded_bytes()).into();
     let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
     format!("{machine}-{:02x}{:02x}{:02x}", digest[0], digest[1], digest[2])
 }
 
-pub(super) fn run(program: &str, role: &str, here: &[Entry], of: &ArgMatches) -> Result<(), Failure> {
-    let data: PathBuf = of.get_one::<PathBuf>("data").cloned().unwrap_or_default();
-    let store = of.get_one::<Location>("store").cloned().unwrap_or_else(|| Location::Folder(data.join("store")));
-    let listen = of.get_one::<String>("listen").cloned().unwrap_or_default();
-    let advertise = of.get_one::<String>("advertise").cloned();
-    let wire = wire(role, &data, of)?;
-    let metrics = of.get_one::<String>("metrics").cloned();
-    let attach = of.get_many::<Attach>("attach").into_iter().flatten().cloned().collect();
+pub(super) fn run(program: &str, role: &str, entries: &[Entry], matches: &ArgMatches) -> Result<(), Failure> {
+    let data: PathBuf = matches.get_one::<PathBuf>("data").cloned().unwrap_or_default();
+    let store = matches.get_one::<Location>("store").cloned().unwrap_or_else(|| Location::Folder(data.join("store")));
+    let listen = matches.get_one::<String>("listen").cloned().unwrap_or_default();
+    let advertise = matches.get_one::<String>("advertise").cloned();
+    let wire = wire(role, &data, matches)?;
+    let metrics = matches.get_one::<String>("metrics").cloned();
+    let attach = matches.get_many::<Attach>("attach").into_iter().flatten().cloned().collect();
     let common = Common { data, store, attach, listen: listen.clone(), advertise, wire, metrics };
-    let text = |name| of.try_get_one::<String>(name).ok().flatten().cloned();
-    let texts = |name| of.try_get_many::<String>(name).ok().flatten().into_iter().flatten().cloned().collect();
-    let access = (role != "worker").then(|| accounts::access(of)).transpose()?;
+
+    let text = |name| matches.try_get_one::<String>(name).ok().flatten().cloned();
+    let texts = |name| matches.try_get_many::<String>(name).ok().flatten().into_iter().flatten().cloned().collect();
+    let access = if role == "worker" { None } else { Some(accounts::access(matches)?) };
     #[cfg(feature = "kubernetes")]
-    let kubernetes_pools = pools::config(of);
+    let kubernetes_pools = pools::config(matches);
+
     let mut capabilities: Vec<String> = texts("capability");
     if capabilities.len() > CAPABILITIES {
-        let what = format!(
+        let message = format!(
             "--capability is given {} times, but a worker may have at most {CAPABILITIES} capabilities",
             capabilities.len()
         );
-        return Err(Failure::Usage(what));
+        return Err(Failure::Usage(message));
     }
 
     if capabilities.len() < CAPABILITIES && !capabilities.iter().any(|word| word == ARCH) {
@@ -317,8 +319,9 @@ pub(super) fn run(program: &str, role: &str, here: &[Entry], of: &ArgMatches) ->
     let restore = text("restore");
     let peers: Vec<String> = texts("peers");
     if restore.is_some() && peers.len() > 1 {
-        let what = "--restore starts a cluster with one master; remove --peers, and let other masters --join it later";
-        return Err(Failure::Usage(what.into()));
+        let message =
+            "--restore starts a cluster with one master; remove --peers, and let other masters --join it later";
+        return Err(Failure::Usage(message.into()));
     }
 
     let master = access.map(|access| MasterPart {
@@ -331,52 +334,54 @@ pub(super) fn run(program: &str, role: &str, here: &[Entry], of: &ArgMatches) ->
         kubernetes_pools,
     });
 
-    let machine = available_parallelism().map_or(1, |n| u32::try_from(n.get()).unwrap_or(1));
-    let of_environment = std::env::var(SCRATCH).ok().map(|text| text.parse::<Size>()).transpose();
-    let of_environment = of_environment.map_err(|e| Failure::Usage(format!("{SCRATCH} is invalid: {e}")))?;
-    let mut worker = (role != "master").then(|| {
-        let given = of.get_one::<String>("name").cloned();
-        let unnamed = || unnamed(&common.data);
-        WorkerPart {
-            name: given.unwrap_or_else(unnamed),
+    let cpus = available_parallelism().map_or(1, |n| u32::try_from(n.get()).unwrap_or(1));
+    let default_scratch = std::env::var(SCRATCH).ok().map(|text| text.parse::<Size>()).transpose();
+    let default_scratch = default_scratch.map_err(|e| Failure::Usage(format!("{SCRATCH} is invalid: {e}")))?;
+    let mut worker = if role == "master" {
+        None
+    } else {
+        Some(WorkerPart {
+            name: matches.get_one::<String>("name").cloned().unwrap_or_else(|| default_name(&common.data)),
             masters: texts("masters"),
-            slots: of.get_one::<u32>("slots").copied().unwrap_or(machine),
+            slots: matches.get_one::<u32>("slots").copied().unwrap_or(cpus),
             threads: 1,
-            memory: of.get_one::<Size>("memory").map_or_else(limit::half, |size| size.0),
-            input_cache: of.get_one::<Size>("input-cache").map_or(0, |size| size.0),
-            scratch: of.get_one::<Size>("scratch").or(of_environment.as_ref()).map(|size| size.0),
+            memory: matches.get_one::<Size>("memory").map_or_else(limit::half, |size| size.0),
+            input_cache: matches.get_one::<Size>("input-cache").map_or(0, |size| size.0),
+            scratch: matches.get_one::<Size>("scratch").or(default_scratch.as_ref()).map(|size| size.0),
             uid: text("pod-uid").unwrap_or_default(),
             capabilities,
-        }
-    });
+        })
+    };
 
     // Only a worker restricts the apps. A master keeps all of them, because it needs them to plan jobs and never runs
     // them.
-    let of_worker = match &mut worker {
-        Some(part) => super::code::of_worker(here, of, part)?,
+    let worker_apps = match &mut worker {
+        Some(part) => super::code::of_worker(entries, matches, part)?,
         None => Vec::new(),
     };
     let build = build::id()?;
-    let secrets = job_secrets::secrets(of, worker.is_some())?;
-    let log = Log::new(program, of.get_one::<Format>("log-format").copied().unwrap_or(Format::Text));
-    let told = log.clone();
-    let libraries = log.clone();
-    library_log::install(move |level, event| libraries.library(level, event));
-    let notes = Arc::new(move |note: Note| told.note(&note));
-    let ready = |here: &str| log.ready(role, here);
+    let secrets = job_secrets::secrets(matches, worker.is_some())?;
+
+    let log = Log::new(program, matches.get_one::<Format>("log-format").copied().unwrap_or(Format::Text));
+    let node_log = log.clone();
+    let library_sink = log.clone();
+    library_log::install(move |level, event| library_sink.library(level, event));
+    let notes = Arc::new(move |note: Note| node_log.note(&note));
+    let ready = |address: &str| log.ready(role, address);
+
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(|e| Failure::System("start network threads", e))?;
-    let done = runtime.block_on(async {
+    let result = runtime.block_on(async {
         let mut stop = pin!(stopped(&log).map_err(|e| Failure::System("install signal handlers", e))?);
         let apps = |entries: &[Entry]| Apps::new(entries.iter().cloned(), build.clone()).with_secrets(secrets.clone());
-        let master = master.map(|part| (part, apps(here)));
-        let worker = worker.map(|part| (part, apps(&of_worker)));
+        let master = master.map(|part| (part, apps(entries)));
+        let worker = worker.map(|part| (part, apps(&worker_apps)));
         let mut node = tokio::select! {
-            node = Node::start_with(common, network::network(of), master, worker, notes) => node?,
+            node = Node::start_with(common, network::network(matches), master, worker, notes) => node?,
             () = &mut stop => return Ok(()),
         };
 
-        if let Ok(Some(retention)) = of.try_get_one::<Duration>("retention") {
+        if let Ok(Some(retention)) = matches.try_get_one::<Duration>("retention") {
             node.set_retention(*retention);
         }
 
@@ -387,12 +392,12 @@ pub(super) fn run(program: &str, role: &str, here: &[Entry], of: &ArgMatches) ->
 
     // Do not wait for blocking threads: nobody reads their results.
     runtime.shutdown_background();
-    done.map_err(|failure: Failure| match log.is_json() {
-        true => {
-            log.ends(&failure.line());
-            Failure::Reported(failure.code())
+    result.map_err(|failure: Failure| {
+        if !log.is_json() {
+            return failure;
         }
-        false => failure,
+        log.ends(&failure.line());
+        Failure::Reported(failure.code())
     })
 }
 

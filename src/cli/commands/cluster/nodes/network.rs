@@ -46,8 +46,8 @@ pub(super) fn flags(master: Command) -> Command {
 }
 
 /// Reads these flags and `POD_IP`. Workers do not have the flags.
-pub(super) fn network(of: &ArgMatches) -> Network {
-    let time = |name| of.try_get_one::<Duration>(name).ok().flatten().copied();
+pub(super) fn network(matches: &ArgMatches) -> Network {
+    let time = |name| matches.try_get_one::<Duration>(name).ok().flatten().copied();
     let mut network = Network::default();
     network.ip = std::env::var(POD_IP).ok().and_then(|ip| ip.parse().ok());
     network.election_timeout = time("election-timeout");

@@ -24,7 +24,7 @@ pub(super) fn flags(command: Command) -> Command {
     let operator = Arg::new("operator").long("operator").action(ArgAction::SetTrue);
     let user = Arg::new("operator-user").long("operator-user").value_name("NAME").requires("operator");
     let namespace = Arg::new("namespace").long("namespace").value_name("NAME");
-    let all = [
+    let flags = [
         pools.value_hint(ValueHint::DirPath).help(
             "Folder with a file POOL.yaml for each pool of workers; the leading master creates and deletes their \
              pods: see k8s/README.md",
@@ -41,7 +41,7 @@ pub(super) fn flags(command: Command) -> Command {
             .value_parser(label)
             .help("Namespace of these pods and jobs; by default that of this pod, or of the kubeconfig file"),
     ];
-    command.args(all.map(|arg| arg.help_heading(HEADING)))
+    command.args(flags.map(|arg| arg.help_heading(HEADING)))
 }
 
 /// Whether a text is a DNS label: lower-case letters, digits and dashes, with no dash at either end.
@@ -52,36 +52,37 @@ fn is_label(text: &str) -> bool {
 }
 
 fn label(text: &str) -> Result<String, String> {
-    match is_label(text) {
-        true => Ok(text.into()),
-        false => Err(format!("use 1 to {LABEL_BYTES} lower-case letters, digits and dashes, as in gristmill")),
+    if !is_label(text) {
+        return Err(format!("use 1 to {LABEL_BYTES} lower-case letters, digits and dashes, as in gristmill"));
     }
+    Ok(text.into())
 }
 
 fn owner_of(text: &str) -> Result<Owner, String> {
-    let plain = |kind: &str| !kind.is_empty() && kind.bytes().all(|b| b.is_ascii_alphanumeric());
-    let named = |name: &str| (1..=253).contains(&name.len()) && name.split('.').all(is_label);
+    let is_kind = |kind: &str| !kind.is_empty() && kind.bytes().all(|b| b.is_ascii_alphanumeric());
+    let is_name = |name: &str| (1..=253).contains(&name.len()) && name.split('.').all(is_label);
     match text.split_once('/') {
-        Some((kind, name)) if plain(kind) && named(name) => Ok(Owner { kind: kind.into(), name: name.into() }),
+        Some((kind, name)) if is_kind(kind) && is_name(name) => Ok(Owner { kind: kind.into(), name: name.into() }),
         _ => Err("write it as KIND/NAME, as in StatefulSet/gristmill".into()),
     }
 }
 
 /// Reads the flags; `None` if the master does not use Kubernetes.
-pub(super) fn config(of: &ArgMatches) -> Option<Config> {
-    let text = |name| of.try_get_one::<String>(name).ok().flatten().cloned();
-    let pools = of.try_get_one::<PathBuf>("pools").ok().flatten().cloned();
-    let operator = of.try_get_one::<bool>("operator").ok().flatten().copied().unwrap_or_default();
+pub(super) fn config(matches: &ArgMatches) -> Option<Config> {
+    let text = |name| matches.try_get_one::<String>(name).ok().flatten().cloned();
+    let pools = matches.try_get_one::<PathBuf>("pools").ok().flatten().cloned();
+    let operator = matches.try_get_one::<bool>("operator").ok().flatten().copied().unwrap_or_default();
     if pools.is_none() && !operator {
         return None;
     }
 
+    let operator = if operator { Some(text("operator-user").unwrap_or_else(|| USER.into())) } else { None };
     Some(Config {
         namespace: text("namespace"),
         prefix: text("pool-prefix").unwrap_or_else(|| PREFIX.into()),
         pools,
-        owner: of.try_get_one::<Owner>("pool-owner").ok().flatten().cloned(),
-        operator: operator.then(|| text("operator-user").unwrap_or_else(|| USER.into())),
+        owner: matches.try_get_one::<Owner>("pool-owner").ok().flatten().cloned(),
+        operator,
     })
 }
 
@@ -92,8 +93,8 @@ mod tests {
     fn read(line: &str) -> Result<Option<Config>, String> {
         let command = flags(Command::new("m").no_binary_name(true));
         command.clone().debug_assert();
-        let of = command.try_get_matches_from(line.split_whitespace()).map_err(|e| e.to_string())?;
-        Ok(config(&of))
+        let matches = command.try_get_matches_from(line.split_whitespace()).map_err(|e| e.to_string())?;
+        Ok(config(&matches))
     }
 
     #[test]

@@ -22,31 +22,30 @@ const BYTES: std::ops::RangeInclusive<usize> = 16..=4096;
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The proof of the secret, which this node sends to other nodes and requires from them. `None` if it has no secret.
-pub(super) fn proof(role: &str, data: &Path, of: &ArgMatches) -> Result<Option<Proof>, Failure> {
-    let flag = |name| of.try_get_one::<bool>(name).ok().flatten().copied().unwrap_or_default();
-    let given = of.get_one::<PathBuf>("node-secret");
-    if let Some(path) = given {
+pub(super) fn proof(role: &str, data: &Path, matches: &ArgMatches) -> Result<Option<Proof>, Failure> {
+    let flag = |name| matches.try_get_one::<bool>(name).ok().flatten().copied().unwrap_or_default();
+    if let Some(path) = matches.get_one::<PathBuf>("node-secret") {
         wait_for(path)?;
         return read(path).map(Some);
     }
 
-    let joins = |name| of.try_contains_id(name).unwrap_or_default();
+    let has_argument = |name| matches.try_contains_id(name).unwrap_or_default();
     match role {
         _ if flag("no-login") => Ok(None),
         // A worker may start without a secret. That works in a cluster without login, and any other cluster rejects the
         // worker.
         "worker" => Ok(None),
-        _ if joins("peers") => Err(Failure::Usage(
+        _ if has_argument("peers") => Err(Failure::Usage(
             "masters with --peers need certificates (--tls-ca, --tls-cert, --tls-key) or the same --node-secret FILE; \
              create one with: head -c 32 /dev/urandom | base64 > FILE"
                 .into(),
         )),
-        _ if joins("join") => Err(Failure::Usage(
+        _ if has_argument("join") => Err(Failure::Usage(
             "a master that joins others needs certificates (--tls-ca, --tls-cert, --tls-key) or --node-secret with a \
              copy of the file node-secret from the first master's data folder"
                 .into(),
         )),
-        _ => own(data).map(Some),
+        _ => read_or_create(data).map(Some),
     }
 }
 
@@ -60,8 +59,9 @@ fn wait_for(path: &Path) -> Result<(), Failure> {
         if (is_missing || is_empty) && Instant::now() < until {
             std::thread::sleep(CHECK_INTERVAL);
         } else if is_missing {
-            let what = format!("no such file; the first master creates {NAME} in its data folder: use a copy of that");
-            let source = std::io::Error::new(ErrorKind::NotFound, what);
+            let message =
+                format!("no such file; the first master creates {NAME} in its data folder: use a copy of that");
+            let source = std::io::Error::new(ErrorKind::NotFound, message);
             return Err(Failure::File { action: "read", path: path.into(), source });
         } else {
             return Ok(());
@@ -78,15 +78,15 @@ fn read(path: &Path) -> Result<Proof, Failure> {
     if !BYTES.contains(&trimmed.len()) {
         let path = path.display();
         let bytes = trimmed.len();
-        let what =
+        let message =
             format!("the node secret in {path} has {bytes} bytes, but must have {} to {}", BYTES.start(), BYTES.end());
-        return Err(Failure::Usage(what));
+        return Err(Failure::Usage(message));
     }
     Ok(Proof::of(trimmed))
 }
 
 /// Reads the secret in the node's own folder, and generates one if there is none.
-fn own(data: &Path) -> Result<Proof, Failure> {
+fn read_or_create(data: &Path) -> Result<Proof, Failure> {
     let path = data.join(NAME);
     let failed = |source| Failure::File { action: "create", path: path.clone(), source };
     std::fs::create_dir_all(data).map_err(failed)?;

@@ -27,7 +27,7 @@ use crate::client::{self, ErrorKind};
 
 /// Once a job has run this long, the Python program is sent the URL of the job's page, and the job's logs are streamed
 /// to it.
-const PATIENCE: Duration = Duration::from_secs(1);
+const SLOW_JOB: Duration = Duration::from_secs(1);
 /// Delay between attempts to reach the cluster. After `OUTAGE` without success, the user is notified.
 pub(super) const PAUSE: Duration = Duration::from_millis(500);
 const OUTAGE: Duration = Duration::from_secs(3);
@@ -39,7 +39,8 @@ const MAX_PRINTED: usize = 10_000;
 impl Connection {
     pub(super) fn submit(
         &mut self,
-        (program, apps): (&str, &[Entry]),
+        program: &str,
+        apps: &[Entry],
         folder: &Path,
         arguments: &[String],
         stream: Option<(u32, &Path)>,
@@ -47,15 +48,19 @@ impl Connection {
     ) -> Result<Value, Failure> {
         std::env::set_current_dir(folder).map_err(failed("enter", folder))?;
         let words = [program, "submit"].into_iter().chain(arguments.iter().map(String::as_str));
-        let words = Vec::from_iter(words.map(OsString::from));
+        let words = words.map(OsString::from).collect::<Vec<_>>();
         let matches = tree::for_arguments(program, apps, apps, &words)?.try_get_matches_from(&words)?;
-        let at = self.flags.clone().through(self.client.clone());
-        let of = matches.subcommand().map_or(&matches, |(_, of)| of);
-        let submitted = submit::for_session(program, apps, of, at, stream.map_or(0, |(ahead, _)| ahead))?;
+
+        let cluster = self.flags.clone().through(self.client.clone());
+        let submit_matches = matches.subcommand().map_or(&matches, |(_, submit)| submit);
+        let read_ahead = stream.map_or(0, |(read_ahead, _)| read_ahead);
+        let submitted = submit::for_session(program, apps, submit_matches, cluster, read_ahead)?;
+
         let reader = stream.map(|(_, chunks)| Reader::new(&submitted.job, chunks));
-        let mut report = match submitted.is_detached {
-            true => json!({"job": submitted.job}),
-            false => self.follow(&submitted.job, reader, watch).inspect_err(|_| self.cancel(&submitted.job))?,
+        let mut report = if submitted.is_detached {
+            json!({"job": submitted.job})
+        } else {
+            self.follow(&submitted.job, reader, watch).inspect_err(|_| self.cancel(&submitted.job))?
         };
 
         report["shipping"] = submitted.notes.into();
@@ -86,7 +91,7 @@ impl Connection {
         let mut follow = |client: &Client| {
             until_cancelled(async {
                 let slow = async {
-                    sleep(PATIENCE).await;
+                    sleep(SLOW_JOB).await;
                     watch.warning("", &json!({"page": page, "job": job}).to_string());
                     while logs.read(client, true).await.is_err() {
                         sleep(PAUSE).await;
@@ -114,11 +119,18 @@ impl Connection {
         };
 
         let status = match follow(&self.client) {
-            Err(Failure::Refused(ErrorKind::Unauthenticated, _)) => self.reconnect().and_then(|_| follow(&self.client)),
-            status => status,
+            Err(Failure::Refused(ErrorKind::Unauthenticated, _)) => {
+                self.reconnect()?;
+                follow(&self.client)?
+            }
+            status => status?,
         };
-        let status = status?;
-        reader.filter(|_| status.error.is_none()).map(Reader::finish).transpose()?;
+
+        if let Some(reader) = reader
+            && status.error.is_none()
+        {
+            reader.finish()?;
+        }
         Ok(report(&status, logs.failure.map(|(_, line)| line)))
     }
 }
@@ -126,16 +138,17 @@ impl Connection {
 /// Waits for the end of a job, retrying indefinitely while the cluster is unreachable.
 async fn ended(client: &Client, job: &str, watch: &ProgressObserver) -> Result<api::JobStatus, client::Error> {
     let mut statuses = client.watch(job);
-    let mut lost = None;
-    let mut is_told = false;
+    let mut lost_at = None;
+    let mut is_outage_reported = false;
     loop {
         let error = match statuses.receive().await {
             Ok(status) if status.state() >= api::JobState::Completed => return Ok(status),
             Ok(status) => {
-                if std::mem::take(&mut is_told) {
+                if is_outage_reported {
+                    is_outage_reported = false;
                     watch.note("the cluster answers again");
                 }
-                lost = None;
+                lost_at = None;
                 watch.so_far("", &BTreeMap::new(), Some(&progress(&status)));
                 continue;
             }
@@ -149,7 +162,9 @@ async fn ended(client: &Client, job: &str, watch: &ProgressObserver) -> Result<a
             return Err(error.into());
         }
 
-        if lost.get_or_insert_with(Instant::now).elapsed() >= OUTAGE && !std::mem::replace(&mut is_told, true) {
+        let outage = lost_at.get_or_insert_with(Instant::now).elapsed();
+        if outage >= OUTAGE && !is_outage_reported {
+            is_outage_reported = true;
             watch.note(&format!("the cluster does not answer; waiting for it, as job {job} goes on there"));
         }
 
@@ -159,12 +174,21 @@ async fn ended(client: &Client, job: &str, watch: &ProgressObserver) -> Result<a
 }
 
 fn progress(status: &api::JobStatus) -> String {
-    let counts = |name: &str, tasks: Option<api::TaskCounts>| {
-        tasks.filter(|tasks| tasks.total > 0).map(|tasks| format!(", {name} {}/{}", tasks.done, tasks.total))
+    let mut text = match &status.pass {
+        Some(pass) => pass.label.clone(),
+        None => state(status),
     };
-    let what = status.pass.as_ref().map_or_else(|| state(status), |pass| pass.label.clone());
-    let waits = status.notices.first().map(|why| format!("; waiting: {why}"));
-    [Some(what), counts("map", status.maps), counts("reduce", status.reduces), waits].into_iter().flatten().collect()
+    for (name, tasks) in [("map", status.maps), ("reduce", status.reduces)] {
+        if let Some(tasks) = tasks
+            && tasks.total > 0
+        {
+            text += &format!(", {name} {}/{}", tasks.done, tasks.total);
+        }
+    }
+    if let Some(reason) = status.notices.first() {
+        text += &format!("; waiting: {reason}");
+    }
+    text
 }
 
 fn report(status: &api::JobStatus, failure: Option<api::LogLine>) -> Value {
@@ -172,15 +196,21 @@ fn report(status: &api::JobStatus, failure: Option<api::LogLine>) -> Value {
         let reason = error.reason().as_str_name().trim_start_matches("REASON_").to_lowercase();
         let code = Failure::from(client::Error::of_job(status.clone())).code();
         let (exception, line) = failure.map(|line| (line.data, line.line)).unzip();
-        json!({"kind": reason, "code": code, "message": error.message, "next_step": error.next_step, "exception": exception, "where": line})
+        json!({
+            "kind": reason, "code": code, "message": error.message, "next_step": error.next_step,
+            "exception": exception, "where": line,
+        })
     });
     let step = |step: &api::StepStatus| json!({"name": step.name, "records": step.records, "note": step.note});
     let key = |key: &api::HeavyKey| json!({"key": String::from_utf8_lossy(&key.key), "values": key.values});
+    let steps: Vec<_> = status.steps.iter().map(step).collect();
+    let heaviest: Vec<_> = status.heaviest.iter().map(key).collect();
+
     let spec = status.spec.clone().unwrap_or_default();
     json!({
         "job": status.id, "error": error, "counters": status.all_counters(), "bad_records": status.bad_records,
-        "steps": Vec::from_iter(status.steps.iter().map(step)), "heaviest": Vec::from_iter(status.heaviest.iter().map(key)),
-        "bad_list": submit::bad_records(status), "output": spec.output, "arguments": spec.app.unwrap_or_default().arguments,
+        "steps": steps, "heaviest": heaviest, "bad_list": submit::bad_records(status), "output": spec.output,
+        "arguments": spec.app.unwrap_or_default().arguments,
     })
 }
 
@@ -189,9 +219,9 @@ struct Logs<'l> {
     job: &'l str,
     watch: &'l ProgressObserver,
     /// For each attempt, the number of its log lines that were already forwarded.
-    known: BTreeMap<String, usize>,
+    forwarded_lines: BTreeMap<String, usize>,
     /// Notes and warnings that were already forwarded. Many tasks emit identical ones.
-    told: BTreeSet<String>,
+    forwarded_notes: BTreeSet<String>,
     notes: usize,
     printed: usize,
     /// The number of failures of each task. `failure` holds the highest count, with the failure that reached it.
@@ -201,8 +231,16 @@ struct Logs<'l> {
 
 impl<'l> Logs<'l> {
     fn new(job: &'l str, watch: &'l ProgressObserver) -> Self {
-        let (known, told, notes, printed, failures, failure) = Default::default();
-        Self { job, watch, known, told, notes, printed, failures, failure }
+        Self {
+            job,
+            watch,
+            forwarded_lines: BTreeMap::new(),
+            forwarded_notes: BTreeSet::new(),
+            notes: 0,
+            printed: 0,
+            failures: BTreeMap::new(),
+            failure: None,
+        }
     }
 
     async fn read(&mut self, client: &Client, follow: bool) -> Result<(), Status> {
@@ -210,39 +248,47 @@ impl<'l> Logs<'l> {
         let mut lines = JobsClient::new(client.clone()).logs(request).await?.into_inner();
         let mut counts = BTreeMap::<String, usize>::new();
         while let Some(line) = lines.message().await? {
-            let count = counts.entry(line.attempt.clone()).and_modify(|count| *count += 1).or_insert(1);
-            let known = self.known.entry(line.attempt.clone()).or_default();
-            if *count > *known {
-                *known = *count;
-                self.pass_on(line);
+            let count = counts.entry(line.attempt.clone()).or_default();
+            *count += 1;
+            let forwarded_lines = self.forwarded_lines.entry(line.attempt.clone()).or_default();
+            if *count > *forwarded_lines {
+                *forwarded_lines = *count;
+                self.forward(line);
             }
         }
         Ok(())
     }
 
-    fn pass_on(&mut self, line: api::LogLine) {
+    fn forward(&mut self, line: api::LogLine) {
         let watch = self.watch;
         let job = self.job;
-        let within = |count: &mut usize, most: usize, what: &str| {
+        let count_line = |count: &mut usize, limit: usize, noun: &str| {
             *count += 1;
-            if *count == most + 1 {
-                watch.note(&format!("the job's logs have more {what}; see gristmill job logs {job}"));
+            if *count == limit + 1 {
+                watch.note(&format!("the job's logs have more {noun}; see gristmill job logs {job}"));
             }
-            *count <= most
+            *count <= limit
         };
 
         match line.kind() {
-            Kind::Printed if within(&mut self.printed, MAX_PRINTED, "lines") => watch.log(&line.task, &line.line),
+            Kind::Printed if count_line(&mut self.printed, MAX_PRINTED, "lines") => watch.log(&line.task, &line.line),
             Kind::Note if !line.data.is_empty() => {
-                self.told.insert(line.data.clone()).then(|| watch.warning("", &line.data));
+                let is_new = self.forwarded_notes.insert(line.data.clone());
+                if is_new {
+                    watch.warning("", &line.data);
+                }
             }
-            Kind::Note if self.notes <= MAX_NOTES && self.told.insert(line.line.clone()) => {
-                within(&mut self.notes, MAX_NOTES, "notes").then(|| watch.note(line.line.trim_start_matches(NOTE)));
+            Kind::Note if self.notes <= MAX_NOTES && self.forwarded_notes.insert(line.line.clone()) => {
+                let is_within_limit = count_line(&mut self.notes, MAX_NOTES, "notes");
+                if is_within_limit {
+                    watch.note(line.line.trim_start_matches(NOTE));
+                }
             }
             Kind::Failure => {
-                let count = *self.failures.entry(line.task.clone()).and_modify(|count| *count += 1).or_insert(1);
-                if self.failure.as_ref().is_none_or(|(most, _)| count > *most) {
-                    self.failure = Some((count, line));
+                let count = self.failures.entry(line.task.clone()).or_default();
+                *count += 1;
+                if self.failure.as_ref().is_none_or(|(highest, _)| *count > *highest) {
+                    self.failure = Some((*count, line));
                 }
             }
             _ => {}

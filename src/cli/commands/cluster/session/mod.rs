@@ -36,7 +36,7 @@ use crate::client::{Error, ErrorKind, jobs, request};
 /// Maximum number of concurrent file transfers.
 const TRANSFERS: usize = 8;
 /// Interval between checks whether a request was cancelled.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Interval at which a file is written to the session's folder, so that the cluster does not consider it abandoned.
 const REFRESH: Duration = Duration::from_secs(6 * 60 * 60);
 
@@ -88,7 +88,8 @@ pub(crate) struct Connection {
 /// Handles a request. If the token has expired, for example because a laptop was asleep, retries once with a new token.
 pub(crate) fn serve(
     connection: &mut Option<Connection>,
-    (program, apps): (&str, &[Entry]),
+    program: &str,
+    apps: &[Entry],
     request: &Request,
     watch: &ProgressObserver,
 ) -> Result<Value, Failure> {
@@ -97,17 +98,19 @@ pub(crate) fn serve(
         (none, Request::Connect(flags)) => none.insert(Connection::open(flags)?),
         (None, _) => return Err(Failure::Usage("the session has no cluster".into())),
     };
-    match connection.carry_out((program, apps), request, watch) {
+
+    match connection.handle(program, apps, request, watch) {
         Err(Failure::Refused(ErrorKind::Unauthenticated, _)) if connection.reconnect()? => {
-            connection.carry_out((program, apps), request, watch)
+            connection.handle(program, apps, request, watch)
         }
-        done => done,
+        result => result,
     }
 }
 
 impl Connection {
     fn open(flags: &[String]) -> Result<Self, Failure> {
-        let flags = ClusterArgs::among(&Vec::from_iter(flags.iter().map(OsString::from)));
+        let arguments: Vec<_> = flags.iter().map(OsString::from).collect();
+        let flags = ClusterArgs::among(&arguments);
         let flags = flags.ok_or_else(|| Failure::Usage("name either a context or an address".into()))?;
         let (address, client, me) = log_in(&flags)?;
         let folder = format!("{}{SESSIONS}{}", me.prefix, jobs::key());
@@ -132,9 +135,10 @@ impl Connection {
         Ok(true)
     }
 
-    fn carry_out(
+    fn handle(
         &mut self,
-        program: (&str, &[Entry]),
+        program: &str,
+        apps: &[Entry],
         request: &Request,
         watch: &ProgressObserver,
     ) -> Result<Value, Failure> {
@@ -147,29 +151,31 @@ impl Connection {
             Request::Workers => until_cancelled(async { Ok(workers(client).await) }),
             Request::Sizes(folder) => until_cancelled(async {
                 let below = format!("{folder}/");
-                let sizes = |file: api::FileInfo| (file.name, file.bytes);
-                let files = transfer::list(client, &below).await?;
-                Ok(files
-                    .into_iter()
-                    .map(sizes)
-                    .filter_map(|(name, n)| Some((name.strip_prefix(&below)?.to_string(), n)))
-                    .collect())
+                let mut sizes = serde_json::Map::new();
+                for file in transfer::list(client, &below).await? {
+                    if let Some(name) = file.name.strip_prefix(&below) {
+                        sizes.insert(name.to_string(), file.bytes.into());
+                    }
+                }
+                Ok(Value::Object(sizes))
             }),
-            Request::Put(folder, files) => each(files.iter().map(|file| transfer::put(client, folder, file))),
+            Request::Put(folder, files) => transfer_all(files.iter().map(|file| transfer::put(client, folder, file))),
             Request::Get(folder, names, local) => {
                 std::fs::create_dir_all(local).map_err(failed("create", local))?;
-                each(names.iter().map(|name| transfer::get(client, format!("{folder}/{name}"), local.join(name))))
+                transfer_all(
+                    names.iter().map(|name| transfer::get(client, format!("{folder}/{name}"), local.join(name))),
+                )
             }
             Request::Remove(folders) => {
                 let runtime = runtime()?;
-                for folder in folders.iter() {
+                for folder in folders {
                     drop(runtime.spawn(remove(client.clone(), folder.clone())));
                 }
                 Ok(Value::Null)
             }
-            Request::Submit(folder, arguments) => self.submit(program, folder.as_ref(), arguments, None, watch),
-            Request::Stream(folder, arguments, ahead, chunks) => {
-                self.submit(program, folder.as_ref(), arguments, Some((*ahead, chunks)), watch)
+            Request::Submit(folder, arguments) => self.submit(program, apps, folder.as_ref(), arguments, None, watch),
+            Request::Stream(folder, arguments, read_ahead, chunks) => {
+                self.submit(program, apps, folder.as_ref(), arguments, Some((*read_ahead, chunks)), watch)
             }
             Request::Follow(job) => self.follow(job, None, watch),
             Request::Keep => {
@@ -181,7 +187,9 @@ impl Connection {
 
     /// Removes the session's folder. If that fails, the cluster deletes the remaining files when they expire.
     pub(crate) fn close(self) {
-        if let (false, Ok(runtime)) = (self.is_kept, runtime()) {
+        if let Ok(runtime) = runtime()
+            && !self.is_kept
+        {
             runtime.block_on(remove(self.client, self.folder));
         }
     }
@@ -199,7 +207,7 @@ fn log_in(flags: &ClusterArgs) -> Result<(String, Client, api::WhoAmIResponse), 
 fn until_cancelled<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let cancelled = async {
         while !STOP.load(Ordering::SeqCst) {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     block_on(async {
@@ -210,7 +218,7 @@ fn until_cancelled<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<
     })
 }
 
-fn each(transfers: impl Iterator<Item = impl Future<Output = Result<(), Error>>>) -> Result<Value, Failure> {
+fn transfer_all(transfers: impl Iterator<Item = impl Future<Output = Result<(), Error>>>) -> Result<Value, Failure> {
     let done = stream::iter(transfers).buffer_unordered(TRANSFERS).map_err(Failure::from);
     until_cancelled(done.try_collect()).map(|()| Value::Null)
 }
@@ -240,10 +248,11 @@ async fn level(client: &Client) -> Value {
 async fn workers(client: &Client) -> Value {
     let workers = answered(ClusterClient::new(client.clone()).workers(request(api::WorkersRequest {}))).await;
     let pools = answered(PoolsClient::new(client.clone()).list(request(api::ListPoolsRequest {}))).await;
-    let worker = |one: api::Worker| json!({"slots": one.slots, "apps": one.apps, "capabilities": one.capabilities});
-    let pool = |one: api::Pool| json!({"ready": one.ready, "capabilities": one.capabilities});
-    json!({
-        "workers": Vec::from_iter(workers.unwrap_or_default().workers.into_iter().map(worker)),
-        "pools": Vec::from_iter(pools.unwrap_or_default().pools.into_iter().map(pool)),
-    })
+
+    let worker =
+        |worker: api::Worker| json!({"slots": worker.slots, "apps": worker.apps, "capabilities": worker.capabilities});
+    let pool = |pool: api::Pool| json!({"ready": pool.ready, "capabilities": pool.capabilities});
+    let workers: Vec<_> = workers.unwrap_or_default().workers.into_iter().map(worker).collect();
+    let pools: Vec<_> = pools.unwrap_or_default().pools.into_iter().map(pool).collect();
+    json!({"workers": workers, "pools": pools})
 }

@@ -20,15 +20,15 @@ use crate::cli::output::Failure;
 use crate::client::{self, request};
 
 /// Number of pieces that are fetched concurrently. Each piece is 1 MiB.
-const FETCHED: usize = 8;
+const CONCURRENT_PIECES: usize = 8;
 /// Backpressure limit: no further part is fetched while this many chunks, or `WAITING_BYTES` bytes, are waiting for the
 /// Python program.
 const WAITING: usize = 32;
 const WAITING_BYTES: u64 = 32 << 20;
 /// Interval between checks whether the program has taken a chunk.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Interval between keep-alive requests of a paused reader.
-const SIGN_OF_LIFE: Duration = Duration::from_secs(60);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Reads a stream and tracks the position in it, so that reading can continue after a reconnect.
 pub(super) struct Reader {
@@ -50,16 +50,21 @@ impl Reader {
     /// Delivers the remaining records. Returns `Ok` early if the job has failed, because the job's status reports that
     /// error.
     pub(super) async fn deliver(&mut self, client: &Client) -> Result<(), Failure> {
-        while let Some(first) = read(client, &self.job, self.part, self.offset).await?.filter(|first| !first.ended) {
+        while let Some(first) = read(client, &self.job, self.part, self.offset).await? {
+            if first.ended {
+                break;
+            }
             let Some(piece) = first.chunk else { continue };
             self.append(&piece.content)?;
             let job = self.job.clone();
             let part = self.part;
             let offsets = (self.offset..first.part_bytes).step_by(piece.content.len().max(1));
-            let mut rest = stream::iter(offsets).map(|offset| read(client, &job, part, offset)).buffered(FETCHED);
+            let mut rest =
+                stream::iter(offsets).map(|offset| read(client, &job, part, offset)).buffered(CONCURRENT_PIECES);
 
             // The offsets above rely on all pieces of a part, except the last, having the same size as the first.
-            while let Some(piece) = rest.next().await.transpose()?.flatten().and_then(|answer| answer.chunk) {
+            while let Some(answer) = rest.next().await {
+                let Some(piece) = answer?.and_then(|answer| answer.chunk) else { break };
                 self.append(&piece.content)?;
             }
 
@@ -68,7 +73,7 @@ impl Reader {
                 if self.offset > 0 {
                     self.publish()?;
                 }
-                self.part = self.part + 1;
+                self.part += 1;
                 self.offset = 0;
                 self.wait_for_room(client).await?;
             }
@@ -80,13 +85,13 @@ impl Reader {
         let mut asked_at = Instant::now();
         loop {
             while self.waiting.pop_front_if(|(path, _)| !path.exists()).is_some() {}
-            if self.waiting.len() < WAITING && self.waiting.iter().map(|(_, bytes)| bytes).sum::<u64>() < WAITING_BYTES
-            {
+            let waiting_bytes: u64 = self.waiting.iter().map(|(_, bytes)| bytes).sum();
+            if self.waiting.len() < WAITING && waiting_bytes < WAITING_BYTES {
                 return Ok(());
             }
 
-            sleep(LOOK).await;
-            if asked_at.elapsed() >= SIGN_OF_LIFE {
+            sleep(POLL_INTERVAL).await;
+            if asked_at.elapsed() >= KEEP_ALIVE_INTERVAL {
                 read(client, &self.job, self.part, u64::MAX).await?;
                 asked_at = Instant::now();
             }
@@ -126,8 +131,8 @@ impl Reader {
 async fn read(client: &Client, job: &str, part: u32, offset: u64) -> Result<Option<api::ReadResponse>, Failure> {
     let is_intact = |chunk: &api::Chunk| chunk.crc32c == Some(crc32c::crc32c(&chunk.content));
     loop {
-        let asked = request(api::ReadRequest { job: job.into(), part, offset });
-        match JobsClient::new(client.clone()).read(asked).await.map(tonic::Response::into_inner) {
+        let read_request = request(api::ReadRequest { job: job.into(), part, offset });
+        match JobsClient::new(client.clone()).read(read_request).await.map(tonic::Response::into_inner) {
             Ok(answer) if answer.chunk.as_ref().is_none_or(is_intact) => return Ok(Some(answer)),
             Err(e) if e.code() == Code::FailedPrecondition => match client.status(job).await {
                 Ok(status) if status.error.is_some() => return Ok(None),

@@ -14,7 +14,7 @@ struct CommandNode {
     flags: Vec<String>,
     /// Flags that its subcommands accept too.
     global: Vec<String>,
-    below: Vec<CommandNode>,
+    subcommands: Vec<CommandNode>,
 }
 
 impl CommandNode {
@@ -23,8 +23,8 @@ impl CommandNode {
             let flags = command.get_arguments().filter(|flag| flag.is_global_set() == global && !flag.is_hide_set());
             flags.filter_map(|flag| flag.get_long()).map(|long| format!("--{long}")).collect()
         };
-        let below = command.get_subcommands().filter(|below| !below.is_hide_set()).map(Self::of).collect();
-        Self { name: command.get_name().into(), flags: flags(false), global: flags(true), below }
+        let subcommands = command.get_subcommands().filter(|command| !command.is_hide_set()).map(Self::of).collect();
+        Self { name: command.get_name().into(), flags: flags(false), global: flags(true), subcommands }
     }
 }
 
@@ -35,31 +35,34 @@ pub(super) struct Completion {
 
 impl Completion {
     pub(super) fn new<'c>(commands: impl Iterator<Item = &'c Command>) -> Self {
-        let own = ["help", "exit"].map(|name| CommandNode::of(&Command::new(name)));
-        Self { commands: commands.map(CommandNode::of).chain(own).collect() }
+        let built_in = ["help", "exit"].map(|name| CommandNode::of(&Command::new(name)));
+        Self { commands: commands.map(CommandNode::of).chain(built_in).collect() }
     }
 
     /// Where the last word of the line begins, and its possible completions.
     fn candidates(&self, line: &str) -> (usize, Vec<String>) {
         let space = line.char_indices().rfind(|(_, c)| c.is_whitespace());
-        let start = space.map_or(0, |(at, c)| at + c.len_utf8());
-        let (before, begun) = line.split_at(start);
-        let mut below = &self.commands;
+        let start = space.map_or(0, |(index, c)| index + c.len_utf8());
+        let (before, prefix) = line.split_at(start);
+        let mut subcommands = &self.commands;
         let mut flags = Vec::<String>::new();
         let mut global = vec!["--help".to_string()];
 
         for word in before.split_whitespace() {
-            if let Some(command) = below.iter().find(|command| command.name == word) {
-                below = &command.below;
+            if let Some(command) = subcommands.iter().find(|command| command.name == word) {
+                subcommands = &command.subcommands;
                 flags.clone_from(&command.flags);
                 global.extend(command.global.iter().cloned());
             }
         }
 
-        let names = below.iter().map(|command| command.name.clone());
-        let all: Vec<String> =
-            if begun.starts_with('-') { flags.into_iter().chain(global).collect() } else { names.collect() };
-        (start, all.into_iter().filter(|word| word.starts_with(begun)).collect())
+        let mut words: Vec<String> = if prefix.starts_with('-') {
+            [flags, global].concat()
+        } else {
+            subcommands.iter().map(|command| command.name.clone()).collect()
+        };
+        words.retain(|word| word.starts_with(prefix));
+        (start, words)
     }
 }
 

@@ -29,7 +29,7 @@ const LEFT_OUT: [&str; 11] =
 /// The shell offers this command only with a subcommand. By itself, it would run a node.
 const WORKER: &str = "worker";
 /// Maximum lines of the history.
-const KEPT: usize = 1000;
+const MAX_HISTORY: usize = 1000;
 /// Name of the history's file.
 const HISTORY: &str = "admin_history";
 
@@ -53,17 +53,21 @@ pub(super) fn command(program: &str) -> Command {
 struct Shell<'s> {
     program: &'s str,
     tree: &'s Command,
-    /// The flags that select the cluster.
-    at: Vec<OsString>,
-    does: RunCommand<'s>,
+    cluster_flags: Vec<OsString>,
+    run_command: RunCommand<'s>,
 }
 
-pub(super) fn admin(program: &str, tree: &Command, of: &ArgMatches, does: RunCommand<'_>) -> Result<(), Failure> {
-    let at = ClusterArgs::from_arg_matches(of)?;
+pub(super) fn admin(
+    program: &str,
+    tree: &Command,
+    matches: &ArgMatches,
+    run_command: RunCommand<'_>,
+) -> Result<(), Failure> {
+    let cluster = ClusterArgs::from_arg_matches(matches)?;
     // Report invalid flags before the shell starts.
-    let (address, _) = at.clone().found()?;
-    let shell = Shell { program, tree, at: at.arguments(), does };
-    if io::stdin().is_terminal() { shell.talk(&address) } else { shell.script() }
+    let (address, _) = cluster.clone().found()?;
+    let shell = Shell { program, tree, cluster_flags: cluster.arguments(), run_command };
+    if io::stdin().is_terminal() { shell.interact(&address) } else { shell.script() }
 }
 
 /// What the shell does after a line.
@@ -80,10 +84,11 @@ fn words(line: &str) -> Result<Vec<String>, Failure> {
 }
 
 /// Index at which to insert the cluster flags: right after the command that accepts them; `None` if no command does.
-fn place(tree: &Command, words: &[String]) -> Option<usize> {
+fn cluster_flags_index(tree: &Command, words: &[String]) -> Option<usize> {
     // Insert after the app's name. The app may be a pushed one, so it cannot be looked up in `tree`.
     if words.first().is_some_and(|word| word == "submit") {
-        return (words.len() > 1 && !words[1].starts_with('-')).then_some(2);
+        let has_app = words.get(1).is_some_and(|word| !word.starts_with('-'));
+        return if has_app { Some(2) } else { None };
     }
 
     let mut command = tree;
@@ -97,20 +102,22 @@ fn place(tree: &Command, words: &[String]) -> Option<usize> {
 }
 
 /// The arguments for a line. The shell's cluster flags are added, unless the line has its own.
-fn arguments(program: &str, tree: &Command, words: Vec<String>, at: &[OsString]) -> Vec<OsString> {
-    let place = place(tree, &words);
-    let mut all: Vec<OsString> = words.into_iter().map(OsString::from).collect();
-    if let Some(place) = place.filter(|_| !ClusterArgs::is_among(&all)) {
-        all.splice(place..place, at.iter().cloned());
+fn arguments(program: &str, tree: &Command, words: Vec<String>, cluster_flags: &[OsString]) -> Vec<OsString> {
+    let index = cluster_flags_index(tree, &words);
+    let mut arguments: Vec<OsString> = words.into_iter().map(OsString::from).collect();
+    if let Some(index) = index
+        && !ClusterArgs::is_among(&arguments)
+    {
+        arguments.splice(index..index, cluster_flags.iter().cloned());
     }
-    all.insert(0, program.into());
-    all
+    arguments.insert(0, program.into());
+    arguments
 }
 
 /// The commands that the shell offers. `worker` is offered only with its subcommands.
 fn offered(tree: &Command) -> impl Iterator<Item = Command> {
-    let ours = tree.get_subcommands().filter(|command| !LEFT_OUT.contains(&command.get_name()));
-    ours.map(|command| match command.get_name() {
+    let commands = tree.get_subcommands().filter(|command| !LEFT_OUT.contains(&command.get_name()));
+    commands.map(|command| match command.get_name() {
         WORKER => Command::new(WORKER)
             .about("Show and change pools of workers, add and remove workers")
             .subcommands(command.get_subcommands().cloned()),
@@ -122,8 +129,8 @@ fn offered(tree: &Command) -> impl Iterator<Item = Command> {
 fn is_left_out(words: &[String]) -> bool {
     match words.first().map(String::as_str) {
         Some(WORKER) => {
-            let below = words.get(1).map_or("", String::as_str);
-            !pool::NAMES.contains(&below) && !["help", "--help", "-h"].contains(&below)
+            let subcommand = words.get(1).map_or("", String::as_str);
+            !pool::NAMES.contains(&subcommand) && !["help", "--help", "-h"].contains(&subcommand)
         }
         first => first.is_some_and(|first| LEFT_OUT.contains(&first)),
     }
@@ -134,9 +141,9 @@ fn help(tree: &Command) -> String {
         let about = command.get_about().map(ToString::to_string).unwrap_or_default();
         vec![command.get_name().to_string(), about]
     };
-    let own = [["help", "List the commands; help COMMAND describes one"], ["exit", "End the shell"]];
-    let own = own.map(|row| row.map(String::from).to_vec());
-    table(&offered(tree).map(row).chain(own).collect::<Vec<_>>())
+    let built_in = [["help", "List the commands; help COMMAND describes one"], ["exit", "End the shell"]];
+    let built_in = built_in.map(|row| row.map(String::from).to_vec());
+    table(&offered(tree).map(row).chain(built_in).collect::<Vec<_>>())
 }
 
 impl Shell<'_> {
@@ -146,11 +153,12 @@ impl Shell<'_> {
             (None, _) => {}
             (Some("exit" | "quit"), 1) => return Ok(Next::End),
             (Some("help"), 1) => stdout::print(help(self.tree))?,
-            (Some(left), _) if is_left_out(&words) => {
-                let what = format!("{left} is not available in this shell; exit, and run {} {left}", self.program);
-                return Err(Failure::Usage(what));
+            (Some(command), _) if is_left_out(&words) => {
+                let message =
+                    format!("{command} is not available in this shell; exit, and run {} {command}", self.program);
+                return Err(Failure::Usage(message));
             }
-            _ => (self.does)(arguments(self.program, self.tree, words, &self.at))?,
+            _ => (self.run_command)(arguments(self.program, self.tree, words, &self.cluster_flags))?,
         }
         Ok(Next::Line)
     }
@@ -174,12 +182,14 @@ impl Shell<'_> {
         Ok(())
     }
 
-    fn talk(&self, address: &str) -> Result<(), Failure> {
+    fn interact(&self, address: &str) -> Result<(), Failure> {
         let failed = |e: ReadlineError| Failure::System("read a line of the terminal", io::Error::other(e));
         let config = Config::builder().completion_type(CompletionType::List).auto_add_history(true);
-        let config = config.max_history_size(KEPT).map_err(failed)?.build();
+        let config = config.max_history_size(MAX_HISTORY).map_err(failed)?.build();
         let mut editor = Editor::<Completion, DefaultHistory>::with_config(config).map_err(failed)?;
-        editor.set_helper(Some(Completion::new(offered(self.tree).collect::<Vec<_>>().iter())));
+        let commands: Vec<_> = offered(self.tree).collect();
+        editor.set_helper(Some(Completion::new(commands.iter())));
+
         let history = history();
         if let Some(history) = &history {
             // The file may not exist yet.
@@ -256,11 +266,11 @@ mod tests {
     fn lines_run_only_the_offered_commands() {
         let tree = tree();
         let seen = std::cell::RefCell::new(Vec::new());
-        let does = |arguments: Vec<OsString>| {
+        let run_command = |arguments: Vec<OsString>| {
             seen.borrow_mut().push(arguments.len());
             if arguments.len() > 2 { Ok(()) } else { Err(Failure::Usage("no".into())) }
         };
-        let shell = Shell { program: "g", tree: &tree, at: Vec::new(), does: &does };
+        let shell = Shell { program: "g", tree: &tree, cluster_flags: Vec::new(), run_command: &run_command };
         assert!(shell.line("user ls").is_ok_and(|next| next == Next::Line));
         assert!(shell.line("user").is_err() && shell.line("serve --data x").is_err());
         assert!(shell.line("worker --data x --masters m").is_err() && shell.line("worker").is_err());

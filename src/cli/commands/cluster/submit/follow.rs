@@ -24,7 +24,8 @@ pub(crate) fn watch(program: &str, channel: &Client, job: &str) -> Result<(), Fa
     // to `follow`, which retries.
     let job = match block_on(async { Ok(channel.status(job).await) })? {
         Err(e) if e.kind() == ErrorKind::Unreachable => return Err(e.into()),
-        found => found.map_or_else(|_| job.into(), |status| status.id),
+        Err(_) => job.into(),
+        Ok(status) => status.id,
     };
     let mut reporting = Reporting::WATCH;
     follow(program, channel, &job, &mut reporting, &mut interrupts()?)
@@ -38,39 +39,39 @@ pub(super) fn follow(
     reporting: &mut Reporting,
     interrupts: &mut Signal,
 ) -> Result<(), Failure> {
-    let done = completed(program, channel, job, reporting, interrupts)?;
+    let status = completed(program, channel, job, reporting, interrupts)?;
     if reporting.talks || reporting.json {
-        for note in notes::read(program, channel.clone(), job)?.iter() {
+        for note in &notes::read(program, channel.clone(), job)? {
             reporting.note(note);
         }
-        report(&done, reporting)?;
+        report(&status, reporting)?;
     }
 
-    if done.next.is_empty() {
+    if status.next.is_empty() {
         return Ok(());
     }
 
-    reporting.tell(&format!("continuing with job {}", done.next));
-    follow(program, channel, &done.next, reporting, interrupts)
+    reporting.tell(&format!("continuing with job {}", status.next));
+    follow(program, channel, &status.next, reporting, interrupts)
 }
 
 /// Prints the result of a completed job. The JSON fields have the same meaning as in `run --json`.
-fn report(done: &api::JobStatus, reporting: &mut Reporting) -> Result<(), Failure> {
-    for step in &done.steps {
+fn report(status: &api::JobStatus, reporting: &mut Reporting) -> Result<(), Failure> {
+    for step in &status.steps {
         if !step.note.is_empty() {
             reporting.note(&step.note);
         }
-        if done.steps.len() > 1 {
+        if status.steps.len() > 1 {
             reporting.tell(&format!("step {}: {}", step.name, step_result(step)));
         }
     }
 
-    let output = done.spec.as_ref().map_or("", |spec| &spec.output);
-    let counters = done.all_counters();
-    reporting.tell(&format!("wrote {} to {output}", counted(done.output_records, "record")));
-    if done.bad_records > 0 {
-        let bad = counted(done.bad_records, "bad record");
-        let list = bad_records(done);
+    let output = status.spec.as_ref().map_or("", |spec| &spec.output);
+    let counters = status.all_counters();
+    reporting.tell(&format!("wrote {} to {output}", counted(status.output_records, "record")));
+    if status.bad_records > 0 {
+        let bad = counted(status.bad_records, "bad record");
+        let list = bad_records(status);
         reporting.tell(&format!("skipped {bad}: see {output}/{list}"));
     }
 
@@ -78,13 +79,16 @@ fn report(done: &api::JobStatus, reporting: &mut Reporting) -> Result<(), Failur
         reporting.tell(&counters_line(&counters));
     }
 
-    let step =
-        |s: &api::StepStatus| json!({"name": s.name, "rounds": s.rounds, "records": s.records, "bytes": s.bytes});
-    let seconds = done.ended_ms.saturating_sub(done.submitted_ms) as f64 / 1e3;
+    let mut steps = Vec::new();
+    for step in &status.steps {
+        steps.push(json!({"name": step.name, "rounds": step.rounds, "records": step.records, "bytes": step.bytes}));
+    }
+
+    let seconds = status.ended_ms.saturating_sub(status.submitted_ms) as f64 / 1e3;
     let json = json!({
-        "job": done.id, "app": app(done), "output": output, "output_records": done.output_records,
-        "output_bytes": done.output_bytes, "counters": counters, "bad_records": done.bad_records, "seconds": seconds,
-        "notes": std::mem::take(&mut reporting.notes), "steps": Vec::from_iter(done.steps.iter().map(step)),
+        "job": status.id, "app": app(status), "output": output, "output_records": status.output_records,
+        "output_bytes": status.output_bytes, "counters": counters, "bad_records": status.bad_records,
+        "seconds": seconds, "notes": std::mem::take(&mut reporting.notes), "steps": steps,
     });
     if reporting.json { stdout::print(format!("{json}\n")) } else { Ok(()) }
 }
@@ -97,16 +101,17 @@ fn completed(
     reporting: &Reporting,
     interrupts: &mut Signal,
 ) -> Result<api::JobStatus, Failure> {
-    let bars = (io::stderr().is_terminal() && reporting.progress != ShowProgress::Never).then(Bars::new);
+    let has_bars = io::stderr().is_terminal() && reporting.progress != ShowProgress::Never;
+    let bars = if has_bars { Some(Bars::new()) } else { None };
     let ended = async {
         let mut watch = channel.watch(job);
         let mut last = None;
-        while let Some(now) = watch.next().await? {
+        while let Some(status) = watch.next().await? {
             match &bars {
-                Some(bars) => bars.show(&state(&now), &now),
-                None => show(program, &now, last.as_ref(), reporting),
+                Some(bars) => bars.show(&state(&status), &status),
+                None => show(program, &status, last.as_ref(), reporting),
             }
-            last = Some(now);
+            last = Some(status);
         }
         Ok(watch.wait().await?)
     };
@@ -123,25 +128,32 @@ fn completed(
 }
 
 /// Prints progress lines for a change in the job's status, depending on `reporting`.
-fn show(program: &str, now: &api::JobStatus, last: Option<&api::JobStatus>, reporting: &Reporting) {
-    let counts = |counts: Option<&api::TaskCounts>| counts.map_or((0, 0), |c| (c.done, c.total));
-    let (maps, all_maps) = counts(now.maps.as_ref());
-    let (parts, all_parts) = counts(now.reduces.as_ref());
-    let line = format!("{program}: {:<10} map {maps}/{all_maps}, reduce {parts}/{all_parts}", state(now));
+fn show(program: &str, status: &api::JobStatus, last: Option<&api::JobStatus>, reporting: &Reporting) {
+    let counts = |counts: Option<&api::TaskCounts>| counts.map_or((0, 0), |tasks| (tasks.done, tasks.total));
+    let (maps, all_maps) = counts(status.maps.as_ref());
+    let (parts, all_parts) = counts(status.reduces.as_ref());
+    let line = format!("{program}: {:<10} map {maps}/{all_maps}, reduce {parts}/{all_parts}", state(status));
     let shows = reporting.progress != ShowProgress::Never;
-    if let Some(pass) = now.pass.as_ref().filter(|_| shows && last.is_none_or(|last| last.pass != now.pass)) {
+
+    let is_new_pass = last.is_none_or(|last| last.pass != status.pass);
+    if shows
+        && is_new_pass
+        && let Some(pass) = &status.pass
+    {
         say(&format!("{program}: {}: job {}", pass.label, pass.job));
     }
 
-    let is_new_state = now.steps.is_empty() && last.is_none_or(|last| last.state != now.state);
+    let is_new_state = status.steps.is_empty() && last.is_none_or(|last| last.state != status.state);
     if reporting.progress == ShowProgress::Always || (shows && is_new_state) {
         say(&line);
     }
 
     // Print why the job waits, if the reason has changed.
-    if let Some(waits) = now.notices.first().filter(|waits| last.and_then(|last| last.notices.first()) != Some(*waits))
+    let last_reason = last.and_then(|last| last.notices.first());
+    if let Some(reason) = status.notices.first()
+        && last_reason != Some(reason)
     {
-        reporting.tell(&format!("waiting: {waits}"));
+        reporting.tell(&format!("waiting: {reason}"));
     }
 }
 

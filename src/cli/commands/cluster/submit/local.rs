@@ -14,8 +14,14 @@ const WILDCARDS: [char; 4] = ['*', '?', '[', '{'];
 /// The part of an input before the first component with a wildcard, if it is a local path.
 fn local_part(input: &str) -> Option<&Path> {
     let path = input.strip_prefix("file://").unwrap_or(input);
-    let path = Path::new(path.find(WILDCARDS).map_or(path, |at| &path[..path[..at].rfind('/').unwrap_or(0)]));
-    (path.is_absolute() || path.exists()).then_some(path)
+    let path = match path.find(WILDCARDS) {
+        Some(wildcard) => {
+            let folder_end = path[..wildcard].rfind('/').unwrap_or(0);
+            Path::new(&path[..folder_end])
+        }
+        None => Path::new(path),
+    };
+    if path.is_absolute() || path.exists() { Some(path) } else { None }
 }
 
 /// If the error `why` is about an input that is a local path, returns a better message, which explains how to upload
@@ -23,10 +29,13 @@ fn local_part(input: &str) -> Option<&Path> {
 pub(super) async fn explain(program: &str, channel: Client, inputs: &[String], why: &str) -> Option<String> {
     // Match the messages with which masters reject an input.
     let is_refused = |input: &str| {
-        let about = [format!("may not read {input};"), format!("matches {input};"), format!("input {input}:")];
-        about.iter().any(|words| why.contains(words)) || why.starts_with(&format!("'{}'", input.trim_end_matches('/')))
+        let phrases = [format!("may not read {input};"), format!("matches {input};"), format!("input {input}:")];
+        phrases.iter().any(|phrase| why.contains(phrase))
+            || why.starts_with(&format!("'{}'", input.trim_end_matches('/')))
     };
-    let (input, path) = inputs.iter().filter(|input| is_refused(input)).find_map(|i| Some((i, local_part(i)?)))?;
+    let mut refused = inputs.iter().filter(|input| is_refused(input));
+    let (input, path) = refused.find_map(|input| Some((input, local_part(input)?)))?;
+
     let me = answered(AccessClient::new(channel).who_am_i(grpc_status::request(api::WhoAmIRequest {}, WITHIN))).await;
     let name = path.file_name().map_or("input".into(), |name| name.to_string_lossy());
     let stored = format!("{}{name}", me.map(|me| me.prefix).unwrap_or_default());

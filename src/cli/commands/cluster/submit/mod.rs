@@ -125,54 +125,51 @@ struct SubmitFlags {
     #[arg(id = "job.detach", long = "detach")]
     detach: bool,
     #[command(flatten)]
-    at: ClusterArgs,
+    cluster: ClusterArgs,
 }
 
 pub(crate) fn command(program: &str, apps: &[Entry]) -> Result<Command, Failure> {
     let app = apps.first().map_or("APP", Entry::name);
-    let submit = Command::new("submit")
+    let mut submit = Command::new("submit")
         .about("Run an app on a cluster, over files in its store")
         .after_help(format!("Example:\n  {program} submit {app} books/ -o out/words"))
         .subcommand_value_name("APP")
         .subcommand_help_heading("Apps")
         .subcommand_required(true)
         .arg_required_else_help(true);
-    apps.iter().try_fold(submit, |submit, entry| {
-        let mut ours = SubmitFlags::augment_args(Command::new("ours").args(run_flags::all()));
+
+    for entry in apps {
+        let mut job_flags = SubmitFlags::augment_args(Command::new("ours").args(run_flags::all()));
         // `--key` is an alias of `--submission-key`, unless the app has its own flag `--key`.
-        if !entry.command().get_arguments().any(|theirs| theirs.get_long() == Some("key")) {
-            ours = ours.mut_arg("job.submission-key", |arg| arg.visible_alias("key"));
+        if !entry.command().get_arguments().any(|flag| flag.get_long() == Some("key")) {
+            job_flags = job_flags.mut_arg("job.submission-key", |arg| arg.visible_alias("key"));
         }
 
-        let one = tree::beside(entry, ours)?;
-        Ok(submit.subcommand(one.after_help(format!(
-            "Example:\n  {program} submit {} {}",
-            entry.name(),
-            entry.example()
-        ))))
-    })
+        let example = format!("Example:\n  {program} submit {} {}", entry.name(), entry.example());
+        submit = submit.subcommand(tree::beside(entry, job_flags)?.after_help(example));
+    }
+    Ok(submit)
 }
 
 /// Reconstructs the app's own flags and values from the parsed command line.
-fn arguments(entry: &Entry, of: &ArgMatches) -> Vec<String> {
+fn arguments(entry: &Entry, matches: &ArgMatches) -> Vec<String> {
     let mut flags = Vec::new();
     let mut values = Vec::new();
 
     // Skip flags that the app defines but that configure the job, such as those that name inputs.
     for arg in entry.command().get_arguments().filter(|arg| !arg.get_id().as_str().starts_with("job.")) {
         let name = arg.get_id().as_str();
-        if of.value_source(name) != Some(ValueSource::CommandLine) {
+        if matches.value_source(name) != Some(ValueSource::CommandLine) {
             continue;
         }
 
-        let raw = of.get_raw_occurrences(name).into_iter().flatten();
-        let given: Vec<Vec<String>> =
-            raw.map(|one| one.map(|value| value.to_string_lossy().into_owned()).collect()).collect();
+        let occurrences = matches.get_raw_occurrences(name).into_iter().flatten();
+        let texts = occurrences.flatten().map(|value| value.to_string_lossy().into_owned());
         match (arg.get_long(), arg.get_short()) {
-            (None, Some(short)) => flags.extend(given.into_iter().flatten().map(|value| format!("-{short}{value}"))),
-            (None, None) => values.extend(given.into_iter().flatten()),
+            (None, Some(short)) => flags.extend(texts.map(|value| format!("-{short}{value}"))),
+            (None, None) => values.extend(texts),
             (Some(long), _) if arg.get_action().takes_values() => {
-                flags.extend(given.into_iter().flatten().map(|value| format!("--{long}={value}")));
+                flags.extend(texts.map(|value| format!("--{long}={value}")));
             }
             (Some(long), _) => flags.push(format!("--{long}")),
         }
@@ -189,7 +186,7 @@ fn arguments(entry: &Entry, of: &ArgMatches) -> Vec<String> {
 #[derive(Debug)]
 pub(crate) struct Pushed {
     /// Its name and version.
-    called: String,
+    full_name: String,
     files: Vec<api::AppFile>,
     /// Its own flags.
     flags: Vec<String>,
@@ -199,41 +196,47 @@ pub(crate) struct Pushed {
 
 /// If NAME is a pushed app, rewrites `submit NAME` to `submit KIND FLAGS` before clap parses the arguments.
 pub(crate) fn of_pushed(
-    here: &[Entry],
+    entries: &[Entry],
     mut arguments: Vec<OsString>,
 ) -> Result<(Vec<OsString>, Option<Pushed>), Failure> {
     let name = match (arguments.get(1), arguments.get(2).and_then(|name| name.to_str())) {
         (Some(command), Some(name)) if command == "submit" => name.to_string(),
         _ => return Ok((arguments, None)),
     };
-    let known = here.iter().any(|entry| entry.name() == name) || name == "help" || name.starts_with('-');
+    let is_built_in = entries.iter().any(|entry| entry.name() == name);
+    if is_built_in || name == "help" || name.starts_with('-') {
+        return Ok((arguments, None));
+    }
 
     // The app is not built in, so only the cluster flags can be parsed at this point.
-    let at = (!known).then(|| ClusterArgs::among(&arguments[3..])).flatten();
-    let Some(pushed) = at.map(|at| super::app::find(at, &name)).transpose()?.flatten() else {
-        return Ok((arguments, None));
-    };
+    let Some(cluster) = ClusterArgs::among(&arguments[3..]) else { return Ok((arguments, None)) };
+    let Some(pushed) = super::app::find(cluster, &name)? else { return Ok((arguments, None)) };
     let app = pushed.app.unwrap_or_default();
-    let called = format!("{}@{}", pushed.name, pushed.version);
+    let full_name = format!("{}@{}", pushed.name, pushed.version);
 
     // Validate the stored flags again. The app's author must not be able to redirect the job, or to upload files from
     // this machine.
     let files: Vec<&str> = app.files.iter().map(|file| file.path.as_str()).collect();
-    let flags = super::app::flags_alone(here, &app.name, app.arguments, &files);
-    let flags = flags.map_err(|e| Failure::Usage(format!("{called} cannot be run: {}; push it again", e.line())))?;
+    let flags = super::app::flags_alone(entries, &app.name, app.arguments, &files);
+    let flags = flags.map_err(|e| Failure::Usage(format!("{full_name} cannot be run: {}; push it again", e.line())))?;
     arguments.splice(2..3, std::iter::once(app.name).chain(flags.iter().cloned()).map(OsString::from));
-    Ok((arguments, Some(Pushed { called, files: app.files, flags, steps: app.steps })))
+    Ok((arguments, Some(Pushed { full_name, files: app.files, flags, steps: app.steps })))
 }
 
-pub(super) fn submit(program: &str, apps: &[Entry], pushed: Option<Pushed>, of: &ArgMatches) -> Result<(), Failure> {
-    let Some((name, of)) = of.subcommand() else { return Ok(()) };
+pub(super) fn submit(
+    program: &str,
+    apps: &[Entry],
+    pushed: Option<Pushed>,
+    matches: &ArgMatches,
+) -> Result<(), Failure> {
+    let Some((name, matches)) = matches.subcommand() else { return Ok(()) };
     let Some(entry) = apps.iter().find(|entry| entry.name() == name) else { return Ok(()) };
-    let flags = SubmitFlags::from_arg_matches(of)?;
-    let mut reporting = Reporting::of(of);
-    let mut spec = spec((entry, of), &flags, pushed, &mut reporting)?;
-    spec.then = then::follow(program, apps, &flags.then, &flags.at, &mut reporting)?.map(Box::new);
+    let flags = SubmitFlags::from_arg_matches(matches)?;
+    let mut reporting = Reporting::of(matches);
+    let mut spec = spec(entry, matches, &flags, pushed, &mut reporting)?;
+    spec.then = then::follow(program, apps, &flags.then, &flags.cluster, &mut reporting)?.map(Box::new);
     let key = flags.submission_key.unwrap_or_else(key);
-    submit_spec(program, flags.at, (&key, spec), flags.detach, reporting)
+    submit_spec(program, flags.cluster, &key, spec, flags.detach, reporting)
 }
 
 /// A job that a Python program has submitted.
@@ -249,36 +252,41 @@ pub(super) struct Submitted {
 pub(super) fn for_session(
     program: &str,
     apps: &[Entry],
-    of: &ArgMatches,
-    at: ClusterArgs,
+    matches: &ArgMatches,
+    cluster: ClusterArgs,
     read_ahead: u32,
 ) -> Result<Submitted, Failure> {
-    let (entry, of) = crate::cli::app_of(apps, of).ok_or_else(|| Failure::Usage("a job needs an app".into()))?;
-    let flags = SubmitFlags { at, ..SubmitFlags::from_arg_matches(of)? };
+    let (entry, matches) =
+        crate::cli::app_of(apps, matches).ok_or_else(|| Failure::Usage("a job needs an app".into()))?;
+    let flags = SubmitFlags { cluster, ..SubmitFlags::from_arg_matches(matches)? };
     let mut reporting = Reporting { talks: false, ..Reporting::WATCH };
-    let mut spec = api::JobSpec { read_ahead, ..spec((entry, of), &flags, None, &mut reporting)? };
-    spec.then = then::follow(program, apps, &flags.then, &flags.at, &mut reporting)?.map(Box::new);
-    let done = block_on(send(program, &flags.at.channel()?, (&flags.submission_key.unwrap_or_else(key), spec)))?;
-    Ok(Submitted { job: done.job, is_detached: flags.detach, notes: reporting.notes })
+    let mut spec = api::JobSpec { read_ahead, ..spec(entry, matches, &flags, None, &mut reporting)? };
+    spec.then = then::follow(program, apps, &flags.then, &flags.cluster, &mut reporting)?.map(Box::new);
+
+    let channel = flags.cluster.channel()?;
+    let key = flags.submission_key.unwrap_or_else(key);
+    let reply = block_on(send(program, &channel, &key, spec))?;
+    Ok(Submitted { job: reply.job, is_detached: flags.detach, notes: reporting.notes })
 }
 
 /// The spec of the submitted job, without the follow-up jobs. Uploads the files of the job's app.
 fn spec(
-    (entry, of): (&Entry, &ArgMatches),
+    entry: &Entry,
+    matches: &ArgMatches,
     flags: &SubmitFlags,
     pushed: Option<Pushed>,
     reporting: &mut Reporting,
 ) -> Result<api::JobSpec, Failure> {
     // Report wrong flags before anything is sent.
-    run_flags::check(of)?;
-    let job = entry.job(of, if pushed.is_some() { Files::Elsewhere } else { Files::Here })?;
-    for note in job.notes().iter() {
+    run_flags::check(matches)?;
+    let job = entry.job(matches, if pushed.is_some() { Files::Elsewhere } else { Files::Here })?;
+    for note in &job.notes() {
         reporting.note(note);
     }
 
-    let list = of.get_one::<PathBuf>("job.inputs-from");
-    let request = Request::new(of, !flags.input.is_empty() || list.is_some()).map_err(Failure::Usage)?;
-    let mut app = api::App { name: entry.name().into(), arguments: arguments(entry, of), ..Default::default() };
+    let list = matches.get_one::<PathBuf>("job.inputs-from");
+    let request = Request::new(matches, !flags.input.is_empty() || list.is_some()).map_err(Failure::Usage)?;
+    let mut app = api::App { name: entry.name().into(), arguments: arguments(entry, matches), ..Default::default() };
 
     // Loading an mrjob script adds a flag that lists the files it needs. Those files must be uploaded too, so the
     // arguments are parsed again into `with_steps`.
@@ -287,18 +295,18 @@ fn spec(
         app.flags = app.arguments.iter().filter(|word| !pushed.flags.contains(word)).cloned().collect();
         // Remove a trailing `--` that no arguments follow.
         app.flags.pop_if(|last| last == "--");
-        app.pushed = pushed.called;
+        app.pushed = pushed.full_name;
         app.files = pushed.files;
         app.steps = pushed.steps;
     } else {
         // Only load apps that were not pushed: a pushed app's flags must not make this machine run or upload anything.
-        if let Some(steps) = super::steps::load(entry, of, reporting.talks)? {
+        if let Some(steps) = super::steps::load(entry, matches, reporting.talks)? {
             app.steps = steps.graph.to_string();
             app.arguments.splice(..0, steps.flags);
             with_steps = Some(entry.command().no_binary_name(true).try_get_matches_from(&app.arguments)?);
         }
         let tell = &mut |note: &str| reporting.note(note);
-        app.files = super::code::portable((&flags.at, &flags.require), (entry, of), &mut app.arguments, tell)?;
+        app.files = super::code::portable(&flags.cluster, &flags.require, entry, matches, &mut app.arguments, tell)?;
     }
 
     if app.steps.is_empty() {
@@ -307,17 +315,23 @@ fn spec(
         flags.table.check_joins(&graph)?;
     }
 
-    app.files = super::app::bring(&flags.at, (entry, with_steps.as_ref().unwrap_or(of)), app.files)?;
-    let named =
-        request.inputs.iter().flat_map(|(name, inputs)| inputs.iter().map(|input| (name.clone(), input.clone())));
-    let (input_names, mut inputs): (Vec<String>, Vec<String>) = named.unzip();
+    app.files = super::app::bring(&flags.cluster, entry, with_steps.as_ref().unwrap_or(matches), app.files)?;
+
+    let mut input_names = Vec::new();
+    let mut inputs = Vec::new();
+    for (name, paths) in &request.inputs {
+        for path in paths {
+            input_names.push(name.clone());
+            inputs.push(path.clone());
+        }
+    }
     inputs.extend_from_slice(&flags.input);
     if let Some(list) = list {
         let listed = crate::cli::inputs::read_list(list, list.as_os_str() == "-")?;
         inputs.extend(listed.iter().map(|input| input.to_string_lossy().into_owned()));
     }
 
-    if let Ok(Some(more)) = of.try_get_many::<OsString>(MORE_INPUT) {
+    if let Ok(Some(more)) = matches.try_get_many::<OsString>(MORE_INPUT) {
         let more = more.flat_map(|list| crate::cli::inputs::divided(list));
         inputs.extend(more.map(|input| input.to_string_lossy().into_owned()));
     }
@@ -349,7 +363,7 @@ fn spec(
         max_attempts: flags.max_attempts.or(job.attempts()).unwrap_or(0),
         no_backups: flags.no_backups,
         max_running_tasks: flags.max_running_tasks.unwrap_or(0),
-        checkpoint: run_flags::checkpoint(of).unwrap_or_default(),
+        checkpoint: run_flags::checkpoint(matches).unwrap_or_default(),
         requires: flags.require.clone(),
         step_needs: needs::merged(flags.step_require.iter().chain(&flags.step_concurrency)),
         secrets: flags.secrets.clone(),
@@ -363,76 +377,76 @@ fn spec(
 /// Builds the spec of a `--then` job, whose arguments are those of `submit`.
 fn follower(
     apps: &[Entry],
-    of: &ArgMatches,
-    at: &ClusterArgs,
+    matches: &ArgMatches,
+    cluster: &ClusterArgs,
     reporting: &mut Reporting,
 ) -> Result<api::JobSpec, Failure> {
-    let named = of.subcommand().and_then(|(name, of)| Some((apps.iter().find(|entry| entry.name() == name)?, of)));
-    let (entry, of) = named.ok_or_else(|| Failure::Usage("--then must begin with the name of an app".into()))?;
-    let mut flags = SubmitFlags::from_arg_matches(of)?;
-    let ours = ["job.then", "job.detach", "job.submission-key", "cluster.at", "cluster.insecure"];
-    if ours.into_iter().any(|id| of.value_source(id) == Some(ValueSource::CommandLine)) {
+    let no_app = || Failure::Usage("--then must begin with the name of an app".into());
+    let (name, matches) = matches.subcommand().ok_or_else(no_app)?;
+    let entry = apps.iter().find(|entry| entry.name() == name).ok_or_else(no_app)?;
+    let mut flags = SubmitFlags::from_arg_matches(matches)?;
+    let outer_flags = ["job.then", "job.detach", "job.submission-key", "cluster.at", "cluster.insecure"];
+    if outer_flags.into_iter().any(|id| matches.value_source(id) == Some(ValueSource::CommandLine)) {
         let text = "put --then, --detach, --submission-key and cluster flags outside of the quoted arguments of --then";
         return Err(Failure::Usage(text.into()));
     }
 
-    if run_flags::REPORTING.into_iter().any(|id| of.value_source(id) == Some(ValueSource::CommandLine)) {
+    if run_flags::REPORTING.into_iter().any(|id| matches.value_source(id) == Some(ValueSource::CommandLine)) {
         return Err(Failure::Usage(
             "put --quiet, --json and --progress outside of the quoted arguments of --then".into(),
         ));
     }
 
-    flags.at = at.clone();
-    spec((entry, of), &flags, None, reporting)
+    flags.cluster = cluster.clone();
+    spec(entry, matches, &flags, None, reporting)
 }
 
 /// Submits a job, and follows it to its end unless `detach` is set.
 fn submit_spec(
     program: &str,
-    at: ClusterArgs,
-    request: (&str, api::JobSpec),
+    cluster: ClusterArgs,
+    key: &str,
+    spec: api::JobSpec,
     detach: bool,
     mut reporting: Reporting,
 ) -> Result<(), Failure> {
-    let channel = at.channel()?;
+    let channel = cluster.channel()?;
     let mut interrupts = interrupts()?;
-    let done = submitted(program, &channel, request, &mut interrupts)?;
+    let reply = send_interruptibly(program, &channel, key, spec, &mut interrupts)?;
     if detach {
         let line = match (reporting.json, &reporting.notes[..]) {
-            (false, _) => done.job,
-            (true, []) => serde_json::json!({"job": done.job}).to_string(),
-            (true, notes) => serde_json::json!({"job": done.job, "notes": notes}).to_string(),
+            (false, _) => reply.job,
+            (true, []) => serde_json::json!({"job": reply.job}).to_string(),
+            (true, notes) => serde_json::json!({"job": reply.job, "notes": notes}).to_string(),
         };
         return stdout::print(line + "\n");
     }
 
-    reporting.tell(&format!("job {} {}", done.job, if done.existed { "was already submitted" } else { "submitted" }));
-    follow::follow(program, &channel, &done.job, &mut reporting, &mut interrupts)
+    let outcome = if reply.existed { "was already submitted" } else { "submitted" };
+    reporting.tell(&format!("job {} {outcome}", reply.job));
+    follow::follow(program, &channel, &reply.job, &mut reporting, &mut interrupts)
 }
 
 /// Submits a job. Ctrl-C aborts the wait for the answer.
-fn submitted(
+fn send_interruptibly(
     program: &str,
     channel: &Client,
-    request: (&str, api::JobSpec),
+    key: &str,
+    spec: api::JobSpec,
     interrupts: &mut Signal,
 ) -> Result<api::SubmitResponse, Failure> {
     block_on(async {
         tokio::select! {
-            done = send(program, channel, request) => done,
+            reply = send(program, channel, key, spec) => reply,
             _ = interrupts.recv() => Err(Failure::Detached(format!("`{program} jobs` shows whether the job was submitted"))),
         }
     })
 }
 
 /// Submits a job with its idempotency key. Adds advice about flags and commands to errors.
-async fn send(
-    program: &str,
-    channel: &Client,
-    (key, spec): (&str, api::JobSpec),
-) -> Result<api::SubmitResponse, Failure> {
+async fn send(program: &str, channel: &Client, key: &str, spec: api::JobSpec) -> Result<api::SubmitResponse, Failure> {
     let error = match channel.submit_with_key(key, spec.clone()).await {
-        Ok(done) => return Ok(done),
+        Ok(reply) => return Ok(reply),
         Err(error) => error,
     };
     let runs_code = spec.app.is_some_and(|app| ["streaming", "python", "mrjob"].contains(&app.name.as_str()));

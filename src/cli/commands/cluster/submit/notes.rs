@@ -24,8 +24,11 @@ pub(super) fn read(program: &str, channel: Client, job: &str) -> Result<Vec<Stri
         let mut lines = JobsClient::new(channel).logs(request).await.ok()?.into_inner();
         while let Some(logged) = lines.message().await.ok()? {
             // Workers of earlier releases do not set the line's kind, so accept every kind except `Printed`.
-            let note = logged.line.strip_prefix(NOTE).filter(|_| logged.kind() != api::log_line::Kind::Printed);
-            notes.extend(note.map(String::from));
+            if logged.kind() != api::log_line::Kind::Printed
+                && let Some(note) = logged.line.strip_prefix(NOTE)
+            {
+                notes.insert(note.to_string());
+            }
             if notes.len() > PRINTED {
                 return None;
             }
@@ -34,6 +37,9 @@ pub(super) fn read(program: &str, channel: Client, job: &str) -> Result<Vec<Stri
     };
 
     let is_complete = block_on(async { Ok(tokio::time::timeout(WITHIN, read).await == Ok(Some(()))) })?;
-    let more = (!is_complete).then(|| format!("the job's logs may have more notes; see {program} job logs {job}"));
-    Ok(notes.into_iter().take(PRINTED).chain(more).collect())
+    let mut notes: Vec<String> = notes.into_iter().take(PRINTED).collect();
+    if !is_complete {
+        notes.push(format!("the job's logs may have more notes; see {program} job logs {job}"));
+    }
+    Ok(notes)
 }

@@ -8,7 +8,7 @@ use crate::cli::flags::{JobFlags, ShowProgress};
 use crate::cli::output::Failure;
 
 /// Ids of the flags that `submit` accepts, each with a replacement help text if `submit` needs a different one.
-const TAKEN: [(&str, Option<&str>); 5] = [
+const ACCEPTED: [(&str, Option<&str>); 5] = [
     ("job.inputs-from", None),
     ("job.quiet", None),
     ("job.sync", Some("Has no effect: a cluster always syncs the result before it appears")),
@@ -41,32 +41,39 @@ pub(super) const REPORTING: [&str; 3] = ["job.quiet", "job.json", "job.progress"
 
 /// The flags, with the names and values that they have for `run`.
 pub(super) fn all() -> Vec<Arg> {
-    let for_submit = |arg: &Arg| match TAKEN.iter().find(|(id, _)| arg.get_id() == id) {
+    let for_submit = |arg: &Arg| match ACCEPTED.iter().find(|(id, _)| arg.get_id() == id) {
         Some((_, Some(help))) => Some(arg.clone().help(*help).long_help(None::<&str>)),
         Some(_) => Some(arg.clone()),
-        None => REFUSED.iter().any(|(id, _)| arg.get_id() == id).then(|| arg.clone().hide(true)),
+        None if REFUSED.iter().any(|(id, _)| arg.get_id() == id) => Some(arg.clone().hide(true)),
+        None => None,
     };
-    let of_run = JobFlags::augment_args(Command::new("run"));
+    let run = JobFlags::augment_args(Command::new("run"));
     // List these flags after `submit`'s own in the help.
     let last = |arg: Arg| arg.help_heading(None::<&str>).display_order(100);
-    of_run.get_arguments().filter_map(for_submit).map(last).collect()
+    run.get_arguments().filter_map(for_submit).map(last).collect()
 }
 
 /// The checkpoint of a Dataset, as a folder of the store.
-pub(super) fn checkpoint(of: &ArgMatches) -> Option<String> {
-    let folder = of.try_get_one::<std::path::PathBuf>("job.checkpoint").ok()??;
-    of.try_contains_id("plan").ok()?.then(|| folder.to_string_lossy().into_owned())
+pub(super) fn checkpoint(matches: &ArgMatches) -> Option<String> {
+    let folder = matches.try_get_one::<std::path::PathBuf>("job.checkpoint").ok()??;
+    let is_dataset = matches.try_contains_id("plan").ok()?;
+    if is_dataset { Some(folder.to_string_lossy().into_owned()) } else { None }
 }
 
 /// Fails if a flag is given that applies only to local runs.
-pub(super) fn check(of: &ArgMatches) -> Result<(), Failure> {
+pub(super) fn check(matches: &ArgMatches) -> Result<(), Failure> {
     // Check that the id exists before asking for its source, because a build without web pages has no `--ui`.
     let is_given =
-        |id: &str| of.ids().any(|given| given == id) && of.value_source(id) == Some(ValueSource::CommandLine);
-    match REFUSED.into_iter().find(|(id, _)| is_given(id) && (*id != "job.checkpoint" || checkpoint(of).is_none())) {
-        Some((id, why)) => Err(Failure::Usage(format!("--{} does not apply to a cluster: {why}", &id["job.".len()..]))),
-        None => Ok(()),
+        |id: &str| matches.ids().any(|given| given == id) && matches.value_source(id) == Some(ValueSource::CommandLine);
+
+    for (id, why) in REFUSED {
+        if !is_given(id) || (id == "job.checkpoint" && checkpoint(matches).is_some()) {
+            continue;
+        }
+        let flag = &id["job.".len()..];
+        return Err(Failure::Usage(format!("--{flag} does not apply to a cluster: {why}")));
     }
+    Ok(())
 }
 
 /// What to print about a job.
@@ -83,11 +90,15 @@ impl Reporting {
     /// The settings of `job watch`, which prints every update.
     pub(super) const WATCH: Self = Self { talks: true, json: false, progress: ShowProgress::Always, notes: Vec::new() };
 
-    pub(super) fn of(of: &ArgMatches) -> Self {
-        let json = of.get_flag("job.json");
-        let talks = !json && !of.get_flag("job.quiet");
-        let progress = of.get_one("job.progress").copied().filter(|when| talks || *when != ShowProgress::Auto);
-        Self { talks, json, progress: progress.unwrap_or(ShowProgress::Never), notes: Vec::new() }
+    pub(super) fn of(matches: &ArgMatches) -> Self {
+        let json = matches.get_flag("job.json");
+        let talks = !json && !matches.get_flag("job.quiet");
+        let progress = match matches.get_one("job.progress").copied() {
+            Some(ShowProgress::Auto) if !talks => ShowProgress::Never,
+            Some(progress) => progress,
+            None => ShowProgress::Never,
+        };
+        Self { talks, json, progress, notes: Vec::new() }
     }
 
     /// Prints a note about the job, and keeps it for the report.

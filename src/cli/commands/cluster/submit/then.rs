@@ -14,7 +14,7 @@ pub(super) fn follow(
     program: &str,
     apps: &[Entry],
     then: &[String],
-    at: &ClusterArgs,
+    cluster: &ClusterArgs,
     reporting: &mut Reporting,
 ) -> Result<Option<api::JobSpec>, Failure> {
     if then.is_empty() {
@@ -22,11 +22,13 @@ pub(super) fn follow(
     }
 
     let command = super::command(program, apps)?;
-    let job = |text: &String| super::follower(apps, &parse(&command, text)?, at, reporting);
+    let job = |text: &String| super::follower(apps, &parse(&command, text)?, cluster, reporting);
     let specs: Vec<api::JobSpec> = then.iter().map(job).collect::<Result<_, _>>()?;
-    let nested = |after: Option<api::JobSpec>, mut spec: api::JobSpec| {
-        spec.then = after.map(Box::new);
-        Some(spec)
-    };
-    Ok(specs.into_iter().rfold(None, nested))
+
+    let mut next = None;
+    for mut spec in specs.into_iter().rev() {
+        spec.then = next.map(Box::new);
+        next = Some(spec);
+    }
+    Ok(next)
 }

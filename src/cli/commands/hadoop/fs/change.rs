@@ -11,7 +11,11 @@ use crate::cli::commands::hadoop::paths::Place;
 use crate::cli::output::Failure;
 
 /// Calls `change` for each place and reports its errors.
-fn each(shell: &mut Shell<'_>, paths: &[String], change: impl Fn(&Place) -> Result<(), String>) -> Result<(), Failure> {
+fn change_each(
+    shell: &mut Shell<'_>,
+    paths: &[String],
+    change: impl Fn(&Place) -> Result<(), String>,
+) -> Result<(), Failure> {
     for place in shell.places(paths) {
         shell.report(change(&place));
     }
@@ -20,7 +24,7 @@ fn each(shell: &mut Shell<'_>, paths: &[String], change: impl Fn(&Place) -> Resu
 
 pub(super) fn mkdir(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
     let with_parents = shell.has("p");
-    each(shell, paths, |place| {
+    change_each(shell, paths, |place| {
         match fs::metadata(&place.path) {
             Ok(meta) if !meta.is_dir() => return Err(format!("`{}': Is not a directory", place.shown)),
             Ok(_) if with_parents => return Ok(()),
@@ -61,14 +65,20 @@ fn remove(place: &Place, with_folders: bool) -> Result<(), String> {
 
 pub(super) fn rmdir(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
     let ignores_full = shell.has("-ignore-fail-on-non-empty");
-    each(shell, paths, |place| {
+    change_each(shell, paths, |place| {
         let folder = Item::at(place.clone())?;
-        match folder.is_folder() {
-            false => Err(format!("`{}': Is not a directory", place.shown)),
-            true if !folder.children()?.is_empty() && ignores_full => Ok(()),
-            true if !folder.children()?.is_empty() => Err(format!("`{}': Directory is not empty", place.shown)),
-            true => place.replaceable().and_then(|()| fs::remove_dir(&place.path).map_err(|e| fault(place, &e))),
+        if !folder.is_folder() {
+            return Err(format!("`{}': Is not a directory", place.shown));
         }
+        if !folder.children()?.is_empty() {
+            if ignores_full {
+                return Ok(());
+            }
+            return Err(format!("`{}': Directory is not empty", place.shown));
+        }
+
+        place.replaceable()?;
+        fs::remove_dir(&place.path).map_err(|e| fault(place, &e))
     })
 }
 
@@ -76,7 +86,7 @@ pub(super) fn rmdir(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failu
 pub(super) fn touch(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
     let only_empty = shell.name == "touchz";
     let only_existing = shell.has("c");
-    each(shell, paths, |place| {
+    change_each(shell, paths, |place| {
         match Item::at(place.clone()) {
             Ok(item) if item.is_folder() => return Err(format!("`{}': Is a directory", place.shown)),
             Ok(item) if only_empty && item.len() > 0 => {

@@ -21,7 +21,7 @@ const STDIN: &str = "-";
 
 /// How a source is transferred to its target.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum Mode {
     Copy,
     /// Copied, then deleted.
     CopyAndDelete,
@@ -33,19 +33,15 @@ pub(super) fn put(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure
     let (sources, target) = with_target(paths);
     let Some(target) = target_in_hdfs(shell, target) else { return Ok(()) };
     if sources == [STDIN] {
-        let done = check_target(shell, &target, false).and_then(|()| write(&mut io::stdin().lock(), &target));
-        shell.report(done);
+        let result = check_target(shell, &target, false).and_then(|()| write(&mut io::stdin().lock(), &target));
+        shell.report(result);
         return Ok(());
     }
 
     // Do not expand globs: the user's shell has already done that for local files.
     let items = sources.iter().filter_map(|path| shell.report(shell.hdfs.local(path).and_then(Item::at))).collect();
-    transfer(
-        shell,
-        (items, sources.len()),
-        &target,
-        if shell.name == "moveFromLocal" { Way::CopyAndDelete } else { Way::Copy },
-    );
+    let mode = if shell.name == "moveFromLocal" { Mode::CopyAndDelete } else { Mode::Copy };
+    transfer(shell, items, sources.len(), &target, mode);
     Ok(())
 }
 
@@ -54,23 +50,23 @@ pub(super) fn get(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure
     let (sources, target) = with_target(paths);
     let Some(target) = shell.report(shell.hdfs.local(target)) else { return Ok(()) };
     let items = shell.items(sources);
-    transfer(shell, (items, sources.len()), &target, Way::Copy);
+    transfer(shell, items, sources.len(), &target, Mode::Copy);
     Ok(())
 }
 
 pub(super) fn cp(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
-    within(shell, paths, Way::Copy)
+    transfer_within_hdfs(shell, paths, Mode::Copy)
 }
 
 pub(super) fn mv(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
-    within(shell, paths, Way::Rename)
+    transfer_within_hdfs(shell, paths, Mode::Rename)
 }
 
-fn within(shell: &mut Shell<'_>, paths: &[String], way: Way) -> Result<(), Failure> {
+fn transfer_within_hdfs(shell: &mut Shell<'_>, paths: &[String], mode: Mode) -> Result<(), Failure> {
     let (sources, target) = with_target(paths);
     let Some(target) = target_in_hdfs(shell, target) else { return Ok(()) };
     let items = shell.items(sources);
-    transfer(shell, (items, sources.len()), &target, way);
+    transfer(shell, items, sources.len(), &target, mode);
     Ok(())
 }
 
@@ -106,30 +102,30 @@ fn check_target(shell: &Shell<'_>, target: &Place, several: bool) -> Result<(), 
 }
 
 /// Transfers items to a target, or into it if it is a folder. `named` is the number of sources that the user named.
-fn transfer(shell: &mut Shell<'_>, (items, named): (Vec<Item>, usize), target: &Place, way: Way) {
+fn transfer(shell: &mut Shell<'_>, items: Vec<Item>, named: usize, target: &Place, mode: Mode) {
     let several = items.len().max(named) > 1;
     if items.is_empty() || shell.report(check_target(shell, target, several)).is_none() {
         return;
     }
 
-    let into = target.path.is_dir();
+    let is_into_folder = target.path.is_dir();
     let name = |path: &Path| path.file_name().map(OsStr::to_os_string);
     for item in items {
         // A source such as `.` has no file name of its own, so take the name from its canonical path.
         let path = &item.place.path;
         let target = match name(path).or_else(|| name(&path.canonicalize().ok()?)) {
-            Some(name) if into => target.child(&name),
+            Some(name) if is_into_folder => target.child(&name),
             _ => target.clone(),
         };
-        let checked = outside(&item, &target);
+        let checked = check_outside(&item, &target);
         if shell.report(checked).is_some() {
-            one(shell, &item, &target, way);
+            transfer_item(shell, &item, &target, mode);
         }
     }
 }
 
 /// Refuses to transfer a file onto itself, or a folder into itself. The latter would recurse forever.
-fn outside(item: &Item, target: &Place) -> Result<(), String> {
+fn check_outside(item: &Item, target: &Place) -> Result<(), String> {
     let real = |path: &Path| path.canonicalize().ok();
     let Some(source) = real(&item.place.path) else { return Ok(()) };
     let is_within = || {
@@ -145,30 +141,30 @@ fn outside(item: &Item, target: &Place) -> Result<(), String> {
 }
 
 /// Transfers an item, recursively if it is a folder. Reports errors and continues.
-fn one(shell: &mut Shell<'_>, item: &Item, target: &Place, way: Way) {
-    let done = match way {
-        Way::Rename => rename(item, target),
+fn transfer_item(shell: &mut Shell<'_>, item: &Item, target: &Place, mode: Mode) {
+    let result = match mode {
+        Mode::Rename => rename(item, target),
         // Unlike copies, moved folders are not merged with existing ones.
-        Way::CopyAndDelete if target.path.is_dir() => Err(format!("`{}': File exists", target.shown)),
-        _ if item.is_folder() => folder(target),
-        _ => file(shell, item, target),
+        Mode::CopyAndDelete if target.path.is_dir() => Err(format!("`{}': File exists", target.shown)),
+        _ if item.is_folder() => create_folder(target),
+        _ => copy_file(shell, item, target),
     };
-    if shell.report(done).is_none() || way == Way::Rename {
+    if shell.report(result).is_none() || mode == Mode::Rename {
         return;
     }
 
     // For a link, copy its target, but delete only the link itself.
     let is_link = item.place.path.is_symlink();
     if item.is_folder() {
-        let way = if is_link { Way::Copy } else { way };
+        let mode = if is_link { Mode::Copy } else { mode };
         for child in shell.report(item.children()).unwrap_or_default() {
             if let Some(name) = child.place.path.file_name() {
-                one(shell, &child, &target.child(name), way);
+                transfer_item(shell, &child, &target.child(name), mode);
             }
         }
     }
 
-    if way == Way::CopyAndDelete {
+    if mode == Mode::CopyAndDelete {
         // `remove_dir` keeps a folder that is not empty, which happens if some of its files could not be copied.
         let remove = if item.is_folder() && !is_link { fs::remove_dir } else { fs::remove_file };
         let removed = || remove(&item.place.path).map_err(|e| fault(&item.place, &e));
@@ -185,7 +181,7 @@ fn rename(item: &Item, target: &Place) -> Result<(), String> {
     fs::rename(&item.place.path, &target.path).map_err(|e| fault(&item.place, &e))
 }
 
-fn folder(target: &Place) -> Result<(), String> {
+fn create_folder(target: &Place) -> Result<(), String> {
     match fs::metadata(&target.path) {
         Ok(meta) if meta.is_dir() => Ok(()),
         Ok(_) => Err(format!("`{}': Is not a directory", target.shown)),
@@ -196,7 +192,7 @@ fn folder(target: &Place) -> Result<(), String> {
     }
 }
 
-fn file(shell: &Shell<'_>, item: &Item, target: &Place) -> Result<(), String> {
+fn copy_file(shell: &Shell<'_>, item: &Item, target: &Place) -> Result<(), String> {
     if target.path.is_dir() || target.exists() && !shell.has("f") {
         return Err(format!("`{}': File exists", target.shown));
     }
@@ -249,13 +245,14 @@ pub(super) fn merge(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failu
     let mut files = Vec::new();
     for item in shell.items(sources) {
         let found = if item.is_folder() { item.children() } else { Ok(vec![item]) };
-        files.extend(shell.report(found).into_iter().flatten().filter(|item| !item.is_folder()));
+        let found = shell.report(found).unwrap_or_default();
+        files.extend(found.into_iter().filter(|item| !item.is_folder()));
     }
 
     if !shell.failed {
-        let line = shell.has("nl");
+        let adds_newline = shell.has("nl");
         let skips_empty = shell.has("skip-empty-file");
-        let ending = |item: &Item| if line && !(skips_empty && item.len() == 0) { "\n" } else { "" };
+        let ending = |item: &Item| if adds_newline && !(skips_empty && item.len() == 0) { "\n" } else { "" };
         shell.report(append_all(&files, &target, true, ending));
     }
     Ok(())
@@ -264,33 +261,40 @@ pub(super) fn merge(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failu
 pub(super) fn append(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
     let (sources, target) = with_target(paths);
     let Some(target) = target_in_hdfs(shell, target) else { return Ok(()) };
-    let done = match sources == [STDIN] {
-        true => target.writable().and_then(|()| {
-            let file = File::options().append(true).create(true).open(&target.path);
-            file.and_then(|mut file| io::copy(&mut io::stdin().lock(), &mut file)).map_err(|e| fault(&target, &e))
-        }),
-        false => {
-            let files: Result<Vec<_>, _> =
-                sources.iter().map(|path| shell.hdfs.local(path).and_then(Item::at)).collect();
-            files.and_then(|files| append_all(&files, &target, false, |_| "")).map(|()| 0)
-        }
-    };
+    if sources == [STDIN] {
+        shell.report(append_stdin(&target));
+        return Ok(());
+    }
 
-    shell.report(done);
+    let files: Result<Vec<_>, _> = sources.iter().map(|path| shell.hdfs.local(path).and_then(Item::at)).collect();
+    if let Some(files) = shell.report(files) {
+        shell.report(append_all(&files, &target, false, |_| ""));
+    }
     Ok(())
 }
 
-/// Appends files to the target, each followed by its `ending`. If `anew` is set, truncates the target first.
+fn append_stdin(target: &Place) -> Result<(), String> {
+    target.writable()?;
+    let failed = |e| fault(target, &e);
+    let mut file = File::options().append(true).create(true).open(&target.path).map_err(failed)?;
+    io::copy(&mut io::stdin().lock(), &mut file).map_err(failed)?;
+    Ok(())
+}
+
+/// Appends files to the target, each followed by its `ending`. If `truncate` is set, truncates the target first.
 fn append_all(
     files: &[Item],
     target: &Place,
-    anew: bool,
+    truncate: bool,
     ending: impl Fn(&Item) -> &'static str,
 ) -> Result<(), String> {
     target.writable()?;
     // Check the sources first, because opening the target may truncate it.
-    files.iter().try_for_each(|item| outside(item, target))?;
-    let file = File::options().write(true).create(true).append(!anew).truncate(anew).open(&target.path);
+    for item in files {
+        check_outside(item, target)?;
+    }
+
+    let file = File::options().write(true).create(true).append(!truncate).truncate(truncate).open(&target.path);
     let mut out = file.map_err(|e| fault(target, &e))?;
     for item in files {
         let mut file = item.open()?.chain(ending(item).as_bytes());

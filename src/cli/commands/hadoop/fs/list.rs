@@ -28,12 +28,13 @@ struct Row {
 struct Widths([usize; 3]);
 
 pub(super) fn ls(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
-    let here = [".".to_string()];
+    let current_folder = [".".to_string()];
     let mut widths = Widths([0, 0, 10]);
-    for item in shell.items(if paths.is_empty() { &here } else { paths }) {
-        match item.is_folder() && !shell.has("d") {
-            true => contents(shell, &item, &mut widths)?,
-            false => rows(shell, vec![item], &mut widths)?,
+    for item in shell.items(if paths.is_empty() { &current_folder } else { paths }) {
+        if item.is_folder() && !shell.has("d") {
+            contents(shell, &item, &mut widths)?;
+        } else {
+            rows(shell, vec![item], &mut widths)?;
         }
     }
     Ok(())
@@ -60,22 +61,22 @@ fn contents(shell: &mut Shell<'_>, folder: &Item, widths: &mut Widths) -> Result
 
 /// Prints a line for each item, and with `-R` also the content of folders.
 fn rows(shell: &mut Shell<'_>, items: Vec<Item>, widths: &mut Widths) -> Result<(), Failure> {
-    let all: Vec<Row> = items.iter().map(|item| row(shell, item)).collect();
-    for row in &all {
+    let rows: Vec<Row> = items.iter().map(|item| row(shell, item)).collect();
+    for row in &rows {
         for (width, text) in widths.0.iter_mut().zip([&row.owner, &row.group, &row.size]) {
             *width = text.chars().count().max(*width);
         }
     }
 
-    for (item, Row { permissions, copies, owner, group, size, time }) in items.iter().zip(all) {
-        let [to_owner, to_group, to_size] = widths.0;
+    for (item, Row { permissions, copies, owner, group, size, time }) in items.iter().zip(rows) {
+        let [owner_width, group_width, size_width] = widths.0;
         let path = &item.place.shown;
-        shell.print(&match shell.has("C") {
-            true => path.clone(),
-            false => {
-                format!("{permissions} {copies:>3} {owner:to_owner$} {group:to_group$} {size:>to_size$} {time} {path}")
-            }
-        })?;
+        if shell.has("C") {
+            shell.print(path)?;
+        } else {
+            let owners = format!("{owner:owner_width$} {group:group_width$}");
+            shell.print(&format!("{permissions} {copies:>3} {owners} {size:>size_width$} {time} {path}"))?;
+        }
 
         if shell.has("R") && !shell.has("d") && item.is_folder() {
             contents(shell, item, widths)?;
@@ -102,13 +103,13 @@ fn shown_time(shell: &Shell<'_>, item: &Item) -> SystemTime {
 }
 
 pub(super) fn du(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
-    let here = [".".to_string()];
+    let current_folder = [".".to_string()];
     let mut rows = Vec::new();
     if shell.has("v") {
         rows.push(["SIZE", "DISK_SPACE_CONSUMED_WITH_ALL_REPLICAS", "FULL_PATH_NAME"].map(String::from));
     }
 
-    for item in shell.items(if paths.is_empty() { &here } else { paths }) {
+    for item in shell.items(if paths.is_empty() { &current_folder } else { paths }) {
         let items = if item.is_folder() && !shell.has("s") { item.children() } else { Ok(vec![item]) };
         for item in shell.report(items).unwrap_or_default() {
             if let Some(sum) = shell.report(item.summary()) {
@@ -119,15 +120,17 @@ pub(super) fn du(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure>
     }
 
     let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
-    let first = width(0);
-    let second = width(1);
-    rows.iter().try_for_each(|[bytes, space, path]| shell.print(&format!("{bytes:first$}  {space:second$}  {path}")))
+    let bytes_width = width(0);
+    let space_width = width(1);
+    for [bytes, space, path] in &rows {
+        shell.print(&format!("{bytes:bytes_width$}  {space:space_width$}  {path}"))?;
+    }
+    Ok(())
 }
 
 pub(super) fn count(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
-    let quota = |shell: &Shell<'_>, [a, b, c, d]: [&str; 4]| match shell.has("q") {
-        true => format!("{a:>12} {b:>15} {c:>15} {d:>15} "),
-        false => String::new(),
+    let quota = |shell: &Shell<'_>, [a, b, c, d]: [&str; 4]| {
+        if shell.has("q") { format!("{a:>12} {b:>15} {c:>15} {d:>15} ") } else { String::new() }
     };
     if shell.has("v") {
         let quotas = quota(shell, ["QUOTA", "REM_QUOTA", "SPACE_QUOTA", "REM_SPACE_QUOTA"]);
@@ -170,8 +173,10 @@ fn formatted(format: &str, item: &Item) -> String {
     let meta = &item.meta;
     let modified = meta.modified().unwrap_or(SystemTime::UNIX_EPOCH);
     let accessed = meta.accessed().unwrap_or(SystemTime::UNIX_EPOCH);
-    let date = |at| time::utc(at, "%Y-%m-%d %H:%M:%S");
-    let ms = |at: SystemTime| at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis().to_string();
+    let date = |instant| time::utc(instant, "%Y-%m-%d %H:%M:%S");
+    let ms = |instant: SystemTime| {
+        instant.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis().to_string()
+    };
     let mut out = String::new();
     let mut letters = format.chars();
 
@@ -208,20 +213,20 @@ pub(super) fn test(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failur
         let text = if shell.options.is_empty() { "No test flag given" } else { "Only one test flag is allowed" };
         return Err(Failure::Usage(text.into()));
     };
-    let found = shell.hdfs.expand(&paths[0]).unwrap_or_default().into_iter().filter_map(|place| Item::at(place).ok());
-    let found: Vec<Item> = found.collect();
-    let may = |item: &Item, right| access(&item.place.path, right).is_ok();
-    let is_so = |item: &Item| match option.as_str() {
+    let places = shell.hdfs.expand(&paths[0]).unwrap_or_default();
+    let found: Vec<Item> = places.into_iter().filter_map(|place| Item::at(place).ok()).collect();
+    let has_access = |item: &Item, right| access(&item.place.path, right).is_ok();
+    let holds = |item: &Item| match option.as_str() {
         "d" => item.is_folder(),
         "f" => !item.is_folder(),
         "s" => item.len() > 0,
         "z" => item.len() == 0,
-        "r" => may(item, Access::READ_OK),
-        "w" => may(item, Access::WRITE_OK),
+        "r" => has_access(item, Access::READ_OK),
+        "w" => has_access(item, Access::WRITE_OK),
         _ => true,
     };
 
-    shell.failed = found.is_empty() || !found.iter().all(is_so);
+    shell.failed = found.is_empty() || !found.iter().all(holds);
     Ok(())
 }
 

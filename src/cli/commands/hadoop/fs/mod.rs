@@ -50,20 +50,20 @@ impl Command {
 const ANY: usize = usize::MAX;
 
 const COPY: &str = "[-f] [-p] <src> ... <dst>";
-const OF_COPY: &str = "f p* l d crc ignoreCrc t= q=";
+const COPY_OPTIONS: &str = "f p* l d crc ignoreCrc t= q=";
 
 /// All commands. `expunge` and `setrep` do nothing: there is no trash, and only one copy of each file.
 static COMMANDS: [Command; 27] = [
     Command::new("appendToFile", "<localsrc> ... <dst>", "", (2, ANY), copy::append),
     Command::new("cat", "<src> ...", "ignoreCrc", (1, ANY), show::cat),
     Command::new("chmod", "[-R] <octal mode> <path> ...", "R", (2, ANY), change::chmod),
-    Command::new("copyFromLocal", COPY, OF_COPY, (1, ANY), copy::put),
-    Command::new("copyToLocal", COPY, OF_COPY, (1, ANY), copy::get),
+    Command::new("copyFromLocal", COPY, COPY_OPTIONS, (1, ANY), copy::put),
+    Command::new("copyToLocal", COPY, COPY_OPTIONS, (1, ANY), copy::get),
     Command::new("count", "[-q] [-h] [-v] <path> ...", "q h v x", (1, ANY), list::count),
-    Command::new("cp", COPY, OF_COPY, (2, ANY), copy::cp),
+    Command::new("cp", COPY, COPY_OPTIONS, (2, ANY), copy::cp),
     Command::new("du", "[-s] [-h] [-v] <path> ...", "s h v x", (0, ANY), list::du),
     Command::new("expunge", "", "", (0, 0), |_, _| Ok(())),
-    Command::new("get", COPY, OF_COPY, (1, ANY), copy::get),
+    Command::new("get", COPY, COPY_OPTIONS, (1, ANY), copy::get),
     Command::new(
         "getmerge",
         "[-nl] [-skip-empty-file] <src> ... <localdst>",
@@ -74,9 +74,9 @@ static COMMANDS: [Command; 27] = [
     Command::new("head", "<file>", "", (1, 1), show::head),
     Command::new("ls", "[-C] [-d] [-h] [-R] [-t] [-S] [-r] [-u] [<path> ...]", "C d h R t S r u", (0, ANY), list::ls),
     Command::new("mkdir", "[-p] <path> ...", "p", (1, ANY), change::mkdir),
-    Command::new("moveFromLocal", COPY, OF_COPY, (1, ANY), copy::put),
+    Command::new("moveFromLocal", COPY, COPY_OPTIONS, (1, ANY), copy::put),
     Command::new("mv", "<src> ... <dst>", "", (2, ANY), copy::mv),
-    Command::new("put", COPY, OF_COPY, (1, ANY), copy::put),
+    Command::new("put", COPY, COPY_OPTIONS, (1, ANY), copy::put),
     Command::new("rm", "[-f] [-r|-R] [-skipTrash] <src> ...", "f r R skipTrash safely", (1, ANY), change::rm),
     Command::new(
         "rmdir",
@@ -96,7 +96,7 @@ static COMMANDS: [Command; 27] = [
 ];
 
 /// Deprecated commands, as (old name, current name, implied option).
-const OLD: [(&str, &str, &str); 3] = [("lsr", "ls", "R"), ("rmr", "rm", "r"), ("dus", "du", "s")];
+const DEPRECATED: [(&str, &str, &str); 3] = [("lsr", "ls", "R"), ("rmr", "rm", "r"), ("dus", "du", "s")];
 
 /// A running command.
 struct Shell<'s> {
@@ -112,15 +112,16 @@ struct Shell<'s> {
 /// Runs a command, such as `-ls /logs`.
 pub(super) fn run(hdfs: &Hdfs, arguments: &[String]) -> Result<(), Failure> {
     let Some((called, rest)) = without_generic(arguments).split_first() else {
-        for command in COMMANDS.iter() {
+        for command in &COMMANDS {
             say(&usage_of(command));
         }
         return Err(Failure::Reported(WRONG_USAGE));
     };
     let name = called.strip_prefix('-').unwrap_or_default();
     let name = if ["help", "-help"].contains(&name) { "usage" } else { name };
-    let old = OLD.iter().find(|(old, ..)| *old == name);
-    let Some(command) = COMMANDS.iter().find(|command| command.name == old.map_or(name, |(_, new, _)| new)) else {
+    let old = DEPRECATED.iter().find(|(old, ..)| *old == name);
+    let current_name = old.map_or(name, |(_, new, _)| new);
+    let Some(command) = COMMANDS.iter().find(|command| command.name == current_name) else {
         say(&format!("{called}: Unknown command"));
         if COMMANDS.iter().any(|command| command.name == called) {
             say(&format!("Did you mean -{called}?  This command begins with a dash."));
@@ -134,14 +135,14 @@ pub(super) fn run(hdfs: &Hdfs, arguments: &[String]) -> Result<(), Failure> {
         shell.options.push(option.to_string());
     }
 
-    let done = divided(command, rest, &mut shell.options).map_err(Failure::Usage);
-    match done.and_then(|paths| (command.run)(&mut shell, paths)) {
+    let paths = parse_options(command, rest, &mut shell.options).map_err(Failure::Usage);
+    match paths.and_then(|paths| (command.run)(&mut shell, paths)) {
         Err(Failure::Usage(text)) => {
             say(&format!("{called}: {text}"));
             say(&usage_of(command));
             Err(Failure::Reported(WRONG_USAGE))
         }
-        done => shell.end(done),
+        result => shell.end(result),
     }
 }
 
@@ -158,7 +159,7 @@ fn without_generic(mut arguments: &[String]) -> &[String] {
 }
 
 /// Parses the options of a command into `options`, and returns the paths after them.
-fn divided<'a>(
+fn parse_options<'a>(
     command: &Command,
     mut arguments: &'a [String],
     options: &mut Vec<String>,
@@ -182,13 +183,15 @@ fn divided<'a>(
         options.push(option.trim_end_matches(['=', '*']).into());
     }
 
-    let n = arguments.len();
-    let (least, most) = command.paths;
-    match n {
-        _ if n < least => Err(format!("Not enough arguments: expected {least} but got {n}")),
-        _ if n > most => Err(format!("Too many arguments: expected {most} but got {n}")),
-        _ => Ok(arguments),
+    let count = arguments.len();
+    let (min, max) = command.paths;
+    if count < min {
+        return Err(format!("Not enough arguments: expected {min} but got {count}"));
     }
+    if count > max {
+        return Err(format!("Too many arguments: expected {max} but got {count}"));
+    }
+    Ok(arguments)
 }
 
 fn usage_of(command: &Command) -> String {
@@ -232,22 +235,26 @@ impl Shell<'_> {
     /// code 1.
     fn report<T>(&mut self, result: Result<T, String>) -> Option<T> {
         match result {
-            Ok(value) => return Some(value),
-            Err(text) => say(&format!("{}: {text}", self.name)),
+            Ok(value) => Some(value),
+            Err(text) => {
+                say(&format!("{}: {text}", self.name));
+                self.failed = true;
+                None
+            }
         }
-        self.failed = true;
-        None
     }
 
     /// Expands paths and patterns to places. Reports patterns that match nothing.
     fn places(&mut self, paths: &[String]) -> Vec<Place> {
-        let mut all = Vec::new();
+        let mut places = Vec::new();
         for path in paths {
             let found = self.hdfs.expand(path);
             let found = found.and_then(|found| if found.is_empty() { Err(missing(path)) } else { Ok(found) });
-            all.extend(self.report(found).into_iter().flatten());
+            if let Some(found) = self.report(found) {
+                places.extend(found);
+            }
         }
-        all
+        places
     }
 
     /// Expands paths and patterns to existing files and folders. Reports paths that do not exist.
@@ -256,8 +263,8 @@ impl Shell<'_> {
         places.into_iter().filter_map(|place| self.report(Item::at(place))).collect()
     }
 
-    fn end(mut self, done: Result<(), Failure>) -> Result<(), Failure> {
-        done?;
+    fn end(mut self, result: Result<(), Failure>) -> Result<(), Failure> {
+        result?;
         if let Some(out) = &mut self.out {
             out.flush().map_err(Error::Stdout)?;
         }
@@ -275,19 +282,19 @@ mod tests {
 
     #[test]
     fn options_come_before_paths() {
-        let divided = |line: &str| {
+        let parse_options = |line: &str| {
             let (words, mut options) = (words(line), Vec::new());
             let command = COMMANDS.iter().find(|command| command.name == words[0]).unwrap();
-            divided(command, &words[1..], &mut options).map(|paths| (options.join(" "), paths.join(" ")))
+            parse_options(command, &words[1..], &mut options).map(|paths| (options.join(" "), paths.join(" ")))
         };
         let ok = |options: &str, paths: &str| Ok((options.to_string(), paths.to_string()));
-        assert_eq!(divided("rm -r -skipTrash a -f"), ok("r skipTrash", "a -f"));
-        assert_eq!(divided("cp -ptopx -t 4 a b"), ok("p t", "a b"));
-        assert_eq!(divided("put - b"), ok("", "- b"));
-        assert_eq!(divided("cat -- -a"), ok("", "-a"));
-        assert_eq!(divided("rm -rf a"), Err("Illegal option -rf".into()));
-        assert_eq!(divided("mv a"), Err("Not enough arguments: expected 2 but got 1".into()));
-        assert_eq!(divided("tail a b"), Err("Too many arguments: expected 1 but got 2".into()));
+        assert_eq!(parse_options("rm -r -skipTrash a -f"), ok("r skipTrash", "a -f"));
+        assert_eq!(parse_options("cp -ptopx -t 4 a b"), ok("p t", "a b"));
+        assert_eq!(parse_options("put - b"), ok("", "- b"));
+        assert_eq!(parse_options("cat -- -a"), ok("", "-a"));
+        assert_eq!(parse_options("rm -rf a"), Err("Illegal option -rf".into()));
+        assert_eq!(parse_options("mv a"), Err("Not enough arguments: expected 2 but got 1".into()));
+        assert_eq!(parse_options("tail a b"), Err("Too many arguments: expected 1 but got 2".into()));
     }
 
     #[test]
@@ -299,7 +306,7 @@ mod tests {
 
     #[test]
     fn old_names_lead_to_commands() {
-        assert!(OLD.iter().all(|(_, new, _)| COMMANDS.iter().any(|command| command.name == *new)));
+        assert!(DEPRECATED.iter().all(|(_, new, _)| COMMANDS.iter().any(|command| command.name == *new)));
         assert!(COMMANDS.is_sorted_by_key(|command| command.name));
     }
 }

@@ -12,15 +12,15 @@ use crate::cli::output::Failure;
 /// Bytes read in one call.
 const BUFFER: usize = 256 << 10;
 /// Bytes that `-head` and `-tail` print.
-const END: u64 = 1024;
+const EXCERPT_BYTES: u64 = 1024;
 
 pub(super) fn cat(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
-    each(shell, paths, Item::open)
+    print_each(shell, paths, Item::open)
 }
 
 /// Like `cat`, but decompresses compressed files.
 pub(super) fn text(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
-    each(shell, paths, |item| {
+    print_each(shell, paths, |item| {
         let mut file = item.open()?;
         let mut head = Vec::new();
         let failed = |e: io::Error| format!("`{}': {e}", item.place.shown);
@@ -39,24 +39,23 @@ pub(super) fn text(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failur
 }
 
 pub(super) fn head(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
-    each(shell, paths, |item| Ok(Box::new(item.open()?.take(END))))
+    print_each(shell, paths, |item| Ok(Box::new(item.open()?.take(EXCERPT_BYTES))))
 }
 
 pub(super) fn tail(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
-    each(shell, paths, |item| {
-        if item.len() <= END {
+    print_each(shell, paths, |item| {
+        if item.len() <= EXCERPT_BYTES {
             return item.open();
         }
-        let last = File::open(&item.place.path).and_then(|mut file| {
-            file.seek(SeekFrom::End(-(END as i64)))?;
-            Ok(file)
-        });
-        last.map(|file| Box::new(file) as _).map_err(|e| fault(&item.place, &e))
+        let failed = |e| fault(&item.place, &e);
+        let mut file = File::open(&item.place.path).map_err(failed)?;
+        file.seek(SeekFrom::End(-(EXCERPT_BYTES as i64))).map_err(failed)?;
+        Ok(Box::new(file))
     })
 }
 
 /// Prints the content that `open` returns for each file.
-fn each(
+fn print_each(
     shell: &mut Shell<'_>,
     paths: &[String],
     open: impl Fn(&Item) -> Result<Box<dyn Read + Send>, String>,
