@@ -27,14 +27,18 @@ pub enum Error {
 ///
 /// [`Error::Wildcard`] if the result is a wildcard address; [`Error::Form`] if `configured` is malformed.
 pub fn advertised(configured: Option<&str>, listens: SocketAddr) -> Result<String, Error> {
-    match configured {
-        None if listens.ip().is_unspecified() => Err(Error::Wildcard(listens.to_string())),
-        None => Ok(listens.to_string()),
-        Some(configured) => match configured.rsplit_once(':').ok_or_else(|| Error::Form(configured.to_string()))? {
-            ("0.0.0.0" | "[::]", _) => Err(Error::Wildcard(configured.to_string())),
-            (host, "0") => Ok(format!("{host}:{}", listens.port())),
-            _ => Ok(configured.to_string()),
-        },
+    let Some(configured) = configured else {
+        if listens.ip().is_unspecified() {
+            return Err(Error::Wildcard(listens.to_string()));
+        }
+        return Ok(listens.to_string());
+    };
+
+    match configured.rsplit_once(':') {
+        None => Err(Error::Form(configured.to_string())),
+        Some(("0.0.0.0" | "[::]", _)) => Err(Error::Wildcard(configured.to_string())),
+        Some((host, "0")) => Ok(format!("{host}:{}", listens.port())),
+        Some(_) => Ok(configured.to_string()),
     }
 }
 
@@ -45,18 +49,25 @@ pub fn advertised(configured: Option<&str>, listens: SocketAddr) -> Result<Strin
 ///
 /// [`Error::Form`] or [`Error::Plain`].
 pub fn check_plain(address: &str, insecure: bool) -> Result<(), Error> {
-    let form = || Error::Form(address.to_string());
-    let (host, port) = address.rsplit_once(':').ok_or_else(form)?;
-    port.parse::<u16>().map_err(|_| form())?;
-    let (ip, named) = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
-        Some(host) => (Some(IpAddr::V6(host.parse().map_err(|_| form())?)), false),
-        None => (host.parse::<SocketAddr>().ok().map(|a| a.ip()).or(host.parse().ok()), is_name(host)),
+    let malformed = || Error::Form(address.to_string());
+    let (host, port) = address.rsplit_once(':').ok_or_else(malformed)?;
+    port.parse::<u16>().map_err(|_| malformed())?;
+    let (ip, is_host_name) = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
+        Some(host) => {
+            let ip = host.parse().map_err(|_| malformed())?;
+            (Some(IpAddr::V6(ip)), false)
+        }
+        None => {
+            let socket_ip = host.parse::<SocketAddr>().ok().map(|socket| socket.ip());
+            (socket_ip.or(host.parse().ok()), is_name(host))
+        }
     };
+
     match ip {
         // Require brackets around an IPv6 address. Without them, its last group could be mistaken for the port.
-        Some(IpAddr::V6(_)) if !host.starts_with('[') => Err(form()),
+        Some(IpAddr::V6(_)) if !host.starts_with('[') => Err(malformed()),
         Some(ip) if ip.is_loopback() || insecure => Ok(()),
-        None if !named => Err(form()),
+        None if !is_host_name => Err(malformed()),
         None if host == "localhost" || insecure => Ok(()),
         _ => Err(Error::Plain(address.to_string())),
     }

@@ -36,7 +36,7 @@ struct Pair {
     bulk: Channel,
     /// The IP address that the connections try first.
     ip: Option<IpAddr>,
-    used: u64,
+    last_used: u64,
 }
 
 #[derive(Default)]
@@ -51,13 +51,13 @@ struct Pairs {
 #[derive(Clone)]
 pub struct Channels {
     connector: Connector,
-    kept: Arc<Mutex<Pairs>>,
+    cache: Arc<Mutex<Pairs>>,
 }
 
 impl Channels {
     /// Creates an empty set of connections.
     pub fn new(connector: Connector) -> Self {
-        Self { connector, kept: Arc::default() }
+        Self { connector, cache: Arc::default() }
     }
 
     /// The settings with which connections are opened.
@@ -71,39 +71,39 @@ impl Channels {
     ///
     /// The address is malformed, or unencrypted connections to it are not allowed.
     pub fn to(&self, address: &str, lane: Lane) -> Result<Channel, address::Error> {
-        let mut kept = self.kept();
-        kept.clock += 1;
-        let clock = kept.clock;
+        let mut cache = self.cache();
+        cache.clock += 1;
+        let clock = cache.clock;
         let (address, ip) = routes::split(address);
-        let ip = ip.or_else(|| kept.routes.ip_of(address));
-        if kept.pairs.get(address).is_none_or(|pair| pair.ip != ip) {
+        let ip = ip.or_else(|| cache.routes.ip_of(address));
+        if cache.pairs.get(address).is_none_or(|pair| pair.ip != ip) {
             let calls = self.connector.channel_via(address, ip)?;
             let bulk = self.connector.channel_via(address, ip)?;
-            kept.make_room();
-            kept.pairs.insert(address.to_string(), Pair { calls, bulk, ip, used: clock });
+            cache.make_room();
+            cache.pairs.insert(address.to_string(), Pair { calls, bulk, ip, last_used: clock });
         }
 
-        let Some(pair) = kept.pairs.get_mut(address) else { return self.connector.channel(address) };
-        pair.used = clock;
+        let Some(pair) = cache.pairs.get_mut(address) else { return self.connector.channel(address) };
+        pair.last_used = clock;
         Ok(match lane {
             Lane::Calls => pair.calls.clone(),
             Lane::Bulk => pair.bulk.clone(),
         })
     }
 
-    fn kept(&self) -> MutexGuard<'_, Pairs> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    fn cache(&self) -> MutexGuard<'_, Pairs> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records a route: the master at `address` has this IP address. The headers of later requests and responses pass
     /// the route on to other nodes.
     pub(crate) fn announce(&self, address: &str, ip: IpAddr, now_ms: u64) {
-        self.kept().routes.add(address, ip, now_ms);
+        self.cache().routes.add(address, ip, now_ms);
     }
 
     /// Adds the known routes to the headers of a request or response.
     pub(crate) fn write_routes(&self, headers: &mut HeaderMap) {
-        if let Some(Ok(value)) = self.kept().routes.header().map(|header| header.parse()) {
+        if let Some(Ok(value)) = self.cache().routes.header().map(|header| header.parse()) {
             headers.insert(routes::HEADER, value);
         }
     }
@@ -111,7 +111,7 @@ impl Channels {
     /// Records the routes in the headers that a master has sent.
     pub(crate) fn read_routes(&self, headers: &HeaderMap) {
         if let Some(Ok(header)) = headers.get(routes::HEADER).map(|value| value.to_str()) {
-            self.kept().routes.read(header);
+            self.cache().routes.read(header);
         }
     }
 
@@ -126,7 +126,11 @@ impl Channels {
     {
         self.write_routes(request.metadata_mut().as_mut());
         let answer = call(request).await;
-        self.read_routes(answer.as_ref().map_or_else(tonic::Status::metadata, tonic::Response::metadata).as_ref());
+        let metadata = match &answer {
+            Ok(response) => response.metadata(),
+            Err(status) => status.metadata(),
+        };
+        self.read_routes(metadata.as_ref());
         answer
     }
 
@@ -141,6 +145,7 @@ impl Channels {
                 if roles.has_any(Roles::MASTER) {
                     channels.read_routes(request.headers());
                 }
+
                 let mut answer = next.run(request).await;
                 if roles.has_any(Roles::BOTH) {
                     channels.write_routes(answer.headers_mut());
@@ -155,7 +160,7 @@ impl Channels {
 impl Pairs {
     fn make_room(&mut self) {
         while self.pairs.len() >= MAX_ADDRESSES {
-            let oldest = self.pairs.iter().min_by_key(|(_, pair)| pair.used).map(|(address, _)| address.clone());
+            let oldest = self.pairs.iter().min_by_key(|(_, pair)| pair.last_used).map(|(address, _)| address.clone());
             let Some(oldest) = oldest else { return };
             self.pairs.remove(&oldest);
         }
@@ -177,8 +182,8 @@ mod tests {
         }
         channels.to(&address(0), Lane::Bulk).unwrap();
         channels.to(&address(MAX_ADDRESSES), Lane::Calls).unwrap();
-        let kept = channels.kept.lock().unwrap();
-        assert_eq!(kept.pairs.len(), MAX_ADDRESSES);
-        assert!(kept.pairs.contains_key(&address(0)) && !kept.pairs.contains_key(&address(1)));
+        let cache = channels.cache.lock().unwrap();
+        assert_eq!(cache.pairs.len(), MAX_ADDRESSES);
+        assert!(cache.pairs.contains_key(&address(0)) && !cache.pairs.contains_key(&address(1)));
     }
 }

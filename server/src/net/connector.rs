@@ -115,12 +115,20 @@ impl Connector {
 /// address hangs instead of failing.
 async fn connect(address: &str, ip: Option<IpAddr>) -> io::Result<TcpStream> {
     let resolved = async {
-        let all = (0..).zip(lookup_host(address).await?);
-        first(all.map(|(rank, at)| after(HEAD_START * rank, TcpStream::connect(at)).boxed()).collect()).await
+        let mut attempts = Vec::new();
+        for (rank, socket) in (0..).zip(lookup_host(address).await?) {
+            attempts.push(after(HEAD_START * rank, TcpStream::connect(socket)).boxed());
+        }
+        first(attempts).await
     };
+
     let port = address.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
     match ip.zip(port) {
-        Some(told) => first(vec![TcpStream::connect(told).boxed(), after(HEAD_START, resolved).boxed()]).await,
+        Some(announced) => {
+            let direct = TcpStream::connect(announced).boxed();
+            let by_name = after(HEAD_START, resolved).boxed();
+            first(vec![direct, by_name]).await
+        }
         None => resolved.await,
     }
 }
@@ -160,13 +168,16 @@ struct Pause {
 impl Pause {
     /// Fails if the backoff has not elapsed yet.
     fn check(&self, now: Instant) -> io::Result<()> {
-        let waits = |left| io::Error::other(format!("{}; next attempt in {left:?}", self.why));
-        self.left(now).map_or(Ok(()), |left| Err(waits(left)))
+        match self.remaining(now) {
+            Some(remaining) => Err(io::Error::other(format!("{}; next attempt in {remaining:?}", self.why))),
+            None => Ok(()),
+        }
     }
 
     /// The remaining pause at `now`.
-    fn left(&self, now: Instant) -> Option<Duration> {
-        self.until.and_then(|until| until.checked_duration_since(now)).filter(|left| !left.is_zero())
+    fn remaining(&self, now: Instant) -> Option<Duration> {
+        let remaining = self.until?.checked_duration_since(now)?;
+        if remaining.is_zero() { None } else { Some(remaining) }
     }
 
     fn failed(&mut self, now: Instant, why: &io::Error, longest: Duration) {
@@ -204,14 +215,14 @@ mod tests {
     #[test]
     fn pauses_after_failures_double_up_to_a_limit() {
         let (mut pause, now, longest) = (Pause::default(), Instant::now(), Duration::from_millis(50));
-        assert_eq!(pause.left(now), None);
+        assert_eq!(pause.remaining(now), None);
         for wait in [5, 10, 20, 40, 50, 50] {
             pause.failed(now, &io::Error::other("gone"), longest);
-            assert_eq!(pause.left(now), Some(Duration::from_millis(wait)));
-            assert_eq!(pause.left(now + Duration::from_millis(wait)), None);
+            assert_eq!(pause.remaining(now), Some(Duration::from_millis(wait)));
+            assert_eq!(pause.remaining(now + Duration::from_millis(wait)), None);
         }
         pause = Pause::default();
         pause.failed(now, &io::Error::other("gone"), Duration::from_millis(1));
-        assert_eq!(pause.left(now), Some(Duration::from_millis(1)));
+        assert_eq!(pause.remaining(now), Some(Duration::from_millis(1)));
     }
 }

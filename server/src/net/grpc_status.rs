@@ -128,8 +128,13 @@ pub fn not_leader(leader: Option<&str>) -> Status {
 
 /// The reverse of [`not_leader`]: `None` for any other status, `Some(None)` if the leader is not known.
 pub fn elsewhere(status: &Status) -> Option<Option<String>> {
-    let leader = || Leader::decode(status.details()).unwrap_or_default().address;
-    (status.code() == Code::Aborted).then(|| Some(leader()).filter(|address| !address.is_empty()))
+    if status.code() != Code::Aborted {
+        return None;
+    }
+
+    let address = Leader::decode(status.details()).unwrap_or_default().address;
+    let leader = if address.is_empty() { None } else { Some(address) };
+    Some(leader)
 }
 
 fn never_connected(status: &Status) -> bool {

@@ -24,8 +24,12 @@ pub(crate) fn join(address: &str, ip: IpAddr) -> String {
 
 /// The reverse of [`join`], for addresses with and without an IP address.
 pub(crate) fn split(address: &str) -> (&str, Option<IpAddr>) {
-    let joined = address.split_once('@').and_then(|(address, ip)| Some((address, Some(ip.parse().ok()?))));
-    joined.unwrap_or((address, None))
+    if let Some((name, ip)) = address.split_once('@')
+        && let Ok(ip) = ip.parse()
+    {
+        return (name, Some(ip));
+    }
+    (address, None)
 }
 
 /// For each master's address: when the master got its IP address (in milliseconds since 1970), and that IP address.
@@ -50,7 +54,8 @@ impl Routes {
     /// Adds the routes of a header. Malformed ones are skipped.
     pub(super) fn read(&mut self, header: &str) {
         for (joined, since_ms) in header.split(',').filter_map(|route| route.split_once(' ')) {
-            if let ((address, Some(ip)), Ok(since_ms)) = (split(joined), since_ms.parse())
+            if let (address, Some(ip)) = split(joined)
+                && let Ok(since_ms) = since_ms.parse()
                 && address.len() <= MAX_ADDRESS_BYTES
             {
                 self.add(address, ip, since_ms);
@@ -60,8 +65,12 @@ impl Routes {
 
     /// The value of the header; `None` without routes.
     pub(super) fn header(&self) -> Option<String> {
+        if self.0.is_empty() {
+            return None;
+        }
+
         let routes = self.0.iter().map(|(address, (since_ms, ip))| format!("{} {since_ms}", join(address, *ip)));
-        Some(routes.collect::<Vec<_>>().join(",")).filter(|header| !header.is_empty())
+        Some(routes.collect::<Vec<_>>().join(","))
     }
 }
 

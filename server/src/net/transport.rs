@@ -49,11 +49,11 @@ impl Transport {
     }
 }
 
-/// Stream of frames that signals on `taken` each time the connection takes a chunk. It is a named type because type
+/// Stream of frames that signals on `progress` each time the connection takes a chunk. It is a named type because type
 /// inference fails for the equivalent anonymous stream.
 struct Frames {
     chunks: BoxStream<'static, Bytes>,
-    taken: mpsc::Sender<()>,
+    progress: mpsc::Sender<()>,
     bytes: Arc<AtomicU64>,
 }
 
@@ -65,7 +65,7 @@ impl Stream for Frames {
         Poll::Ready(chunk.map(|content| {
             self.bytes.fetch_add(content.len() as u64, Ordering::Relaxed);
             // Ignore a full channel: one pending signal is enough.
-            let _ = self.taken.try_send(());
+            let _ = self.progress.try_send(());
             Frame { content }
         }))
     }
@@ -85,8 +85,11 @@ impl Net for Transport {
             if request.len() > MAX_MESSAGE_BYTES {
                 return Err(Error::NotSent(format!("the message is too large: {} bytes", request.len())));
             }
+
             let request = grpc_status::request(Frame { content: request }, within);
-            Ok(grpc_status::within(within, channels.routed(request, |request| client.call(request))).await?.content)
+            let call = channels.routed(request, |request| client.call(request));
+            let frame = grpc_status::within(within, call).await?;
+            Ok(frame.content)
         }
     }
 
@@ -99,9 +102,9 @@ impl Net for Transport {
         let client = self.client(to, Lane::Bulk);
         async move {
             let mut client = client?;
-            let (taken, mut notes) = mpsc::channel(1);
+            let (progress, mut progress_signals) = mpsc::channel(1);
             let bytes = Arc::new(AtomicU64::new(0));
-            let answer = client.stream(Request::new(Frames { chunks, taken, bytes: bytes.clone() }));
+            let answer = client.stream(Request::new(Frames { chunks, progress, bytes: bytes.clone() }));
             tokio::pin!(answer);
 
             loop {
@@ -110,7 +113,7 @@ impl Net for Transport {
                         let content = answer.map(|frame| frame.into_inner().content);
                         return content.map_err(|status| grpc_status::outcome(&status));
                     }
-                    note = timeout(stall, notes.recv()) => match note {
+                    signal = timeout(stall, progress_signals.recv()) => match signal {
                         Ok(Some(())) => {}
                         // All chunks have been sent. Wait for the response below.
                         Ok(None) => break,
@@ -120,9 +123,9 @@ impl Net for Transport {
             }
 
             let sent = bytes.load(Ordering::Relaxed);
-            grpc_status::within(stall + Duration::from_secs(1 + sent / SLOWEST_BYTES_A_SECOND), answer)
-                .await
-                .map(|frame| frame.content)
+            let within = stall + Duration::from_secs(1 + sent / SLOWEST_BYTES_A_SECOND);
+            let frame = grpc_status::within(within, answer).await?;
+            Ok(frame.content)
         }
     }
 }

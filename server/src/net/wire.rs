@@ -89,8 +89,10 @@ impl Wire {
     pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<Stream> {
         match self {
             Self::Tls(tls) => {
-                let none = || io::Error::other("this node has no certificate for incoming connections");
-                let stream = TlsAcceptor::from(tls.sides().server.ok_or_else(none)?).accept(stream).await?;
+                let Some(config) = tls.sides().server else {
+                    return Err(io::Error::other("this node has no certificate for incoming connections"));
+                };
+                let stream = TlsAcceptor::from(config).accept(stream).await?;
                 Ok(Stream::Tls(Box::new(stream.into())))
             }
             Self::Plain(plain) => plain.accept(stream).await,
@@ -107,6 +109,7 @@ impl Wire {
             Self::Plain(plain) => return plain.connect(stream).await,
             Self::Tls(tls) => tls,
         };
+
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']').to_string();
         let name = ServerName::try_from(host).map_err(|e: InvalidDnsNameError| io::Error::other(e))?;
@@ -129,12 +132,12 @@ impl Plain {
         let mut first = [0xff];
         stream.peek(&mut first).await?;
         if first == NODE[..1] {
-            let mut begin = [0; NODE.len()];
+            let mut marker = [0; NODE.len()];
             let mut proof = [0; PROOF_BYTES];
-            stream.read_exact(&mut begin).await?;
+            stream.read_exact(&mut marker).await?;
             stream.read_exact(&mut proof).await?;
-            let right = self.nodes.is_none_or(|Proof(own)| own.ct_eq(&proof).into());
-            if begin != *NODE || !right {
+            let is_proven = self.nodes.is_none_or(|Proof(expected)| expected.ct_eq(&proof).into());
+            if marker != *NODE || !is_proven {
                 return Err(io::Error::other("the caller has another node secret, and is not a node of this cluster"));
             }
             return Ok(Stream::Plain(stream, Roles::BOTH));
@@ -168,6 +171,7 @@ impl PeerIdentity {
         if !self.certificate {
             return "the caller presented no certificate".into();
         }
+
         let wanted = whom.names().map(|name| format!("'{name}'")).collect::<Vec<_>>().join(" or ");
         let named = self.roles.names().next().map_or("no role".to_string(), |name| format!("only '{name}'"));
         format!("the certificate lacks the role {wanted}, and has {named}")
@@ -192,9 +196,9 @@ impl Connected for Stream {
             Self::Tls(stream) => {
                 let (tcp, tls) = stream.get_ref();
                 // The first certificate is the peer's own. The others are intermediates.
-                let own = tls.peer_certificates().and_then(|shown| shown.first());
-                let roles = own.map_or(Roles::NONE, Roles::of);
-                PeerIdentity { tls: true, certificate: own.is_some(), roles, peer: tcp.peer_addr().ok() }
+                let leaf = tls.peer_certificates().and_then(|chain| chain.first());
+                let roles = leaf.map_or(Roles::NONE, Roles::of);
+                PeerIdentity { tls: true, certificate: leaf.is_some(), roles, peer: tcp.peer_addr().ok() }
             }
         }
     }

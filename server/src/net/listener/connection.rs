@@ -31,7 +31,7 @@ use super::bounds::{
     STREAM_WINDOW_BYTES, STREAMS,
 };
 use super::head;
-use super::stream::{Answers, PREFACE, PeekedStream, Turn, Watch, begun};
+use super::stream::{Answers, PREFACE, PeekedStream, Turn, Watch, read_prefix};
 use crate::api::http;
 use crate::net::grpc_status;
 use crate::net::wire::{PeerIdentity, Stream, Wire};
@@ -65,33 +65,35 @@ pub(super) struct ConnectionContext {
 pub(super) async fn serve(mut context: ConnectionContext, tcp: TcpStream) -> End {
     // Ignore an error: without TCP_NODELAY, calls are only slower.
     let _ = tcp.set_nodelay(true);
-    let first = Instant::now() + context.bounds.head;
+    let head_deadline = Instant::now() + context.bounds.head;
     let wire = context.wire.clone();
     let opening = async {
         let mut stream = wire.accept(tcp).await?;
-        let begun = begun(&mut stream).await?;
-        io::Result::Ok((begun, stream))
+        let prefix = read_prefix(&mut stream).await?;
+        io::Result::Ok((prefix, stream))
     };
 
     let opened = tokio::select! {
-        opened = timeout_at(first, opening) => opened,
+        opened = timeout_at(head_deadline, opening) => opened,
         _ = context.stopped.wait_for(|stopped| *stopped) => return End::Fine,
     };
+
     match opened {
         Err(_) => End::Silent,
         Ok(Err(_)) => End::Fine,
-        Ok(Ok((begun, stream))) if begun == PREFACE => two(context, begun, stream).await,
-        Ok(Ok((begun, stream))) => one(context, begun, stream, first).await,
+        Ok(Ok((prefix, stream))) if prefix == PREFACE => serve_http2(context, prefix, stream).await,
+        Ok(Ok((prefix, stream))) => serve_http1(context, prefix, stream, head_deadline).await,
     }
 }
 
 /// Serves HTTP/1.
-async fn one(context: ConnectionContext, begun: Bytes, stream: Stream, first: Instant) -> End {
-    let shown = stream.connect_info();
+async fn serve_http1(context: ConnectionContext, prefix: Bytes, stream: Stream, head_deadline: Instant) -> End {
+    let identity = stream.connect_info();
     let turn = Arc::new(Turn::default());
     let routes = context.routes;
-    let stream = PeekedStream::new(begun, stream, Some(Watch::new(turn.clone(), first, context.bounds.head)));
-    let service = service_fn(move |request| answered(routes.clone(), shown, Some(turn.answers()), request));
+    let watch = Watch::new(turn.clone(), head_deadline, context.bounds.head);
+    let stream = PeekedStream::new(prefix, stream, Some(watch));
+    let service = service_fn(move |request| serve_request(routes.clone(), identity, Some(turn.answers()), request));
     let mut builder = http1::Builder::new();
     builder
         .timer(TokioTimer::new())
@@ -99,19 +101,19 @@ async fn one(context: ConnectionContext, begun: Bytes, stream: Stream, first: In
         .max_header_size(HEAD_BYTES as usize)
         .max_buf_size(BUFFER_BYTES);
     let connection = builder.serve_connection(TokioIo::new(stream), service);
-    let ended = until(connection, http1::Connection::graceful_shutdown, context.stopped).await;
+    let ended = run_until_stopped(connection, http1::Connection::graceful_shutdown, context.stopped).await;
     match ended {
         Err(e) if e.is_parse() => End::Malformed,
-        Err(e) if is_late(&e) => End::Silent,
+        Err(e) if is_timeout(&e) => End::Silent,
         _ => End::Fine,
     }
 }
 
 /// Serves HTTP/2.
-async fn two(context: ConnectionContext, begun: Bytes, stream: Stream) -> End {
-    let shown = stream.connect_info();
+async fn serve_http2(context: ConnectionContext, prefix: Bytes, stream: Stream) -> End {
+    let identity = stream.connect_info();
     let routes = context.routes;
-    let service = service_fn(move |request| answered(routes.clone(), shown, None, request));
+    let service = service_fn(move |request| serve_request(routes.clone(), identity, None, request));
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder
         .timer(TokioTimer::new())
@@ -124,15 +126,16 @@ async fn two(context: ConnectionContext, begun: Bytes, stream: Stream) -> End {
         .max_local_error_reset_streams(BROKEN_STREAMS)
         .keep_alive_interval(PING)
         .keep_alive_timeout(PING);
-    let connection = builder.serve_connection(TokioIo::new(PeekedStream::new(begun, stream, None)), service);
+    let stream = PeekedStream::new(prefix, stream, None);
+    let connection = builder.serve_connection(TokioIo::new(stream), service);
 
     // Ignore the error: it does not distinguish a protocol violation from a lost connection.
-    let _ = until(connection, http2::Connection::graceful_shutdown, context.stopped).await;
+    let _ = run_until_stopped(connection, http2::Connection::graceful_shutdown, context.stopped).await;
     End::Fine
 }
 
 /// Runs a connection until it ends. Once `stopped` is true, the connection accepts no further requests.
-async fn until<C: Future<Output = hyper::Result<()>>>(
+async fn run_until_stopped<C: Future<Output = hyper::Result<()>>>(
     connection: C,
     finish: impl FnOnce(Pin<&mut C>),
     mut stopped: watch::Receiver<bool>,
@@ -147,19 +150,19 @@ async fn until<C: Future<Output = hyper::Result<()>>>(
 }
 
 /// Whether the connection failed because the head of a request took too long.
-fn is_late(e: &hyper::Error) -> bool {
+fn is_timeout(e: &hyper::Error) -> bool {
     e.source().and_then(|e| e.downcast_ref::<io::Error>()).is_some_and(|e| e.kind() == ErrorKind::TimedOut)
 }
 
 /// Answers one request.
-async fn answered(
+async fn serve_request(
     routes: Routes,
-    shown: PeerIdentity,
+    identity: PeerIdentity,
     answers: Option<Answers>,
     mut request: Request<Incoming>,
 ) -> Result<Response<AnswerBody>, Infallible> {
     let closes = answers.is_some();
-    let of = |body| AnswerBody { body, _answers: answers };
+    let wrap = |body| AnswerBody { body, _answers: answers };
     if let Err(status) = head::check(&request) {
         let mut refusal = http::refusal(&status).map(Body::new);
         if closes {
@@ -167,16 +170,16 @@ async fn answered(
             // request.
             refusal.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        return Ok(refusal.map(of));
+        return Ok(refusal.map(wrap));
     }
 
-    request.extensions_mut().insert(shown);
+    request.extensions_mut().insert(identity);
     let within = grpc_status::deadline(request.headers());
     let answer = routes.oneshot(request);
-    let Some(within) = within else { return Ok(answer.await?.map(of)) };
+    let Some(within) = within else { return Ok(answer.await?.map(wrap)) };
     match timeout(within, answer).await {
-        Ok(answer) => Ok(answer?.map(of)),
-        Err(_) => Ok(Status::cancelled("Timeout expired").into_http::<Body>().map(of)),
+        Ok(answer) => Ok(answer?.map(wrap)),
+        Err(_) => Ok(Status::cancelled("Timeout expired").into_http::<Body>().map(wrap)),
     }
 }
 

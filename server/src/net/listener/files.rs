@@ -12,14 +12,19 @@ pub(super) fn connections(wanted: usize) -> usize {
     let soft = limit.current.unwrap_or(u64::MAX);
     let hard = limit.maximum.unwrap_or(u64::MAX);
     let enough = hard.min(wanted as u64 + RESERVED_FILES);
-    let raised =
-        soft < enough && setrlimit(Resource::Nofile, Rlimit { current: Some(enough), maximum: limit.maximum }).is_ok();
-    of_files(wanted, if raised { enough } else { soft })
+    let mut files = soft;
+    if soft < enough {
+        let raised = Rlimit { current: Some(enough), maximum: limit.maximum };
+        if setrlimit(Resource::Nofile, raised).is_ok() {
+            files = enough;
+        }
+    }
+    fit_to_file_limit(wanted, files)
 }
 
-fn of_files(wanted: usize, files: u64) -> usize {
-    let left = files - RESERVED_FILES.min(files / 2);
-    wanted.min(usize::try_from(left).unwrap_or(usize::MAX))
+fn fit_to_file_limit(wanted: usize, files: u64) -> usize {
+    let available = files - RESERVED_FILES.min(files / 2);
+    wanted.min(usize::try_from(available).unwrap_or(usize::MAX))
 }
 
 #[cfg(test)]
@@ -35,7 +40,7 @@ mod tests {
             (16_384, 1024, 512),
             (10, 64, 10),
         ] {
-            assert_eq!(of_files(wanted, files), connections, "{wanted} of {files}");
+            assert_eq!(fit_to_file_limit(wanted, files), connections, "{wanted} of {files}");
         }
     }
 }

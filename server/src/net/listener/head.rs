@@ -65,13 +65,12 @@ pub(crate) fn credentials(headers: &HeaderMap) -> Result<Option<&HeaderValue>, S
 }
 
 fn single<'h>(headers: &'h HeaderMap, name: &HeaderName) -> Result<Option<&'h HeaderValue>, Status> {
-    let mut all = headers.get_all(name).iter();
-    match (all.next(), all.next()) {
-        (_, Some(_)) => {
-            Err(Status::invalid_argument(format!("the request has the header '{name}' twice; send it once")))
-        }
-        (found, None) => Ok(found),
+    let mut values = headers.get_all(name).iter();
+    let first = values.next();
+    if values.next().is_some() {
+        return Err(Status::invalid_argument(format!("the request has the header '{name}' twice; send it once")));
     }
+    Ok(first)
 }
 
 #[cfg(test)]

@@ -111,13 +111,19 @@ impl Listener {
             let due = report.due();
             tokio::select! {
                 () = &mut stop => break,
-                Some(ended) = open.join_next() => ended.into_iter().for_each(|how| report.ended(how)),
+                Some(ended) = open.join_next() => {
+                    if let Ok(end) = ended {
+                        report.ended(end);
+                    }
+                }
                 () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
                     (self.lines.0)(report.line(Instant::now()));
                 }
-                taken = self.tcp.accept() => match taken {
+                accepted = self.tcp.accept() => match accepted {
                     Ok(_) if open.len() >= max_connections => report.beyond(),
-                    Ok((tcp, _)) => drop(open.spawn(connection::serve(context.clone(), tcp))),
+                    Ok((tcp, _)) => {
+                        open.spawn(connection::serve(context.clone(), tcp));
+                    }
                     // The client hung up, or the process is temporarily out of file descriptors.
                     Err(_) => sleep(PAUSE).await,
                 }

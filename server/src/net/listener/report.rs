@@ -33,7 +33,7 @@ impl fmt::Debug for LineSink {
 /// Counts of closed connections since the last line.
 #[derive(Debug)]
 pub(super) struct Report {
-    at: SocketAddr,
+    address: SocketAddr,
     max_connections: usize,
     beyond: u64,
     silent: u64,
@@ -43,8 +43,8 @@ pub(super) struct Report {
 
 impl Report {
     /// Creates an empty report for a listener at this address, which allows `max_connections` connections.
-    pub(super) fn new(at: SocketAddr, max_connections: usize, now: Instant) -> Self {
-        Self { at, max_connections, beyond: 0, silent: 0, malformed: 0, next: now }
+    pub(super) fn new(address: SocketAddr, max_connections: usize, now: Instant) -> Self {
+        Self { address, max_connections, beyond: 0, silent: 0, malformed: 0, next: now }
     }
 
     /// Counts a connection that was closed because the limit was reached.
@@ -53,8 +53,8 @@ impl Report {
     }
 
     /// Counts a connection that has ended.
-    pub(super) fn ended(&mut self, how: End) {
-        match how {
+    pub(super) fn ended(&mut self, end: End) {
+        match end {
             End::Fine => {}
             End::Silent => self.silent += 1,
             End::Malformed => self.malformed += 1,
@@ -63,22 +63,27 @@ impl Report {
 
     /// When the next line is due. `None` if there is nothing to report.
     pub(super) fn due(&self) -> Option<Instant> {
-        (self.beyond + self.silent + self.malformed > 0).then_some(self.next)
+        let unreported = self.beyond + self.silent + self.malformed;
+        if unreported > 0 { Some(self.next) } else { None }
     }
 
     /// Returns the line with all counts, and resets them to zero.
     pub(super) fn line(&mut self, now: Instant) -> String {
         self.next = now + MIN_INTERVAL;
-        let max_connections = self.max_connections;
-        let beyond = (self.beyond, format!("over the limit of {max_connections}"));
-        let silent = (self.silent, "without a complete request in time".to_string());
-        let malformed = (self.malformed, "with invalid data".to_string());
-        let parts = [beyond, silent, malformed].into_iter().filter(|(count, _)| *count > 0);
-        let parts: Vec<String> = parts.map(|(count, what)| format!("{count} {what}")).collect();
+        let mut parts = Vec::new();
+        if self.beyond > 0 {
+            parts.push(format!("{} over the limit of {}", self.beyond, self.max_connections));
+        }
+        if self.silent > 0 {
+            parts.push(format!("{} without a complete request in time", self.silent));
+        }
+        if self.malformed > 0 {
+            parts.push(format!("{} with invalid data", self.malformed));
+        }
         self.beyond = 0;
         self.silent = 0;
         self.malformed = 0;
-        format!("closed connections at {}: {}; check which clients open them", self.at, parts.join(", "))
+        format!("closed connections at {}: {}; check which clients open them", self.address, parts.join(", "))
     }
 }
 

@@ -24,14 +24,14 @@ pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 ///
 /// # Errors
 /// The connection fails, or ends before enough bytes have arrived.
-pub(super) async fn begun(stream: &mut Stream) -> io::Result<Bytes> {
+pub(super) async fn read_prefix(stream: &mut Stream) -> io::Result<Bytes> {
     let mut bytes = [0; PREFACE.len()];
     let mut into = ReadBuf::new(&mut bytes);
     loop {
-        let had = into.filled().len();
+        let filled_before = into.filled().len();
         poll_fn(|cx| Pin::new(&mut *stream).poll_read(cx, &mut into)).await?;
         let received = into.filled();
-        if received.len() == had {
+        if received.len() == filled_before {
             return Err(ErrorKind::UnexpectedEof.into());
         }
         if received.len() == PREFACE.len() || !PREFACE.starts_with(received) {
@@ -56,7 +56,7 @@ impl Turn {
     /// The counter's value if the connection is waiting for a request, otherwise `None`.
     fn awaited(&self) -> Option<u64> {
         let turn = self.0.load(Relaxed);
-        turn.is_multiple_of(2).then_some(turn)
+        if turn.is_multiple_of(2) { Some(turn) } else { None }
     }
 }
 
@@ -76,25 +76,25 @@ pub(super) struct Watch {
     turn: Arc<Turn>,
     within: Duration,
     /// The `Turn` value that the running timeout belongs to, and its timer.
-    late: Option<(u64, Pin<Box<Sleep>>)>,
+    deadline: Option<(u64, Pin<Box<Sleep>>)>,
 }
 
 impl Watch {
-    /// The first head must be complete by `first`. Each later head must be complete no later than `within` after its
-    /// first byte.
-    pub(super) fn new(turn: Arc<Turn>, first: Instant, within: Duration) -> Self {
-        Self { turn, within, late: Some((0, Box::pin(sleep_until(first)))) }
+    /// The first head must be complete by `first_deadline`. Each later head must be complete no later than `within`
+    /// after its first byte.
+    pub(super) fn new(turn: Arc<Turn>, first_deadline: Instant, within: Duration) -> Self {
+        Self { turn, within, deadline: Some((0, Box::pin(sleep_until(first_deadline)))) }
     }
 
-    /// Whether the time limit has expired. `came` says whether data has just arrived.
-    fn is_over(&mut self, cx: &mut Context<'_>, came: bool) -> bool {
+    /// Whether the time limit has expired. `received_data` says whether data has just arrived.
+    fn is_over(&mut self, cx: &mut Context<'_>, received_data: bool) -> bool {
         let awaited = self.turn.awaited();
-        self.late.take_if(|(which, _)| Some(*which) != awaited);
-        let Some(which) = awaited else { return false };
-        if came && self.late.is_none() {
-            self.late = Some((which, Box::pin(sleep_until(Instant::now() + self.within))));
+        self.deadline.take_if(|(request_turn, _)| Some(*request_turn) != awaited);
+        let Some(request_turn) = awaited else { return false };
+        if received_data && self.deadline.is_none() {
+            self.deadline = Some((request_turn, Box::pin(sleep_until(Instant::now() + self.within))));
         }
-        self.late.as_mut().is_some_and(|(_, late)| late.as_mut().poll(cx).is_ready())
+        self.deadline.as_mut().is_some_and(|(_, deadline)| deadline.as_mut().poll(cx).is_ready())
     }
 }
 
@@ -102,32 +102,32 @@ impl Watch {
 #[derive(Debug)]
 pub(super) struct PeekedStream {
     /// Bytes that were read to detect the protocol and that HTTP has not consumed yet.
-    begun: Bytes,
+    prefix: Bytes,
     stream: Stream,
     watch: Option<Watch>,
 }
 
 impl PeekedStream {
-    pub(super) fn new(begun: Bytes, stream: Stream, watch: Option<Watch>) -> Self {
-        Self { begun, stream, watch }
+    pub(super) fn new(prefix: Bytes, stream: Stream, watch: Option<Watch>) -> Self {
+        Self { prefix, stream, watch }
     }
 }
 
 impl AsyncRead for PeekedStream {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let me = self.get_mut();
-        let had = into.filled().len();
-        let read = if me.begun.is_empty() {
-            Pin::new(&mut me.stream).poll_read(cx, into)
+        let this = self.get_mut();
+        let filled_before = into.filled().len();
+        let read = if this.prefix.is_empty() {
+            Pin::new(&mut this.stream).poll_read(cx, into)
         } else {
-            let n = me.begun.len().min(into.remaining());
-            into.put_slice(&me.begun[..n]);
-            me.begun.advance(n);
+            let n = this.prefix.len().min(into.remaining());
+            into.put_slice(&this.prefix[..n]);
+            this.prefix.advance(n);
             Poll::Ready(Ok(()))
         };
 
-        let came = into.filled().len() > had;
-        if me.watch.as_mut().is_some_and(|watch| watch.is_over(cx, came)) {
+        let received_data = into.filled().len() > filled_before;
+        if this.watch.as_mut().is_some_and(|watch| watch.is_over(cx, received_data)) {
             return Poll::Ready(Err(ErrorKind::TimedOut.into()));
         }
 
