@@ -47,9 +47,9 @@ struct Reader {
 impl HttpService for Reader {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let query = request.uri().query().unwrap_or_default();
-        let lists = query.split('&').any(|part| matches!(part, "list-type=2" | "comp=list"));
-        let reads = matches!(*request.method(), Method::GET | Method::HEAD);
-        if self.cloud == Cloud::Google && reads && query.is_empty() {
+        let is_listing = query.split('&').any(|part| matches!(part, "list-type=2" | "comp=list"));
+        let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
+        if self.cloud == Cloud::Google && is_read && query.is_empty() {
             // Without this header, Google decompresses objects that have `Content-Encoding: gzip`. It then sends no
             // length, and ignores a requested range: https://cloud.google.com/storage/docs/transcoding
             request.headers_mut().insert(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
@@ -62,17 +62,19 @@ impl HttpService for Reader {
             HttpErrorKind::Interrupted => HttpError::new(HttpErrorKind::Request, std::io::Error::other(e)),
             _ => e,
         })?;
-        let copy = response.headers().get("x-ms-copy-status").and_then(|status| status.to_str().ok());
-        if let Some(copy) = copy.map(|status| CopyStatus(status.to_string())) {
-            response.extensions_mut().insert(copy);
+        if let Some(header) = response.headers().get("x-ms-copy-status")
+            && let Ok(status) = header.to_str()
+        {
+            let status = CopyStatus(status.to_string());
+            response.extensions_mut().insert(status);
         }
-        if !(lists && reads && response.status().is_success()) {
+        if !(is_listing && is_read && response.status().is_success()) {
             return Ok(response);
         }
 
         let (mut parts, body) = response.into_parts();
-        let (body, odd) =
-            without_odd_keys(&body.bytes().await?).map_err(|e| HttpError::new(HttpErrorKind::Decode, e))?;
+        let page = body.bytes().await?;
+        let (body, odd) = without_odd_keys(&page).map_err(|e| HttpError::new(HttpErrorKind::Decode, e))?;
         parts.extensions.insert(odd);
         Ok(HttpResponse::from_parts(parts, body.into()))
     }
@@ -93,10 +95,14 @@ fn without_odd_keys(page: &[u8]) -> Result<(Bytes, OddKeys), quick_xml::Error> {
     let mut length = None;
 
     loop {
-        let at = reader.buffer_position() as usize;
+        let position = reader.buffer_position() as usize;
         match reader.read_event()? {
             Event::Start(tag) => match tag.name().as_ref() {
-                b"Contents" | b"Blob" => (begin, key, length) = (at, None, None),
+                b"Contents" | b"Blob" => {
+                    begin = position;
+                    key = None;
+                    length = None;
+                }
                 b"Key" | b"Name" if key.is_none() => {
                     let text = reader.read_text(tag.name())?.decode()?.into_owned();
                     key = Some(unescape(&text)?.into_owned());
@@ -110,7 +116,8 @@ fn without_odd_keys(page: &[u8]) -> Result<(Bytes, OddKeys), quick_xml::Error> {
                 let Some(key) = key.take().filter(|key| !has_path(key)) else { continue };
                 kept.extend_from_slice(&page[copied..begin]);
                 copied = reader.buffer_position() as usize;
-                if !(key.ends_with('/') && length.as_deref() == Some("0")) {
+                let is_empty_folder = key.ends_with('/') && length.as_deref() == Some("0");
+                if !is_empty_folder {
                     odd.0.push(key);
                 }
             }

@@ -33,7 +33,7 @@ impl FromStr for Attach {
             match field.split_once('=').filter(|(_, value)| !value.is_empty()) {
                 Some(("read", role)) => readers.push(role.into()),
                 Some(("write", role)) => writers.push(role.into()),
-                Some(("env", given)) if prefix.is_empty() => prefix = given.into(),
+                Some(("env", value)) if prefix.is_empty() => prefix = value.into(),
                 _ => return Err(format!("'{field}' is not read=ROLE, write=ROLE or the only env=PREFIX")),
             }
         }

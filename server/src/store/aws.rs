@@ -49,13 +49,13 @@ pub(super) fn configured(
     let profiles = aws_config::profile::load(&files, &env, &<_>::default(), None).now_or_never();
     let profiles = profiles.ok_or("cannot read the profiles in ~/.aws")?;
     let has = |builder: &AmazonS3Builder, key| builder.get_config_value(&key).is_some_and(|value| !value.is_empty());
-    let says_yes = |key| builder.get_config_value(&key).is_some_and(|value| is_yes(&value));
+    let is_enabled = |key| builder.get_config_value(&key).is_some_and(|value| is_yes(&value));
 
     // Credentials from environment variables take precedence. Leave those to `object_store`, which reads them itself
     // and, unlike `aws-config`, can fall back to IMDSv1.
     let is_settled = [Key::AccessKeyId, Key::SecretAccessKey].into_iter().any(|key| has(&builder, key))
         || [Key::WebIdentityTokenFile, Key::RoleArn].into_iter().all(|key| has(&builder, key))
-        || [Key::SkipSignature, Key::ImdsV1Fallback].into_iter().any(says_yes);
+        || [Key::SkipSignature, Key::ImdsV1Fallback].into_iter().any(is_enabled);
     let profiles = match profiles {
         Err(_) if is_settled => return Ok(builder),
         profiles => profiles.map_err(|e| with_causes(&e))?,
@@ -70,7 +70,9 @@ pub(super) fn configured(
     }
 
     for (key, name) in [(Key::Region, "region"), (Key::Endpoint, "endpoint_url")] {
-        if let Some(value) = profiles.get(name).filter(|_| !has(&builder, key)) {
+        if let Some(value) = profiles.get(name)
+            && !has(&builder, key)
+        {
             builder = builder.with_config(key, value);
         }
     }
@@ -84,7 +86,7 @@ pub(super) fn configured(
         http: silence::client(&options.clone().with_allow_http(true))?,
         region: builder.get_config_value(&Key::Region).unwrap_or_else(|| "us-east-1".into()),
         metadata: builder.get_config_value(&Key::MetadataEndpoint),
-        found: Mutex::default(),
+        cached: Mutex::default(),
     };
     Ok(builder.with_credentials(Arc::new(chain)))
 }
@@ -97,7 +99,7 @@ struct Chain {
     /// The address of the instance metadata service, if `object_store`'s variable for it is set.
     metadata: Option<String>,
     /// The cached credentials, and when to renew them.
-    found: Mutex<Option<(Credentials, SystemTime)>>,
+    cached: Mutex<Option<(Credentials, SystemTime)>>,
 }
 
 impl Chain {
@@ -108,6 +110,7 @@ impl Chain {
             let within = settings.connect_timeout().zip(settings.read_timeout()).map(|(connect, read)| connect + read);
             SharedHttpConnector::new(Http { client: client.clone(), within })
         });
+
         let config = ProviderConfig::without_region()
             .with_behavior_version(Some(BehaviorVersion::latest()))
             .with_http_client(http);
@@ -125,9 +128,10 @@ impl CredentialProvider for Chain {
     type Credential = AwsCredential;
 
     async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
-        let (mut found, now) = (self.found.lock().await, SystemTime::now());
+        let mut cached = self.cached.lock().await;
+        let now = SystemTime::now();
         let failed = |source: Cause| object_store::Error::Generic { store: "S3", source };
-        let credentials = match found.clone() {
+        let credentials = match cached.clone() {
             Some((last, renewal)) if now < renewal => last,
             last => {
                 let new = match (self.look_up().await, last) {
@@ -145,7 +149,8 @@ impl CredentialProvider for Chain {
                 };
 
                 let renewal = new.expiry().and_then(|end| end.checked_sub(RENEWAL)).unwrap_or(now + RENEWAL);
-                found.insert((new, renewal.max(now + PAUSE))).0.clone()
+                *cached = Some((new.clone(), renewal.max(now + PAUSE)));
+                new
             }
         };
 

@@ -26,7 +26,7 @@ pub(super) async fn wait(client: &MicrosoftAzure, key: &Path, size: u64, tries: 
     let (mut pause, longest) = PAUSES;
     while begun.elapsed() < WITHIN {
         let found = client.get_opts(key, GetOptions { head: true, ..Default::default() }).await;
-        let (status, whole) = match found {
+        let (status, is_complete) = match found {
             Ok(found) => {
                 let status = found.extensions.get::<CopyStatus>().map(|CopyStatus(status)| status.clone());
                 (status, found.meta.size == size)
@@ -41,7 +41,7 @@ pub(super) async fn wait(client: &MicrosoftAzure, key: &Path, size: u64, tries: 
             },
         };
 
-        match (status.as_deref(), whole) {
+        match (status.as_deref(), is_complete) {
             (None | Some("success"), true) => return Ok(()),
             (None | Some("pending"), _) => {}
             (Some(status), _) => {

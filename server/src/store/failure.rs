@@ -43,12 +43,12 @@ const CODES: &[(&str, Kind, &str)] = &[
     ("SnapshotsPresent", Kind::Denied, "delete its snapshots first"),
 ];
 
-/// Converts an error of the library. `action` and `what` describe the failed call, as in "put" and an object's name.
-pub(super) fn of(action: &str, what: impl std::fmt::Display, e: &object_store::Error) -> Error {
+/// Converts an error of the library. `action` and `subject` describe the failed call, as in "put" and an object's name.
+pub(super) fn of(action: &str, subject: impl std::fmt::Display, e: &object_store::Error) -> Error {
     use object_store::Error as Theirs;
     let message = e.to_string();
-    if let Some((kind, advice)) = coded(&message) {
-        return of_kind(kind, action, what, &message, advice);
+    if let Some((kind, advice)) = by_code(&message) {
+        return describe(kind, action, subject, &message, advice);
     }
 
     let (kind, advice) = match e {
@@ -67,7 +67,7 @@ pub(super) fn of(action: &str, what: impl std::fmt::Display, e: &object_store::E
             // from a snapshot, a lease or a policy.
             Some(409 | 412) if message.contains("(code: ") => (Kind::Denied, ""),
             Some(status) => by_status(status),
-            None if is_of_connection(e) => (Kind::Retryable, ""),
+            None if is_connection_error(e) => (Kind::Retryable, ""),
             // Google has decompressed an object that was stored with `Content-Encoding: gzip`.
             None if message.contains("Content-Length Header missing") || message.contains("non-partial response") => {
                 (Kind::Denied, "the service decompresses the object; remove its Content-Encoding")
@@ -79,13 +79,13 @@ pub(super) fn of(action: &str, what: impl std::fmt::Display, e: &object_store::E
             None => (Kind::Denied, SETTINGS),
         },
     };
-    of_kind(kind, action, what, &message, advice)
+    describe(kind, action, subject, &message, advice)
 }
 
 /// Creates an error from a response's status and body, for requests that bypass the library.
-pub(super) fn of_status(action: &str, what: impl std::fmt::Display, status: u16, body: &str) -> Error {
-    let (kind, advice) = coded(body).unwrap_or_else(|| by_status(status));
-    of_kind(kind, action, what, &format!("the store answered {status}: {body}"), advice)
+pub(super) fn of_status(action: &str, subject: impl std::fmt::Display, status: u16, body: &str) -> Error {
+    let (kind, advice) = by_code(body).unwrap_or_else(|| by_status(status));
+    describe(kind, action, subject, &format!("the store answered {status}: {body}"), advice)
 }
 
 fn by_status(status: u16) -> (Kind, &'static str) {
@@ -100,7 +100,7 @@ fn by_status(status: u16) -> (Kind, &'static str) {
 }
 
 /// Whether the connection failed, so that the request or its response was lost.
-fn is_of_connection(e: &object_store::Error) -> bool {
+fn is_connection_error(e: &object_store::Error) -> bool {
     let mut cause: Option<&(dyn std::error::Error + 'static)> = Some(e);
     while let Some(e) = cause {
         if e.is::<HttpError>() {
@@ -111,22 +111,22 @@ fn is_of_connection(e: &object_store::Error) -> bool {
     false
 }
 
-fn of_kind(kind: Kind, action: &str, what: impl std::fmt::Display, message: &str, advice: &str) -> Error {
+fn describe(kind: Kind, action: &str, subject: impl std::fmt::Display, message: &str, advice: &str) -> Error {
     let text = match kind {
-        Kind::NotFound => format!("cannot {action} {what}: it does not exist"),
-        Kind::AlreadyExists => format!("cannot {action} {what}: it already exists"),
-        Kind::Changed => format!("cannot {action} {what}: it has been changed or deleted meanwhile"),
+        Kind::NotFound => format!("cannot {action} {subject}: it does not exist"),
+        Kind::AlreadyExists => format!("cannot {action} {subject}: it already exists"),
+        Kind::Changed => format!("cannot {action} {subject}: it has been changed or deleted meanwhile"),
         _ => {
-            let line: String =
-                message.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(MAX_CHARS).collect();
+            let words: Vec<_> = message.split_whitespace().collect();
+            let line: String = words.join(" ").chars().take(MAX_CHARS).collect();
             let advice = if advice.is_empty() { String::new() } else { format!("; {advice}") };
-            format!("cannot {action} {what}: {line}{advice}")
+            format!("cannot {action} {subject}: {line}{advice}")
         }
     };
     Error::new(kind, text)
 }
 
-fn coded(message: &str) -> Option<(Kind, &'static str)> {
+fn by_code(message: &str) -> Option<(Kind, &'static str)> {
     let code = code(message)?;
     CODES.iter().find(|(known, ..)| *known == code).map(|(_, kind, advice)| (*kind, *advice))
 }

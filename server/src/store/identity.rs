@@ -29,7 +29,10 @@ pub(crate) async fn create(store: &impl Store) -> Result<String, Error> {
     if !id.is_empty() {
         return Ok(id);
     }
-    match store.put(&Name::new(OBJECT)?, Arc::new(rand::random::<u128>().to_be_bytes().to_vec())).await {
+
+    let name = Name::new(OBJECT)?;
+    let new_id = rand::random::<u128>().to_be_bytes().to_vec();
+    match store.put(&name, Arc::new(new_id)).await {
         Err(e) if e.kind != Kind::AlreadyExists => Err(e),
         _ => read(store).await,
     }
@@ -37,8 +40,10 @@ pub(crate) async fn create(store: &impl Store) -> Result<String, Error> {
 
 /// Adds the id of a worker's store to the headers of its registration. Adds nothing if the store does not respond.
 pub(crate) async fn show(store: &impl Store, headers: &mut MetadataMap) {
-    if let Ok(Ok(id)) = read(store).await.map(|id| id.parse()) {
-        headers.insert(HEADER, id);
+    if let Ok(id) = read(store).await
+        && let Ok(value) = id.parse()
+    {
+        headers.insert(HEADER, value);
     }
 }
 
@@ -47,7 +52,11 @@ pub(crate) async fn show(store: &impl Store, headers: &mut MetadataMap) {
 pub(crate) async fn refusal(store: &impl Store, headers: &MetadataMap) -> Option<String> {
     let theirs = headers.get(HEADER)?;
     let ours = create(store).await.ok()?;
+    if *theirs == *ours {
+        return None;
+    }
+
     // A worker that starts together with the first master may read the store before the id is written.
-    let doubt = if theirs.is_empty() { "its store has no id yet. If this persists, " } else { "" };
-    (*theirs != *ours).then(|| format!("{doubt}its store is not that of the masters; give all nodes the same --store"))
+    let caveat = if theirs.is_empty() { "its store has no id yet. If this persists, " } else { "" };
+    Some(format!("{caveat}its store is not that of the masters; give all nodes the same --store"))
 }

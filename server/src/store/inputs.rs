@@ -17,7 +17,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 use super::objects::{Limits, Objects};
-use super::outage::persistently;
+use super::outage::retry_through_outage;
 use super::read_ahead::{Download, ReadAhead, Readers, io_error, stopped, unless_stopped};
 use super::{Location, variables};
 
@@ -25,7 +25,7 @@ use super::{Location, variables};
 /// them before it splits an input.
 const EXAMINED: u64 = 256 << 10;
 /// Maximum number of concurrent URL lookups, and of concurrent reads of first bytes.
-const ABREAST: usize = 64;
+const MAX_CONCURRENT: usize = 64;
 
 /// An object in a bucket.
 #[derive(Clone)]
@@ -34,6 +34,15 @@ struct Object {
     store: Objects,
     name: Name,
     meta: Meta,
+}
+
+/// An input URL, split into its bucket and the name or pattern to list there.
+struct Query {
+    url: String,
+    store: Objects,
+    location: Location,
+    name: String,
+    hidden: Hidden,
 }
 
 /// Lists the objects that these URLs name, sorted by URL. Each URL names one object, all objects below a folder, or
@@ -58,13 +67,14 @@ pub fn list_without(
     let found = runtime.block_on(unless_stopped(readers.stop, find_all(urls, hidden)));
     let (objects, heads) = found.unwrap_or_else(|| Err(failed(&urls.join(", "), stopped())))?;
     let listed: Vec<_> = objects.iter().map(|object| (object.url.clone(), object.meta.clone())).collect();
-    let all = ReadAhead::new(Listed(objects, readers), readers, runtime.clone());
-    let inputs = listed.into_iter().zip(heads).enumerate().map(|(number, ((url, Meta { len, version, .. }), head))| {
-        let is_picked = len >= EXAMINED && url.ends_with(".parquet");
-        let bytes = Content { all: all.clone(), number, head, is_picked, version: version.0 };
-        Input::remote(url, len, Arc::new(bytes))
-    });
-    Ok(inputs.collect())
+    let read_ahead = ReadAhead::new(Listed(objects, readers), readers, runtime.clone());
+    let mut inputs = Vec::new();
+    for (number, ((url, meta), head)) in listed.into_iter().zip(heads).enumerate() {
+        let is_picked = meta.len >= EXAMINED && url.ends_with(".parquet");
+        let content = Content { read_ahead: read_ahead.clone(), number, head, is_picked, version: meta.version.0 };
+        inputs.push(Input::remote(url, meta.len, Arc::new(content)));
+    }
+    Ok(inputs)
 }
 
 fn failed(url: &str, e: Error) -> input::Error {
@@ -78,10 +88,10 @@ fn invalid(url: &str, e: Error) -> input::Error {
 /// Finds all objects, and reads their first bytes.
 async fn find_all(urls: &[String], hidden: Hidden) -> Result<(Vec<Object>, Vec<Bytes>), input::Error> {
     let mut stores = BTreeMap::<String, Objects>::new();
-    let mut places = Vec::new();
+    let mut queries = Vec::new();
     for url in urls {
         let invalid = |e| invalid(url, e);
-        let (location, name) = divided(url).map_err(invalid)?;
+        let (location, name) = split_bucket(url).map_err(invalid)?;
         if Name::new(name.trim_end_matches('/')).is_err() {
             Pattern::new(name).map_err(invalid)?;
         }
@@ -93,19 +103,20 @@ async fn find_all(urls: &[String], hidden: Hidden) -> Result<(Vec<Object>, Vec<B
                 place.insert(store).clone()
             }
         };
-        places.push((url.clone(), store, location, name.to_string(), hidden));
+        queries.push(Query { url: url.clone(), store, location, name: name.to_string(), hidden });
     }
 
-    let mut objects = each(places, find).await?.concat();
+    let mut objects = map_concurrently(queries, find).await?.concat();
     // Sort in the order in which jobs read their inputs, because read-ahead downloads the objects that follow the
     // current one.
     objects.sort_by(|a, b| a.url.cmp(&b.url));
-    let heads = each(objects.clone(), Object::head).await?;
+    let heads = map_concurrently(objects.clone(), Object::head).await?;
     Ok((objects, heads))
 }
 
-/// Runs `work` on up to [`ABREAST`] items at a time. Returns the results in the items' order, or the first error.
-async fn each<I, T, E, F>(items: Vec<I>, work: fn(I) -> F) -> Result<Vec<T>, E>
+/// Runs `work` on up to [`MAX_CONCURRENT`] items at a time. Returns the results in the items' order, or the first
+/// error.
+async fn map_concurrently<I, T, E, F>(items: Vec<I>, work: fn(I) -> F) -> Result<Vec<T>, E>
 where
     T: Send + 'static,
     E: Send + 'static,
@@ -115,7 +126,7 @@ where
     let mut items = items.into_iter().enumerate();
     let mut running = JoinSet::new();
     loop {
-        while running.len() < ABREAST
+        while running.len() < MAX_CONCURRENT
             && let Some((number, item)) = items.next()
         {
             let done = work(item);
@@ -131,9 +142,8 @@ where
 }
 
 /// The objects that a name or pattern selects in a bucket.
-async fn find(
-    (url, store, location, name, hidden): (String, Objects, Location, String, Hidden),
-) -> Result<Vec<Object>, input::Error> {
+async fn find(query: Query) -> Result<Vec<Object>, input::Error> {
+    let Query { url, store, location, name, hidden } = query;
     let pattern = if name.is_empty() { "/" } else { &name };
     let found = patiently::<TokioRuntime, _, _>(|| list_inputs_without(&store, pattern, hidden)).await;
     let found = found.map_err(|e| match e.kind {
@@ -150,9 +160,9 @@ async fn find(
 }
 
 /// Splits a URL into its bucket and the name in it.
-pub(super) fn divided(url: &str) -> Result<(Location, &str), Error> {
-    let bucket = url.find("://").map_or(0, |at| at + 3);
-    let end = url[bucket..].find('/').map_or(url.len(), |at| bucket + at);
+pub(super) fn split_bucket(url: &str) -> Result<(Location, &str), Error> {
+    let bucket = url.find("://").map_or(0, |index| index + 3);
+    let end = url[bucket..].find('/').map_or(url.len(), |index| bucket + index);
     let location = url[..end].parse().map_err(|e: String| Error::new(Kind::Denied, e))?;
     Ok((location, url[end..].strip_prefix('/').unwrap_or_default()))
 }
@@ -164,9 +174,9 @@ impl Object {
         if self.meta.len < EXAMINED && Compression::of(Path::new(self.name.as_str())).is_none() {
             return Ok(Bytes::new());
         }
-        patiently::<TokioRuntime, _, _>(|| self.read(0..self.meta.len.min(HEAD as u64)))
-            .await
-            .map_err(|e| failed(&self.url, e))
+        let len = self.meta.len.min(HEAD as u64);
+        let head = patiently::<TokioRuntime, _, _>(|| self.read(0..len)).await;
+        head.map_err(|e| failed(&self.url, e))
     }
 
     async fn read(&self, range: Range<u64>) -> Result<Bytes, Error> {
@@ -183,13 +193,13 @@ impl Download for Listed {
     }
 
     async fn download(&self, object: usize, range: Range<u64>) -> Result<Bytes, Error> {
-        persistently(self.1.stop, || self.0[object].read(range.clone())).await
+        retry_through_outage(self.1.stop, || self.0[object].read(range.clone())).await
     }
 }
 
 /// The bytes of one object.
 struct Content {
-    all: Arc<ReadAhead<Listed>>,
+    read_ahead: Arc<ReadAhead<Listed>>,
     number: usize,
     head: Bytes,
     /// Whether a job may need only a small part of the object, as with a large Parquet file. If so, `peek_at` downloads
@@ -204,16 +214,16 @@ impl ReadRemote for Content {
     }
 
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.all.read_at(self.number, buf, offset)
+        self.read_ahead.read_at(self.number, buf, offset)
     }
 
     fn peek_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
-        let head = usize::try_from(offset).ok().and_then(|at| self.head.get(at..)).unwrap_or_default();
+        let head = usize::try_from(offset).ok().and_then(|index| self.head.get(index..)).unwrap_or_default();
         if head.is_empty() {
             return if self.is_picked {
-                self.all.download_at(self.number, buf, offset)
+                self.read_ahead.download_at(self.number, buf, offset)
             } else {
-                self.all.peek_at(self.number, buf, offset)
+                self.read_ahead.peek_at(self.number, buf, offset)
             };
         }
 
@@ -236,9 +246,9 @@ mod tests {
             ("az://b", "az://b", ""),
             ("s3://b/a://c", "s3://b", "a://c"),
         ] {
-            let (location, rest) = divided(url).unwrap();
+            let (location, rest) = split_bucket(url).unwrap();
             assert_eq!((location.to_string().as_str(), rest), (bucket, name), "{url}");
         }
-        assert!(divided("s3:///logs").is_err());
+        assert!(split_bucket("s3:///logs").is_err());
     }
 }

@@ -103,18 +103,17 @@ impl FromStr for Location {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let Some((scheme, rest)) = text.split_once("://") else {
-            return if text.is_empty() {
-                Err("the location of the store is empty".into())
-            } else {
-                Ok(Self::Folder(text.into()))
-            };
+            if text.is_empty() {
+                return Err("the location of the store is empty".into());
+            }
+            return Ok(Self::Folder(text.into()));
         };
         if scheme == "file" {
             let path = rest.strip_prefix("localhost").unwrap_or(rest);
-            return match path.starts_with('/') {
-                true => Ok(Self::Folder(path.into())),
-                false => Err(format!("'{text}' names another machine; write an absolute path, as in file:///path")),
-            };
+            if !path.starts_with('/') {
+                return Err(format!("'{text}' names another machine; write an absolute path, as in file:///path"));
+            }
+            return Ok(Self::Folder(path.into()));
         }
 
         let Some(cloud) = Cloud::ALL.into_iter().find(|cloud| cloud.scheme() == scheme) else {
@@ -167,10 +166,10 @@ impl Backend {
             #[cfg(feature = "objects")]
             Location::Bucket { .. } => {
                 let objects = Objects::open(location, variables(), Limits::default())?;
-                objects
-                    .check_access()
-                    .await
-                    .or_else(|e| if e.kind == Kind::Retryable { tolerate(e) } else { Err(e) })?;
+                match objects.check_access().await {
+                    Err(e) if e.kind == Kind::Retryable => tolerate(e)?,
+                    result => result?,
+                }
                 Ok(Self::Objects(objects))
             }
             #[cfg(not(feature = "objects"))]
@@ -184,10 +183,11 @@ impl Backend {
     /// Opens an attached bucket. Succeeds even if the bucket does not answer, so that the node can start.
     #[cfg(feature = "objects")]
     async fn attach(attach: &Attach) -> Result<Self, Error> {
-        let own = variables().filter_map(|(name, value)| Some((name.strip_prefix(&attach.prefix)?.to_string(), value)));
-        let objects = Objects::open(&attach.location, own, Limits::default())?;
+        let bucket_variables =
+            variables().filter_map(|(name, value)| Some((name.strip_prefix(&attach.prefix)?.to_string(), value)));
+        let objects = Objects::open(&attach.location, bucket_variables, Limits::default())?;
         if !attach.attached.writers.is_empty() {
-            objects.look_at_conditions().await?;
+            objects.check_conditional_writes().await?;
         }
         Ok(Self::Objects(objects))
     }
@@ -205,14 +205,14 @@ fn variables() -> impl Iterator<Item = (String, String)> {
 }
 
 /// Runs a call to a folder on a blocking thread.
-async fn aside<T, F>(folder: &Folder, call: impl FnOnce(Folder) -> F + Send + 'static) -> Result<T, Error>
+async fn run_blocking<T, F>(folder: &Folder, call: impl FnOnce(Folder) -> F + Send + 'static) -> Result<T, Error>
 where
     T: Send + 'static,
     F: Future<Output = Result<T, Error>>,
 {
     let folder = folder.clone();
-    let here = Handle::current();
-    let done = spawn_blocking(move || here.block_on(call(folder))).await;
+    let runtime = Handle::current();
+    let done = spawn_blocking(move || runtime.block_on(call(folder))).await;
     done.unwrap_or_else(|e| Err(Error::new(Kind::Retryable, format!("a call to the store was aborted: {e}"))))
 }
 
@@ -229,7 +229,7 @@ impl Store for Backend {
         match self {
             Self::Folder(folder) => {
                 let name = name.clone();
-                aside(folder, |folder| async move { folder.get(&name, range).await }).await
+                run_blocking(folder, |folder| async move { folder.get(&name, range).await }).await
             }
             #[cfg(feature = "objects")]
             Self::Objects(objects) => objects.get(name, range).await,
@@ -241,7 +241,7 @@ impl Store for Backend {
             Self::Folder(folder) => {
                 let name = name.clone();
                 let version = version.clone();
-                aside(folder, |folder| async move { folder.get_version(&name, &version, range).await }).await
+                run_blocking(folder, |folder| async move { folder.get_version(&name, &version, range).await }).await
             }
             #[cfg(feature = "objects")]
             Self::Objects(objects) => objects.get_version(name, version, range).await,
@@ -252,7 +252,7 @@ impl Store for Backend {
         match self {
             Self::Folder(folder) => {
                 let name = name.clone();
-                aside(folder, |folder| async move { folder.put(&name, bytes).await }).await
+                run_blocking(folder, |folder| async move { folder.put(&name, bytes).await }).await
             }
             #[cfg(feature = "objects")]
             Self::Objects(objects) => objects.put(name, bytes).await,
@@ -264,7 +264,7 @@ impl Store for Backend {
             Self::Folder(folder) => {
                 let name = name.clone();
                 let version = version.clone();
-                aside(folder, |folder| async move { folder.replace(&name, &version, bytes).await }).await
+                run_blocking(folder, |folder| async move { folder.replace(&name, &version, bytes).await }).await
             }
             #[cfg(feature = "objects")]
             Self::Objects(objects) => objects.replace(name, version, bytes).await,
@@ -276,7 +276,7 @@ impl Store for Backend {
             Self::Folder(folder) => {
                 let from = from.clone();
                 let to = to.clone();
-                aside(folder, |folder| async move { folder.copy(&from, &to).await }).await
+                run_blocking(folder, |folder| async move { folder.copy(&from, &to).await }).await
             }
             #[cfg(feature = "objects")]
             Self::Objects(objects) => objects.copy(from, to).await,
@@ -288,7 +288,7 @@ impl Store for Backend {
             Self::Folder(folder) => {
                 let prefix = prefix.to_string();
                 let after = after.cloned();
-                aside(folder, |folder| async move { folder.list(&prefix, after.as_ref()).await }).await
+                run_blocking(folder, |folder| async move { folder.list(&prefix, after.as_ref()).await }).await
             }
             #[cfg(feature = "objects")]
             Self::Objects(objects) => objects.list(prefix, after).await,
@@ -300,7 +300,7 @@ impl Store for Backend {
             Self::Folder(folder) => {
                 let name = name.clone();
                 let version = version.cloned();
-                aside(folder, |folder| async move { folder.delete(&name, version.as_ref()).await }).await
+                run_blocking(folder, |folder| async move { folder.delete(&name, version.as_ref()).await }).await
             }
             #[cfg(feature = "objects")]
             Self::Objects(objects) => objects.delete(name, version).await,
@@ -320,7 +320,7 @@ impl Store for Backend {
             Self::Folder(folder) => {
                 let from = from.clone();
                 let to = to.clone();
-                aside(folder, move |folder| async move { folder.rename(&from, &to, exchange).await }).await
+                run_blocking(folder, move |folder| async move { folder.rename(&from, &to, exchange).await }).await
             }
             #[cfg(feature = "objects")]
             Self::Objects(objects) => objects.rename(from, to, exchange).await,

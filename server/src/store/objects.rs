@@ -169,12 +169,12 @@ impl Objects {
     /// # Errors
     /// The bucket is missing, unreachable or unreadable, or a create-only write overwrites an object.
     pub async fn check_access(&self) -> Result<(), Error> {
-        self.look_at_bucket().await?;
-        self.look_at_conditions().await
+        self.check_bucket().await?;
+        self.check_conditional_writes().await
     }
 
     /// Detects services that accept conditional writes but ignore the condition. Succeeds if this node has no write access.
-    pub(super) async fn look_at_conditions(&self) -> Result<(), Error> {
+    pub(super) async fn check_conditional_writes(&self) -> Result<(), Error> {
         let probe = self.raw_key(&format!("{STAGED}{:032x}", rand::random::<u128>()))?;
         let put = async || {
             let options = PutOptions { mode: PutMode::Create, ..Default::default() };
@@ -184,22 +184,21 @@ impl Objects {
             return Ok(());
         }
 
-        let again = put().await;
+        let second_put = put().await;
         let _ = self.remove(&probe).await;
-        match again {
-            Ok(_) => {
-                let text = format!(
-                    "cannot use {}: the service ignores conditional writes (If-None-Match), so jobs could overwrite each \
-                     other's files; use a release that supports them",
-                    self.0.location
-                );
-                Err(Error::new(Kind::Denied, text))
-            }
-            Err(_) => Ok(()),
+        if second_put.is_err() {
+            return Ok(());
         }
+
+        let text = format!(
+            "cannot use {}: the service ignores conditional writes (If-None-Match), so jobs could overwrite each \
+             other's files; use a release that supports them",
+            self.0.location
+        );
+        Err(Error::new(Kind::Denied, text))
     }
 
-    async fn look_at_bucket(&self) -> Result<(), Error> {
+    async fn check_bucket(&self) -> Result<(), Error> {
         let options = PaginatedListOptions { max_keys: Some(1), ..Default::default() };
         let listed = self.0.client.pages().list_paginated(Some(&self.0.prefix), options).await;
         listed.map(drop).map_err(|e| match failure::of("list", &self.0.location, &e) {
@@ -269,7 +268,10 @@ impl Objects {
     }
 
     async fn has_changed(&self, name: &Name, listed: &Version) -> bool {
-        self.head(name).await.map_or_else(|e| e.kind == Kind::NotFound, |now| now.version != *listed)
+        match self.head(name).await {
+            Ok(current) => current.version != *listed,
+            Err(e) => e.kind == Kind::NotFound,
+        }
     }
 
     /// Copies a small object within S3 by reading and writing it.
@@ -280,6 +282,7 @@ impl Objects {
             Ok(found) => found.bytes().await,
             Err(e) => Err(e),
         };
+
         let bytes = bytes.map_err(|e| match failure::of("read", from, &e) {
             changed if changed.kind == Kind::Changed => Error::new(Kind::Retryable, changed.text),
             e => e,
@@ -319,18 +322,19 @@ impl Store for Objects {
 
     async fn replace(&self, name: &Name, version: &Version, bytes: Arc<dyn Mapping>) -> Result<(), Error> {
         let changed = || Error::new(Kind::Changed, format!("{name}: it has been changed or deleted meanwhile"));
-        let now = match self.look_up(name).await {
+        let current = match self.look_up(name).await {
             Err(e) if e.kind == Kind::NotFound => return Err(changed()),
-            now => now?,
+            current => current?,
         };
-        if self::version(&now) != *version {
+        if self::version(&current) != *version {
             return Err(changed());
         }
 
-        let mode = PutMode::Update(UpdateVersion { e_tag: now.e_tag, version: now.version });
-        self.put_whole(name, shared(bytes), mode)
-            .await
-            .map_err(|e| if e.kind == Kind::NotFound { changed() } else { e })
+        let mode = PutMode::Update(UpdateVersion { e_tag: current.e_tag, version: current.version });
+        match self.put_whole(name, shared(bytes), mode).await {
+            Err(e) if e.kind == Kind::NotFound => Err(changed()),
+            result => result,
+        }
     }
 
     async fn copy(&self, from: &Name, to: &Name) -> Result<(), Error> {
@@ -348,7 +352,7 @@ impl Store for Objects {
 
     async fn list(&self, prefix: &str, after: Option<&Name>) -> Result<Page, Error> {
         let full = format!("{}{prefix}", self.0.prefix);
-        let behind = after.filter(|after| after.as_str() >= prefix).map(|after| format!("{}{after}", self.0.prefix));
+        let offset = after.filter(|after| after.as_str() >= prefix).map(|after| format!("{}{after}", self.0.prefix));
 
         // Azure and its emulator escape queries differently. To work with both, send the prefix only up to its first
         // special character, and filter the results below.
@@ -363,26 +367,36 @@ impl Store for Objects {
         let mut left_out = Vec::new();
         loop {
             let options = PaginatedListOptions {
-                offset: behind.clone(),
+                offset: offset.clone(),
                 max_keys: Some(PAGE),
                 page_token: token,
                 ..Default::default()
             };
+
             let listed = self.0.client.pages().list_paginated(Some(sent_prefix), options).await;
             let listed = listed.map_err(|e| failure::of("list", format!("'{prefix}'"), &e))?;
             let mut objects: Vec<_> = listed.result.objects.iter().filter_map(|meta| self.listed(meta)).collect();
-            let odd = listed.result.extensions.get::<OddKeys>().map(|OddKeys(keys)| keys.iter());
-            let nameless = listed.result.objects.iter().map(|meta| meta.location.as_ref());
-            let nameless =
-                nameless.chain(odd.into_iter().flatten().map(String::as_str)).filter_map(|key| self.nameless(key));
-            left_out.extend(nameless.filter(|key| key.starts_with(prefix)));
+            let mut keys: Vec<&str> = listed.result.objects.iter().map(|meta| meta.location.as_ref()).collect();
+            if let Some(OddKeys(odd_keys)) = listed.result.extensions.get::<OddKeys>() {
+                keys.extend(odd_keys.iter().map(String::as_str));
+            }
+
+            for key in keys {
+                if let Some(key) = self.unusable_name(key)
+                    && key.starts_with(prefix)
+                {
+                    left_out.push(key);
+                }
+            }
 
             // Filter the page here too: not every store supports an offset, and the prefix that was sent may be
             // shorter.
             objects.retain(|(name, _)| after.is_none_or(|after| name > after) && name.as_str().starts_with(prefix));
 
             // Azure's emulator omits the object whose name is the prefix itself.
-            if let (Client::Azure(_), None, Ok(name)) = (&self.0.client, after, Name::new(prefix))
+            if let Client::Azure(_) = &self.0.client
+                && after.is_none()
+                && let Ok(name) = Name::new(prefix)
                 && !objects.iter().any(|(listed, _)| *listed == name)
             {
                 match self.head(&name).await {
@@ -404,9 +418,10 @@ impl Store for Objects {
     async fn delete(&self, name: &Name, version: Option<&Version>) -> Result<(), Error> {
         if let Some(version) = version {
             match self.head(name).await {
-                Ok(now) if now.version != *version => return Ok(()),
+                Ok(current) if current.version != *version => return Ok(()),
                 Err(e) if e.kind == Kind::NotFound => return Ok(()),
-                now => drop(now?),
+                Err(e) => return Err(e),
+                Ok(_) => {}
             }
         }
         self.remove(&self.key(name)?).await
@@ -427,15 +442,22 @@ impl Store for Objects {
 
 impl Objects {
     /// Returns the key, without the store's prefix, if it is not a valid [`Name`]. Otherwise returns `None`.
-    fn nameless(&self, key: &str) -> Option<String> {
+    fn unusable_name(&self, key: &str) -> Option<String> {
         let key = key.strip_prefix(&self.0.prefix)?;
-        (Name::new(key).is_err() || !Name::scheme(key).is_empty()).then(|| key.to_string())
+        if Name::new(key).is_ok() && Name::scheme(key).is_empty() {
+            return None;
+        }
+        Some(key.to_string())
     }
 
     /// Name and metadata of a listed object. `None` if it is staged, or if its key is not a valid name.
     fn listed(&self, meta: &ObjectMeta) -> Option<(Name, Meta)> {
         let name = meta.location.as_ref().strip_prefix(&self.0.prefix)?;
-        let name = Name::new(name).ok().filter(|_| !name.starts_with(STAGED) && Name::scheme(name).is_empty())?;
+        if name.starts_with(STAGED) || !Name::scheme(name).is_empty() {
+            return None;
+        }
+
+        let name = Name::new(name).ok()?;
         Some((name, meta_of(meta)))
     }
 
@@ -451,7 +473,7 @@ impl Objects {
         let options = CopyOptions { mode: CopyMode::Create, ..Default::default() };
         let copied = self.0.client.objects().copy_opts(source, target, options).await;
         copied.map_err(|e| match failure::of("copy", format!("{source} to {target}"), &e) {
-            there if there.kind == Kind::Changed => {
+            conflict if conflict.kind == Kind::Changed => {
                 Error::new(Kind::AlreadyExists, format!("cannot copy {source} to {target}: it already exists"))
             }
             e => e,

@@ -22,16 +22,18 @@ pub(super) fn client(location: &Location, variables: &[(String, String)], limits
     let Location::Bucket { cloud, bucket, .. } = location else {
         return Err(Error::new(Kind::Denied, format!("{location} is not a bucket")));
     };
-    let answers = Connector(*cloud);
+    let connector = Connector(*cloud);
     let open = || -> Result<_, Box<dyn std::error::Error + Send + Sync>> {
         Ok(match cloud {
             Cloud::S3 => {
                 let options = s3_options(variables, limits);
-                let builder = hosting(aws::configured(s3(variables, &options), variables, &options)?, bucket);
+                let builder = s3(variables, &options);
+                let builder = aws::configured(builder, variables, &options)?;
+                let builder = hosting(builder, bucket);
                 let allowed = options.get_config_value(&ClientConfigKey::AllowHttp);
                 check_scheme(endpoint(&builder), allowed, "AWS_ALLOW_HTTP")?;
                 let builder = builder.with_bucket_name(bucket).with_retry(retry(limits));
-                let builder = builder.with_http_connector(answers);
+                let builder = builder.with_http_connector(connector);
                 let signer = Signer { s3: builder.clone().build()?, http: silence::client(&options)? };
                 match settings(variables, "AWS_").find(|(key, _)| *key == AmazonS3ConfigKey::Checksum) {
                     Some((key, algorithm)) => Client::S3(builder.with_config(key, algorithm).build()?, signer),
@@ -44,9 +46,9 @@ pub(super) fn client(location: &Location, variables: &[(String, String)], limits
                 let emulated = get(AzureConfigKey::UseEmulator).filter(|value| is_yes(value));
                 let allowed = emulated.or_else(|| get(AzureConfigKey::Client(ClientConfigKey::AllowHttp)));
                 check_scheme(get(AzureConfigKey::Endpoint), allowed, "AZURE_ALLOW_HTTP")?;
-                Client::Azure(builder.with_http_connector(answers).build()?)
+                Client::Azure(builder.with_http_connector(connector).build()?)
             }
-            Cloud::Google => Client::Google(google(bucket, variables, limits).with_http_connector(answers).build()?),
+            Cloud::Google => Client::Google(google(bucket, variables, limits).with_http_connector(connector).build()?),
         })
     };
 
@@ -77,7 +79,7 @@ fn retry(limits: &Limits) -> RetryConfig {
 }
 
 /// Default timeouts, which the variables can change.
-fn times(limits: &Limits) -> [(ClientConfigKey, Duration); 3] {
+fn timeouts(limits: &Limits) -> [(ClientConfigKey, Duration); 3] {
     [
         (ClientConfigKey::ConnectTimeout, limits.connect),
         (ClientConfigKey::ReadTimeout, limits.silence),
@@ -92,30 +94,39 @@ fn in_ms(time: Duration) -> String {
 /// Reads the settings from variables with this prefix. The library's settings have the same names in lower case.
 fn settings<'v, K: std::str::FromStr>(
     variables: &'v [(String, String)],
-    begin: &'static str,
+    prefix: &'static str,
 ) -> impl Iterator<Item = (K, &'v str)> {
-    let named = variables.iter().filter(move |(name, _)| name.starts_with(begin));
+    let named = variables.iter().filter(move |(name, _)| name.starts_with(prefix));
     named.filter_map(|(name, value)| Some((name.to_ascii_lowercase().parse().ok()?, value.as_str())))
 }
 
 fn value<'v>(variables: &'v [(String, String)], name: &str) -> Option<&'v str> {
-    variables.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
+    let (_, value) = variables.iter().find(|(known, _)| known == name)?;
+    if value.is_empty() { None } else { Some(value) }
 }
 
 /// The client options for requests to S3 and for requests that fetch its credentials.
 fn s3_options(variables: &[(String, String)], limits: &Limits) -> ClientOptions {
-    let defaults = times(limits).into_iter().map(|(key, time)| (key, in_ms(time)));
-    let given = settings(variables, "AWS_").filter_map(|(key, value)| match key {
-        AmazonS3ConfigKey::Client(key) => Some((key, value.to_string())),
-        _ => None,
-    });
-    defaults.chain(given).fold(ClientOptions::new(), |options, (key, value)| options.with_config(key, value))
+    let mut options = ClientOptions::new();
+    for (key, time) in timeouts(limits) {
+        options = options.with_config(key, in_ms(time));
+    }
+
+    for (key, value) in settings(variables, "AWS_") {
+        if let AmazonS3ConfigKey::Client(key) = key {
+            options = options.with_config(key, value);
+        }
+    }
+    options
 }
 
 fn s3(variables: &[(String, String)], options: &ClientOptions) -> AmazonS3Builder {
-    let given =
-        settings(variables, "AWS_").filter(|(key, value)| !value.is_empty() && *key != AmazonS3ConfigKey::Checksum);
-    let builder = given.fold(AmazonS3Builder::new(), |builder, (key, value)| builder.with_config(key, value));
+    let mut builder = AmazonS3Builder::new();
+    for (key, value) in settings(variables, "AWS_") {
+        if !value.is_empty() && key != AmazonS3ConfigKey::Checksum {
+            builder = builder.with_config(key, value);
+        }
+    }
     builder.with_client_options(options.clone())
 }
 
@@ -126,9 +137,9 @@ fn endpoint(builder: &AmazonS3Builder) -> Option<String> {
 /// Adds the bucket's name to the endpoint's host if virtual-hosted-style requests are enabled.
 fn hosting(builder: AmazonS3Builder, bucket: &str) -> AmazonS3Builder {
     let is_hosted = builder.get_config_value(&AmazonS3ConfigKey::VirtualHostedStyleRequest).is_some_and(|v| is_yes(&v));
-    match endpoint(&builder).filter(|_| is_hosted) {
-        Some(endpoint) => builder.with_config(AmazonS3ConfigKey::S3Endpoint, hosted(&endpoint, bucket)),
-        None => builder,
+    match endpoint(&builder) {
+        Some(endpoint) if is_hosted => builder.with_config(AmazonS3ConfigKey::S3Endpoint, hosted(&endpoint, bucket)),
+        _ => builder,
     }
 }
 
@@ -142,15 +153,15 @@ pub(super) fn is_yes(value: &str) -> bool {
 /// variable, so both are accepted.
 fn hosted(endpoint: &str, bucket: &str) -> String {
     let (scheme, host) = endpoint.split_once("://").unwrap_or(("https", endpoint));
-    match host.strip_prefix(bucket).is_some_and(|rest| rest.starts_with('.')) {
-        true => endpoint.to_string(),
-        false => format!("{scheme}://{bucket}.{host}"),
+    if host.strip_prefix(bucket).is_some_and(|rest| rest.starts_with('.')) {
+        return endpoint.to_string();
     }
+    format!("{scheme}://{bucket}.{host}")
 }
 
 fn azure(container: &str, variables: &[(String, String)], limits: &Limits) -> MicrosoftAzureBuilder {
     let mut builder = MicrosoftAzureBuilder::new();
-    for (key, time) in times(limits) {
+    for (key, time) in timeouts(limits) {
         builder = builder.with_config(AzureConfigKey::Client(key), in_ms(time));
     }
 
@@ -184,25 +195,26 @@ fn connection(fields: &str) -> Vec<(AzureConfigKey, String)> {
     let value = |name: &str| fields.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_string());
 
     // Connection strings select Azure's sovereign clouds by the suffix of their addresses.
-    let of_suffix = || {
+    let endpoint_from_suffix = || {
         let protocol = value("DefaultEndpointsProtocol").unwrap_or_else(|| "https".into());
         Some(format!("{protocol}://{}.blob.{}", value("AccountName")?, value("EndpointSuffix")?))
     };
-    let all = [
+
+    let settings = [
         (AzureConfigKey::AccountName, value("AccountName")),
         (AzureConfigKey::AccessKey, value("AccountKey")),
-        (AzureConfigKey::Endpoint, value("BlobEndpoint").or_else(of_suffix)),
+        (AzureConfigKey::Endpoint, value("BlobEndpoint").or_else(endpoint_from_suffix)),
         (AzureConfigKey::SasKey, value("SharedAccessSignature")),
         (AzureConfigKey::UseEmulator, value("UseDevelopmentStorage")),
     ];
-    all.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
+    settings.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
 }
 
 fn google(bucket: &str, variables: &[(String, String)], limits: &Limits) -> GoogleCloudStorageBuilder {
     // Disable bulk deletion, which uses the JSON API even for one object. All other requests need only the XML API.
     // Plain HTTP stays allowed, because the metadata server provides the machine's credentials over it.
     let mut builder = GoogleCloudStorageBuilder::new().with_disable_bulk_delete(true);
-    for (key, time) in times(limits) {
+    for (key, time) in timeouts(limits) {
         builder = builder.with_config(GoogleConfigKey::Client(key), in_ms(time));
     }
 

@@ -16,18 +16,18 @@ const WITHIN: Duration = Duration::from_secs(3600);
 /// First and longest pause between attempts.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 /// Minimum interval between two outage notices, for the whole process.
-const QUIET: Duration = Duration::from_secs(60);
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
-static TELL: OnceLock<fn(&str)> = OnceLock::new();
+static REPORT: OnceLock<fn(&str)> = OnceLock::new();
 
 /// Sets the callback that tells the user that this process is waiting for a bucket. Only the first call has an effect.
-pub fn on_outage(tell: fn(&str)) {
-    TELL.get_or_init(|| tell);
+pub fn on_outage(report: fn(&str)) {
+    REPORT.get_or_init(|| report);
 }
 
 /// Retries a call that fails temporarily, for up to an hour. `stop` interrupts the pause between attempts, but not a
 /// running call.
-pub(super) async fn persistently<T, F>(stop: &AtomicBool, mut call: impl FnMut() -> F) -> Result<T, Error>
+pub(super) async fn retry_through_outage<T, F>(stop: &AtomicBool, mut call: impl FnMut() -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>>,
 {
@@ -35,7 +35,7 @@ where
     let (mut pause, longest) = PAUSES;
     loop {
         match call().await {
-            Err(e) if e.kind == Kind::Retryable && begun.elapsed() < WITHIN => tell(&e),
+            Err(e) if e.kind == Kind::Retryable && begun.elapsed() < WITHIN => report_outage(&e),
             done => return done,
         }
         unless_stopped(stop, sleep(pause)).await.ok_or_else(stopped)?;
@@ -43,12 +43,14 @@ where
     }
 }
 
-fn tell(e: &Error) {
-    static TOLD: Mutex<Option<Instant>> = Mutex::new(None);
-    let mut told = TOLD.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(tell) = TELL.get().filter(|_| told.is_none_or(|at| at.elapsed() >= QUIET)) {
-        *told = Some(Instant::now());
-        tell(&format!("waiting for the bucket, for up to an hour: {e}"));
+fn report_outage(e: &Error) {
+    static LAST_REPORT: Mutex<Option<Instant>> = Mutex::new(None);
+    let mut last_report = LAST_REPORT.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(report) = REPORT.get()
+        && last_report.is_none_or(|time| time.elapsed() >= REPORT_INTERVAL)
+    {
+        *last_report = Some(Instant::now());
+        report(&format!("waiting for the bucket, for up to an hour: {e}"));
     }
 }
 
@@ -67,7 +69,7 @@ mod tests {
         ] {
             let begun = Instant::now();
             let call = async || if begun.elapsed() < minutes(outage) { Err(Error::new(kind, "down")) } else { Ok(()) };
-            let done = persistently(&AtomicBool::new(stop), call).await;
+            let done = retry_through_outage(&AtomicBool::new(stop), call).await;
             let took = begun.elapsed().as_secs() / 60;
             assert_eq!(done.map(|()| took).map_err(|_| took), waited);
         }

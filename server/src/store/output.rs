@@ -19,18 +19,18 @@ use gristmill_raft::tokio::TokioRuntime;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
-use super::inputs::divided;
-use super::outage::persistently;
+use super::inputs::split_bucket;
+use super::outage::retry_through_outage;
 use super::read_ahead::{io_error, stopped, unless_stopped};
 use super::{Location, Shared};
 
 /// Placeholder for the cluster's id in the names of temporary objects, because there is no cluster.
 const CLUSTER: &str = "run";
 /// Maximum number of parts that are uploaded at the same time.
-const ABREAST: usize = 16;
+const MAX_CONCURRENT: usize = 16;
 /// Files other than parts are memory-mapped if they have at least this many bytes. Smaller ones are read, because the
 /// number of mappings is limited.
-const MAPPED: u64 = 1 << 20;
+const MIN_MAPPED_BYTES: u64 = 1 << 20;
 
 /// The output of one job in a bucket. Dropping it deletes the job's temporary objects, but no published output.
 pub struct Output<S: Store = Shared> {
@@ -52,9 +52,9 @@ impl Output {
     /// # Errors
     /// The output exists, or the bucket cannot be written.
     pub fn begin(url: &str, overwrite: bool, scratch: &Path, runtime: &Handle) -> Result<Self, error::Error> {
-        let (location, name) = placed(url).map_err(|e| error::Error::Usage(format!("output {url}: {e}")))?;
+        let (location, name) = split_url(url).map_err(|e| error::Error::Usage(format!("output {url}: {e}")))?;
         let store = runtime.block_on(Shared::open(&location)).map_err(|e| unwritable(url, e))?;
-        Self::begin_in(store, (url, name), overwrite, scratch, runtime)
+        Self::begin_in(store, url, name, overwrite, scratch, runtime)
     }
 
     /// Reads the table that a job will append to; `None` if the table does not exist yet.
@@ -62,24 +62,24 @@ impl Output {
     /// # Errors
     /// The URL names something other than a table, or the bucket cannot be read.
     pub fn table(url: &str, runtime: &Handle) -> Result<Option<Table>, error::Error> {
-        let (location, name) = placed(url).map_err(|e| error::Error::Usage(format!("output {url}: {e}")))?;
+        let (location, name) = split_url(url).map_err(|e| error::Error::Usage(format!("output {url}: {e}")))?;
         let store = runtime.block_on(Shared::open(&location)).map_err(|e| unwritable(url, e))?;
-        runtime
-            .block_on(patiently::<TokioRuntime, _, _>(|| publish::table(&store, &name)))
-            .map_err(|e| not_added(url, e))
+        let table = patiently::<TokioRuntime, _, _>(|| publish::table(&store, &name));
+        runtime.block_on(table).map_err(|e| not_added(url, e))
     }
 }
 
 /// Splits an output's URL into its parent folder and its name. The job keeps its temporary objects in the parent
 /// folder.
-fn placed(url: &str) -> Result<(Location, Name), Error> {
-    let (bucket, name) = divided(url)?;
+fn split_url(url: &str) -> Result<(Location, Name), Error> {
+    let (bucket, name) = split_bucket(url)?;
     let name = name.trim_end_matches('/');
     if name.is_empty() {
         return Err(Error::new(Kind::Denied, format!("name a folder in the bucket, as in {bucket}/out")));
     }
-    let (above, name) = name.rsplit_once('/').unwrap_or(("", name));
-    let location = format!("{bucket}/{above}").parse().map_err(|e: String| Error::new(Kind::Denied, e))?;
+
+    let (parent, name) = name.rsplit_once('/').unwrap_or(("", name));
+    let location = format!("{bucket}/{parent}").parse().map_err(|e: String| Error::new(Kind::Denied, e))?;
     Ok((location, Name::new(name)?))
 }
 
@@ -94,7 +94,8 @@ fn not_added(url: &str, e: Error) -> error::Error {
 impl<S: Store> Output<S> {
     fn begin_in(
         store: S,
-        (url, name): (&str, Name),
+        url: &str,
+        name: Name,
         overwrite: bool,
         scratch: &Path,
         runtime: &Handle,
@@ -129,7 +130,8 @@ impl<S: Store> Output<S> {
 
     async fn claim(&self) -> Result<(), Error> {
         let name = publish::home(CLUSTER, &self.job)?.join("begun")?;
-        created(patiently::<TokioRuntime, _, _>(|| self.store.put(&name, Arc::new(Vec::<u8>::new()))).await)
+        let result = patiently::<TokioRuntime, _, _>(|| self.store.put(&name, Arc::new(Vec::<u8>::new()))).await;
+        ignore_already_exists(result)
     }
 
     /// The folder that the job writes its output to. It does not exist yet.
@@ -150,7 +152,7 @@ impl<S: Store> Output<S> {
             let call = calls.fetch_add(1, Ordering::Relaxed).to_string();
             publish::publish(&*self.store, &decision, &call).await
         };
-        self.runtime.block_on(persistently(stop, publish)).map_err(|e| match e.kind {
+        self.runtime.block_on(retry_through_outage(stop, publish)).map_err(|e| match e.kind {
             Kind::AlreadyExists => error::Error::OutputExists(PathBuf::from(&self.url)),
             // Do not delete the published parts. `_SUCCESS` may have been written despite the error, and parts with
             // these names may belong to another job.
@@ -167,7 +169,7 @@ impl<S: Store> Output<S> {
         let mut decision = self.decision(stop)?;
         decision.manifest.job = Some(job.into());
         let add = || publish::append(&*self.store, &decision, append, |_| {});
-        self.runtime.block_on(persistently(stop, add)).map_err(|e| match e.kind {
+        self.runtime.block_on(retry_through_outage(stop, add)).map_err(|e| match e.kind {
             Kind::Changed => not_added(&self.url, e),
             kind => {
                 let text = format!("{e}; the job's rows were added only if {SUCCESS} lists the job {job}");
@@ -203,7 +205,7 @@ impl<S: Store> Output<S> {
             let len = bytes.bytes().len() as u64;
             let digest = Digest::of(bytes.bytes());
             parts.push(Source { key: key.clone(), len, digest });
-            if uploading.len() == ABREAST {
+            if uploading.len() == MAX_CONCURRENT {
                 uploaded(&mut uploading).await?;
             }
             uploading.spawn(put(self.store.clone(), key, bytes));
@@ -231,19 +233,22 @@ impl<S: Store> Drop for Output<S> {
 async fn uploaded(uploading: &mut JoinSet<Result<(), Error>>) -> Result<(), Error> {
     match uploading.join_next().await {
         Some(Err(e)) => Err(Error::new(Kind::Retryable, format!("an upload was aborted: {e}"))),
-        Some(Ok(done)) => done,
+        Some(Ok(result)) => result,
         None => Ok(()),
     }
 }
 
 async fn put<S: Store>(store: Arc<S>, name: Name, bytes: Arc<dyn Mapping>) -> Result<(), Error> {
     // No stop flag is needed: the caller cancels the upload by dropping this future.
-    created(persistently(&AtomicBool::new(false), || store.put(&name, bytes.clone())).await)
+    ignore_already_exists(retry_through_outage(&AtomicBool::new(false), || store.put(&name, bytes.clone())).await)
 }
 
 /// Treats "already exists" as success. The object has no other writer, so an earlier attempt must have succeeded.
-fn created(done: Result<(), Error>) -> Result<(), Error> {
-    done.or_else(|e| if e.kind == Kind::AlreadyExists { Ok(()) } else { Err(e) })
+fn ignore_already_exists(result: Result<(), Error>) -> Result<(), Error> {
+    match result {
+        Err(e) if e.kind == Kind::AlreadyExists => Ok(()),
+        result => result,
+    }
 }
 
 /// The files of an output that are neither parts nor its manifest, with their paths in the output.
@@ -252,7 +257,7 @@ fn other_files(output: &Path, manifest: &Manifest) -> io::Result<Vec<(String, Co
     for (name, len) in Folder::new(output).list("")? {
         if name != SUCCESS && !manifest.parts.iter().any(|part| part.name == name) {
             let path = output.join(&name);
-            let content = if len >= MAPPED { Content(map_file(&path)?) } else { fs::read(path)?.into() };
+            let content = if len >= MIN_MAPPED_BYTES { Content(map_file(&path)?) } else { fs::read(path)?.into() };
             files.push((name, content));
         }
     }
@@ -284,8 +289,15 @@ mod tests {
         }
 
         fn begin(&self, overwrite: bool) -> Result<Output<Memory>, error::Error> {
-            let place = ("s3://b/out", Name::new("out").unwrap());
-            Output::begin_in(self.store.clone(), place, overwrite, self.scratch.path(), self.runtime.handle())
+            let name = Name::new("out").unwrap();
+            Output::begin_in(
+                self.store.clone(),
+                "s3://b/out",
+                name,
+                overwrite,
+                self.scratch.path(),
+                self.runtime.handle(),
+            )
         }
 
         /// Names of all objects.
@@ -314,7 +326,7 @@ mod tests {
         let world = World::new();
         let output = world.begin(false).unwrap();
         write(&output.folder(), 6);
-        fs::write(output.folder().join("index"), vec![7; MAPPED as usize]).unwrap();
+        fs::write(output.folder().join("index"), vec![7; MIN_MAPPED_BYTES as usize]).unwrap();
         output.publish(&NEVER).unwrap();
         drop(output);
         let parts = (0..6).map(|n| format!("out/part-{n:05}"));
@@ -356,9 +368,9 @@ mod tests {
     #[test]
     fn an_output_needs_a_name_below_its_bucket() {
         for (url, above) in [("s3://b/out/", "s3://b"), ("gs://b/a/c/out", "gs://b/a/c")] {
-            let (location, name) = placed(url).unwrap();
+            let (location, name) = split_url(url).unwrap();
             assert_eq!((location.to_string().as_str(), name.as_str()), (above, "out"));
         }
-        assert!(placed("s3://b/").unwrap_err().text.contains("as in s3://b/out"));
+        assert!(split_url("s3://b/").unwrap_err().text.contains("as in s3://b/out"));
     }
 }

@@ -21,15 +21,15 @@ use tokio::runtime::Handle;
 const BLOCK: u64 = 4 << 20;
 /// Minimum weight of a block, in bytes. Charging small blocks this much against the memory limit bounds the number of
 /// blocks.
-const SMALLEST: u64 = 64 << 10;
+const MIN_WEIGHT: u64 = 64 << 10;
 /// Size of a slice in bytes. Each block is divided into 64 slices, to track which parts of it have been read.
 const SLICE: u64 = BLOCK / 64;
 /// Maximum number of blocks that one read requests: the block that it needs, plus prefetched blocks.
-const ABREAST: usize = 32;
+const MAX_CONCURRENT: usize = 32;
 /// Maximum blocks in memory for each reader: the current one, the previous one, and six that are read ahead.
 const BLOCKS: u64 = 8;
 /// Interval between checks of `stop`.
-const TURN: Duration = Duration::from_millis(50);
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Settings for the reads of a job that runs without a cluster.
 #[derive(Clone, Copy, Debug)]
@@ -48,8 +48,8 @@ impl Readers {
     fn limit(&self) -> u64 {
         // Allow at least one block per reader. With less, readers would evict each other's blocks, and download them
         // again on every read.
-        let least = self.threads as u64 * BLOCK;
-        (least * BLOCKS).min(least.max(self.memory / 4))
+        let minimum = self.threads as u64 * BLOCK;
+        (minimum * BLOCKS).min(minimum.max(self.memory / 4))
     }
 }
 
@@ -70,7 +70,7 @@ pub(super) struct ReadAhead<D> {
     objects: D,
     readers: Readers,
     /// Whether all objects together fit into [`Readers::limit`].
-    small: bool,
+    fits_in_memory: bool,
     runtime: Handle,
     blocks: Mutex<Blocks>,
     /// Notified when a download ends.
@@ -79,23 +79,23 @@ pub(super) struct ReadAhead<D> {
 
 #[derive(Default)]
 struct Blocks {
-    all: BTreeMap<Key, Block>,
+    by_key: BTreeMap<Key, Block>,
     /// Blocks that have been read completely.
     finished: BTreeSet<Key>,
     /// Sum of the blocks' weights.
     weight: u64,
-    /// Number of block requests so far: a logical clock for [`Block::used`].
+    /// Number of block requests so far: a logical clock for [`Block::last_used`].
     clock: u64,
 }
 
 struct Block {
     weight: u64,
     /// Value of [`Blocks::clock`] at the last read that requested the block.
-    used: u64,
+    last_used: u64,
     /// Bitmap of the unread slices. A slice's bit is cleared when its middle byte is read.
     unread: u64,
     /// Number of readers that wait for the block.
-    waits: usize,
+    waiters: usize,
     /// `None` during the download.
     content: Option<Result<Bytes, Error>>,
 }
@@ -105,9 +105,9 @@ impl Blocks {
     /// least recently used. Returns whether there is room.
     fn make_room(&mut self, weight: u64, limit: u64, now: u64) -> bool {
         while self.weight + weight > limit {
-            let is_idle = |block: &Block| block.content.is_some() && block.waits == 0 && block.used < now;
-            let idle = self.all.iter().filter(|(_, block)| is_idle(block));
-            let first = idle.min_by_key(|(_, block)| (block.unread != 0, block.used));
+            let is_idle = |block: &Block| block.content.is_some() && block.waiters == 0 && block.last_used < now;
+            let idle = self.by_key.iter().filter(|(_, block)| is_idle(block));
+            let first = idle.min_by_key(|(_, block)| (block.unread != 0, block.last_used));
             let Some(first) = first.map(|(key, _)| *key) else { return false };
             self.remove(first);
         }
@@ -116,28 +116,37 @@ impl Blocks {
 
     /// Records that a range of a block was read.
     fn mark(&mut self, key: Key, range: Range<u64>, len: u64) {
-        let Some(block) = self.all.get_mut(&key) else { return };
-        let middles = (0..len.div_ceil(SLICE)).map(|n| (n, (n * SLICE + len.min((n + 1) * SLICE)) / 2));
-        block.unread &= middles.filter(|(_, middle)| !range.contains(middle)).map(|(n, _)| 1 << n).sum::<u64>();
+        let Some(block) = self.by_key.get_mut(&key) else { return };
+        let mut unread = 0;
+        for slice in 0..len.div_ceil(SLICE) {
+            let middle = (slice * SLICE + len.min((slice + 1) * SLICE)) / 2;
+            if !range.contains(&middle) {
+                unread |= 1 << slice;
+            }
+        }
+
+        block.unread &= unread;
         if block.unread == 0 {
             self.finished.insert(key);
         }
     }
 
     fn remove(&mut self, key: Key) {
-        self.weight -= self.all.remove(&key).map_or(0, |block| block.weight);
+        if let Some(block) = self.by_key.remove(&key) {
+            self.weight -= block.weight;
+        }
     }
 
     fn is_loading(&self, key: Key) -> bool {
-        self.all.get(&key).is_some_and(|block| block.content.is_none())
+        self.by_key.get(&key).is_some_and(|block| block.content.is_none())
     }
 
     /// Ends a reader's wait for a block. The last waiter removes a failed block, so that a later read retries it.
     fn take(&mut self, key: Key) -> Option<Result<Bytes, Error>> {
-        let block = self.all.get_mut(&key)?;
-        block.waits -= 1;
+        let block = self.by_key.get_mut(&key)?;
+        block.waiters -= 1;
         let content = block.content.clone();
-        if block.waits == 0 && matches!(content, Some(Err(_))) {
+        if block.waiters == 0 && matches!(content, Some(Err(_))) {
             self.remove(key);
         }
         content
@@ -148,8 +157,8 @@ impl<D: Download> ReadAhead<D> {
     pub(super) fn new(objects: D, readers: Readers, runtime: Handle) -> Arc<Self> {
         let mut lengths = (0..).map_while(|object| objects.length(object));
         let limit = readers.limit();
-        let small = lengths.try_fold(0, |sum, len| Some(sum + len).filter(|sum| *sum <= limit)).is_some();
-        Arc::new(Self { objects, readers, small, runtime, blocks: Mutex::default(), arrived: Condvar::new() })
+        let fits_in_memory = lengths.try_fold(0, |sum, len| Some(sum + len).filter(|sum| *sum <= limit)).is_some();
+        Arc::new(Self { objects, readers, fits_in_memory, runtime, blocks: Mutex::default(), arrived: Condvar::new() })
     }
 
     /// Reads from an object at `offset`, and returns the number of bytes read. Returns 0 only at the end of the object.
@@ -159,27 +168,27 @@ impl<D: Download> ReadAhead<D> {
         }
 
         let key = (object, offset / BLOCK);
-        let at = offset % BLOCK;
-        let end = BLOCK.min(at + buf.len() as u64);
-        let is_gone = |blocks: &Blocks| blocks.finished.contains(&key) && !blocks.all.contains_key(&key);
+        let start = offset % BLOCK;
+        let end = BLOCK.min(start + buf.len() as u64);
+        let is_gone = |blocks: &Blocks| blocks.finished.contains(&key) && !blocks.by_key.contains_key(&key);
 
         // Adjacent chunks of different threads overlap by a few bytes, so a small read at the edge of a block may come
         // after that block was finished and evicted. Download just these bytes instead of the whole block.
-        if (end <= SLICE / 2 || at >= BLOCK - SLICE / 2) && is_gone(&lock(&self.blocks)) {
-            return self.download_at(object, &mut buf[..(end - at) as usize], offset);
+        if (end <= SLICE / 2 || start >= BLOCK - SLICE / 2) && is_gone(&lock(&self.blocks)) {
+            return self.download_at(object, &mut buf[..(end - start) as usize], offset);
         }
 
         let block = self.block(key)?;
-        let rest = &block[at as usize..];
+        let rest = &block[start as usize..];
         let n = buf.len().min(rest.len());
         buf[..n].copy_from_slice(&rest[..n]);
-        lock(&self.blocks).mark(key, at..at + n as u64, block.len() as u64);
+        lock(&self.blocks).mark(key, start..start + n as u64, block.len() as u64);
         Ok(n)
     }
 
     /// Like [`ReadAhead::read_at`], but downloads only the requested bytes, unless all objects fit in memory.
     pub(super) fn peek_at(self: &Arc<Self>, object: usize, buf: &mut [u8], offset: u64) -> io::Result<usize> {
-        if self.small { self.read_at(object, buf, offset) } else { self.download_at(object, buf, offset) }
+        if self.fits_in_memory { self.read_at(object, buf, offset) } else { self.download_at(object, buf, offset) }
     }
 
     /// Like [`ReadAhead::read_at`], but always downloads only the requested bytes.
@@ -188,6 +197,7 @@ impl<D: Download> ReadAhead<D> {
         if offset >= end {
             return Ok(0);
         }
+
         let download = self.objects.download(object, offset..end);
         let bytes = self.runtime.block_on(unless_stopped(self.readers.stop, download));
         let bytes = bytes.unwrap_or_else(|| Err(stopped())).map_err(io_error)?;
@@ -200,7 +210,7 @@ impl<D: Download> ReadAhead<D> {
         let mut blocks = lock(&self.blocks);
         self.request(&mut blocks, key);
         while blocks.is_loading(key) && !self.readers.stop.load(Ordering::Relaxed) {
-            blocks = self.arrived.wait_timeout(blocks, TURN).unwrap_or_else(PoisonError::into_inner).0;
+            blocks = self.arrived.wait_timeout(blocks, STOP_CHECK_INTERVAL).unwrap_or_else(PoisonError::into_inner).0;
         }
         blocks.take(key).unwrap_or_else(|| Err(stopped())).map_err(io_error)
     }
@@ -214,33 +224,35 @@ impl<D: Download> ReadAhead<D> {
 
         // If a finished and evicted block is needed again, the reader has begun a second pass. Forget that this block
         // and the later ones were finished, so that prefetching resumes.
-        let is_again = !blocks.all.contains_key(&wanted) && blocks.finished.contains(&wanted);
-        if is_again {
+        let is_second_pass = !blocks.by_key.contains_key(&wanted) && blocks.finished.contains(&wanted);
+        if is_second_pass {
             blocks.finished.split_off(&wanted);
         }
 
         let mut ahead = (limit / self.readers.threads as u64).saturating_sub(BLOCK);
-        for (n, (key, range)) in self.following(wanted).take(ABREAST).enumerate() {
-            let weight = (range.end - range.start).max(SMALLEST);
-            if n > 0 && (ahead < weight || blocks.finished.contains(&key)) {
+        for (n, (key, range)) in self.following(wanted).take(MAX_CONCURRENT).enumerate() {
+            let is_wanted = n == 0;
+            let weight = (range.end - range.start).max(MIN_WEIGHT);
+            if !is_wanted && (ahead < weight || blocks.finished.contains(&key)) {
                 return;
             }
 
             ahead = ahead.saturating_sub(weight);
-            if let Some(block) = blocks.all.get_mut(&key) {
-                block.used = now;
-                block.waits += usize::from(n == 0);
+            if let Some(block) = blocks.by_key.get_mut(&key) {
+                block.last_used = now;
+                if is_wanted {
+                    block.waiters += 1;
+                }
                 continue;
             }
 
-            if !blocks.make_room(weight, limit, now) && n > 0 {
+            if !blocks.make_room(weight, limit, now) && !is_wanted {
                 return;
             }
 
+            let waiters = if is_wanted { 1 } else { 0 };
             blocks.weight += weight;
-            blocks
-                .all
-                .insert(key, Block { weight, used: now, unread: u64::MAX, waits: usize::from(n == 0), content: None });
+            blocks.by_key.insert(key, Block { weight, last_used: now, unread: u64::MAX, waiters, content: None });
             self.runtime.spawn(self.clone().fetch(key, range));
         }
     }
@@ -259,7 +271,7 @@ impl<D: Download> ReadAhead<D> {
 
     async fn fetch(self: Arc<Self>, key: Key, range: Range<u64>) {
         let content = self.objects.download(key.0, range).await;
-        if let Some(block) = lock(&self.blocks).all.get_mut(&key) {
+        if let Some(block) = lock(&self.blocks).by_key.get_mut(&key) {
             block.content = Some(content);
         }
         self.arrived.notify_all();
@@ -274,7 +286,7 @@ pub(super) fn stopped() -> Error {
 pub(super) async fn unless_stopped<T>(stop: &AtomicBool, work: impl Future<Output = T>) -> Option<T> {
     let stops = async {
         while !stop.load(Ordering::Relaxed) {
-            tokio::time::sleep(TURN).await;
+            tokio::time::sleep(STOP_CHECK_INTERVAL).await;
         }
     };
     tokio::select! {

@@ -51,14 +51,14 @@ impl Place<'_> {
 
         let after = after.and_then(|after| Name::new(within(self.url, after.as_str())?).ok());
         let listed = self.backend.list(self.rest, after.as_ref()).await?;
-        let whole = |name: &str| format!("{}/{name}", self.url);
-        let left_out = listed.left_out.iter().map(|key| whole(key)).collect();
+        let full_name = |name: &str| format!("{}/{name}", self.url);
+        let left_out = listed.left_out.iter().map(|key| full_name(key)).collect();
         let mut page = Page { objects: Vec::new(), more: listed.more, left_out };
 
         for (name, meta) in listed.objects {
-            match Name::new(whole(name.as_str())) {
+            match Name::new(full_name(name.as_str())) {
                 Ok(name) => page.objects.push((name, meta)),
-                Err(_) => page.left_out.push(whole(name.as_str())),
+                Err(_) => page.left_out.push(full_name(name.as_str())),
             }
         }
         Ok(page)
@@ -91,9 +91,12 @@ impl Shared {
         location: &Location,
         tolerate: impl FnOnce(Error) -> Result<(), Error>,
     ) -> Result<Self, Error> {
-        let url = matches!(location, Location::Bucket { .. }).then(|| location.to_string().into());
-        let (attached, clients, report) = Default::default();
-        Ok(Self { backend: Backend::open(location, tolerate).await?, url, attached, clients, report })
+        let url = match location {
+            Location::Bucket { .. } => Some(location.to_string().into()),
+            Location::Folder(_) => None,
+        };
+        let backend = Backend::open(location, tolerate).await?;
+        Ok(Self { backend, url, attached: Arc::default(), clients: Arc::default(), report: None })
     }
 
     /// Attaches these buckets to the store. Their objects are then addressed by URL.
@@ -107,7 +110,7 @@ impl Shared {
         for bucket in buckets {
             let url = &bucket.attached.url;
             let refused = |why: &str| Err(Error::new(Kind::Denied, format!("cannot attach {url}: {why}")));
-            if self.url().is_some_and(|own| within(own, url).or(within(url, own)).is_some()) {
+            if self.url().is_some_and(|store_url| within(store_url, url).or(within(url, store_url)).is_some()) {
                 return refused("it overlaps with the store; attach the folders beside the store");
             }
             if attached.iter().any(|other| other.url == *url) {
@@ -127,8 +130,8 @@ impl Shared {
             return Ok(Place { backend: &self.backend, url: "", rest: name });
         }
         let attached = self.attached.iter().map(|bucket| &*bucket.url).zip(&*self.clients);
-        let all = attached.chain(self.url().zip(Some(&self.backend)));
-        let places = all.filter_map(|(url, backend)| Some(Place { backend, url, rest: within(url, name)? }));
+        let buckets = attached.chain(self.url().zip(Some(&self.backend)));
+        let places = buckets.filter_map(|(url, backend)| Some(Place { backend, url, rest: within(url, name)? }));
         let text = || format!("{name} is in no bucket that is attached to this node; give all nodes the same --attach");
         places.max_by_key(|place| place.url.len()).ok_or_else(|| Error::new(Kind::Denied, text()))
     }
@@ -142,57 +145,57 @@ impl Shared {
     async fn observed<T>(
         &self,
         call: &'static str,
-        at: &Place<'_>,
+        place: &Place<'_>,
         answer: impl Future<Output = Result<T, Error>> + Send,
     ) -> Result<T, Error> {
         let begun = Instant::now();
-        let done = answer.await.map_err(|e| at.explain(e));
+        let result = answer.await.map_err(|e| place.explain(e));
         if let Some(report) = &self.report {
-            report(call, begun.elapsed(), done.as_ref().err().map(|e| e.kind));
+            report(call, begun.elapsed(), result.as_ref().err().map(|e| e.kind));
         }
-        done
+        result
     }
 }
 
 impl Store for Shared {
     async fn head(&self, name: &Name) -> Result<Meta, Error> {
-        let at = self.place(name.as_str())?;
-        self.observed("head", &at, at.backend.head(&at.name()?)).await
+        let place = self.place(name.as_str())?;
+        self.observed("head", &place, place.backend.head(&place.name()?)).await
     }
 
     async fn get(&self, name: &Name, range: Range<u64>) -> Result<Vec<u8>, Error> {
-        let at = self.place(name.as_str())?;
-        self.observed("get", &at, at.backend.get(&at.name()?, range)).await
+        let place = self.place(name.as_str())?;
+        self.observed("get", &place, place.backend.get(&place.name()?, range)).await
     }
 
     async fn get_version(&self, name: &Name, version: &Version, range: Range<u64>) -> Result<Vec<u8>, Error> {
-        let at = self.place(name.as_str())?;
-        self.observed("get", &at, at.backend.get_version(&at.name()?, version, range)).await
+        let place = self.place(name.as_str())?;
+        self.observed("get", &place, place.backend.get_version(&place.name()?, version, range)).await
     }
 
     async fn put(&self, name: &Name, bytes: Arc<dyn Mapping>) -> Result<(), Error> {
-        let at = self.place(name.as_str())?;
-        self.observed("put", &at, at.backend.put(&at.name()?, bytes)).await
+        let place = self.place(name.as_str())?;
+        self.observed("put", &place, place.backend.put(&place.name()?, bytes)).await
     }
 
     async fn replace(&self, name: &Name, version: &Version, bytes: Arc<dyn Mapping>) -> Result<(), Error> {
-        let at = self.place(name.as_str())?;
-        self.observed("replace", &at, at.backend.replace(&at.name()?, version, bytes)).await
+        let place = self.place(name.as_str())?;
+        self.observed("replace", &place, place.backend.replace(&place.name()?, version, bytes)).await
     }
 
     async fn copy(&self, from: &Name, to: &Name) -> Result<(), Error> {
-        let at = self.place(to.as_str())?;
-        self.observed("copy", &at, at.copy_from(&self.place(from.as_str())?)).await
+        let place = self.place(to.as_str())?;
+        self.observed("copy", &place, place.copy_from(&self.place(from.as_str())?)).await
     }
 
     async fn list(&self, prefix: &str, after: Option<&Name>) -> Result<Page, Error> {
-        let at = self.place(prefix)?;
-        self.observed("list", &at, at.list(after)).await
+        let place = self.place(prefix)?;
+        self.observed("list", &place, place.list(after)).await
     }
 
     async fn delete(&self, name: &Name, version: Option<&Version>) -> Result<(), Error> {
-        let at = self.place(name.as_str())?;
-        self.observed("delete", &at, at.backend.delete(&at.name()?, version)).await
+        let place = self.place(name.as_str())?;
+        self.observed("delete", &place, place.backend.delete(&place.name()?, version)).await
     }
 
     fn publish(&self) -> Publish {
@@ -204,7 +207,8 @@ impl Store for Shared {
     }
 
     fn local_path(&self, name: &Name) -> Option<PathBuf> {
-        self.backend.local_path(name).filter(|_| Name::scheme(name.as_str()).is_empty())
+        let path = self.backend.local_path(name)?;
+        if Name::scheme(name.as_str()).is_empty() { Some(path) } else { None }
     }
 
     fn url(&self) -> Option<&str> {

@@ -65,7 +65,7 @@ pub(super) struct Signed<'s> {
     http: &'s HttpClient,
     limits: &'s Limits,
     action: &'static str,
-    what: String,
+    subject: String,
 }
 
 impl<'s> Signed<'s> {
@@ -73,23 +73,26 @@ impl<'s> Signed<'s> {
         Signer { s3, http }: &'s Signer,
         limits: &'s Limits,
         action: &'static str,
-        what: impl std::fmt::Display,
+        subject: impl std::fmt::Display,
     ) -> Self {
-        Self { s3, http, limits, action, what: what.to_string() }
+        Self { s3, http, limits, action, subject: subject.to_string() }
     }
 
     /// Completes a multipart upload, unless an object with this key already exists.
     pub(super) async fn complete(&self, key: &Path, id: &MultipartId, parts: &[Part]) -> Result<(), Error> {
-        let part = |(n, Part(part)): (usize, &Part)| format!("<Part><PartNumber>{}</PartNumber>{part}</Part>", n + 1);
-        let parts: String = parts.iter().enumerate().map(part).collect();
-        let body = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
+        let mut elements = String::new();
+        for (index, Part(part)) in parts.iter().enumerate() {
+            elements += &format!("<Part><PartNumber>{}</PartNumber>{part}</Part>", index + 1);
+        }
+
+        let body = format!("<CompleteMultipartUpload>{elements}</CompleteMultipartUpload>");
         let condition = HeaderMap::from_iter([(reqwest::header::IF_NONE_MATCH, HeaderValue::from_static("*"))]);
         let query = [("uploadId".to_string(), id.clone())];
-        let done = self.ask(Method::POST, key, &query, HeaderMap::new(), condition, body).await;
-        done.map(drop).map_err(|e| match e.kind {
+        let result = self.send(Method::POST, key, &query, HeaderMap::new(), condition, body).await;
+        result.map(drop).map_err(|e| match e.kind {
             // The upload is gone: an earlier attempt may have completed it.
             Kind::NotFound => Error::new(Kind::Retryable, e.text),
-            _ => exists(e, self.action, &self.what),
+            _ => exists(e, self.action, &self.subject),
         })
     }
 
@@ -100,16 +103,16 @@ impl<'s> Signed<'s> {
             return Err(Error::new(Kind::AlreadyExists, format!("cannot copy {from} to {to}: it already exists")));
         }
 
-        let id = self.s3.create_multipart(to).await.map_err(|e| failure::of(self.action, &self.what, &e))?;
-        let done = match self.copy_parts(from, to, &id, meta).await {
+        let id = self.s3.create_multipart(to).await.map_err(|e| failure::of(self.action, &self.subject, &e))?;
+        let result = match self.copy_parts(from, to, &id, meta).await {
             Ok(parts) => self.complete(to, &id, &parts).await,
             Err(e) => Err(e),
         };
-        if done.is_err() {
+        if result.is_err() {
             // Ignore an error: a lifecycle rule of the bucket deletes unfinished uploads.
             let _ = self.s3.abort_multipart(to, &id).await;
         }
-        done
+        result
     }
 
     async fn copy_parts(
@@ -121,30 +124,30 @@ impl<'s> Signed<'s> {
     ) -> Result<Vec<Part>, Error> {
         let source = format!("{}/{}", self.bucket()?, escaped(from.as_ref()));
         let mut parts = Vec::new();
-        let mut at = 0;
-        while at < meta.size {
-            let end = meta.size.min(at + self.limits.copy_part);
+        let mut offset = 0;
+        while offset < meta.size {
+            let end = meta.size.min(offset + self.limits.copy_part);
             let headers = vec![
                 ("x-amz-copy-source", source.clone()),
-                ("x-amz-copy-source-range", format!("bytes={at}-{}", end - 1)),
+                ("x-amz-copy-source-range", format!("bytes={offset}-{}", end - 1)),
             ];
             let number = (parts.len() + 1).to_string();
             let query = [("partNumber".to_string(), number), ("uploadId".to_string(), id.clone())];
             let headers = self.headers(headers)?;
-            let answer = self.ask(Method::PUT, to, &query, headers, HeaderMap::new(), String::new()).await?;
-            parts.push(Part::of(&answer, "ETag", ["ChecksumSHA256", "ChecksumCRC64NVME"]).ok_or_else(|| {
-                Error::new(
-                    Kind::Retryable,
-                    format!("cannot {} {}: the answer has no entity tag", self.action, self.what),
-                )
-            })?);
-            at = end;
+            let answer = self.send(Method::PUT, to, &query, headers, HeaderMap::new(), String::new()).await?;
+            let Some(part) = Part::of(&answer, "ETag", ["ChecksumSHA256", "ChecksumCRC64NVME"]) else {
+                let text = format!("cannot {} {}: the answer has no entity tag", self.action, self.subject);
+                return Err(Error::new(Kind::Retryable, text));
+            };
+            parts.push(part);
+            offset = end;
         }
 
         // Compare the entity tags afterwards instead of sending `x-amz-copy-source-if-match`, to which SeaweedFS 4.18
         // answers 412 even if the tag matches.
-        let now = object_store::ObjectStoreExt::head(self.s3, from).await;
-        if now.map_err(|e| failure::of(self.action, &self.what, &e))?.e_tag != meta.e_tag {
+        let current = object_store::ObjectStoreExt::head(self.s3, from).await;
+        let current = current.map_err(|e| failure::of(self.action, &self.subject, &e))?;
+        if current.e_tag != meta.e_tag {
             return Err(Error::new(Kind::Retryable, format!("cannot copy {from}: it has been changed meanwhile")));
         }
         Ok(parts)
@@ -157,18 +160,20 @@ impl<'s> Signed<'s> {
         name.map(String::from).ok_or_else(|| Error::new(Kind::Denied, format!("'{shown}' does not name a bucket")))
     }
 
-    fn headers(&self, all: Vec<(&'static str, String)>) -> Result<HeaderMap, Error> {
-        let bad =
-            |_| Error::new(Kind::Denied, format!("cannot {} {}: invalid value for a header", self.action, self.what));
-        all.into_iter()
-            .map(|(name, value)| {
-                Ok((reqwest::header::HeaderName::from_static(name), HeaderValue::from_str(&value).map_err(bad)?))
-            })
-            .collect()
+    fn headers(&self, pairs: Vec<(&'static str, String)>) -> Result<HeaderMap, Error> {
+        let bad = |_| {
+            Error::new(Kind::Denied, format!("cannot {} {}: invalid value for a header", self.action, self.subject))
+        };
+        let mut headers = HeaderMap::new();
+        for (name, value) in pairs {
+            let value = HeaderValue::from_str(&value).map_err(bad)?;
+            headers.append(reqwest::header::HeaderName::from_static(name), value);
+        }
+        Ok(headers)
     }
 
     /// Sends a request, retries temporary errors, and returns the body of the response.
-    async fn ask(
+    async fn send(
         &self,
         method: Method,
         key: &Path,
@@ -180,22 +185,22 @@ impl<'s> Signed<'s> {
         let begun = Instant::now();
         let (mut pause, longest) = self.limits.pauses;
         for tried in 1.. {
-            let done = self.ask_once(&method, key, query, &signed, &unsigned, &body).await;
-            match done {
+            let result = self.send_once(&method, key, query, &signed, &unsigned, &body).await;
+            match result {
                 Err(e)
                     if e.kind == Kind::Retryable
                         && tried < self.limits.tries
                         && begun.elapsed() < self.limits.within => {}
-                done => return done,
+                result => return result,
             }
 
             sleep(pause).await;
             pause = longest.min(pause * 2);
         }
-        Err(Error::new(Kind::Retryable, format!("cannot {} {}", self.action, self.what)))
+        Err(Error::new(Kind::Retryable, format!("cannot {} {}", self.action, self.subject)))
     }
 
-    async fn ask_once(
+    async fn send_once(
         &self,
         method: &Method,
         key: &Path,
@@ -208,9 +213,9 @@ impl<'s> Signed<'s> {
         options.extra_query = query.to_vec();
         options.signed_headers = signed.clone();
         let url = self.s3.signed_url_opts(method.clone(), key, URL_LIFETIME, &options).await;
-        let url = url.map_err(|e| failure::of(self.action, &self.what, &e))?;
+        let url = url.map_err(|e| failure::of(self.action, &self.subject, &e))?;
         let failed =
-            |kind, e: &dyn std::fmt::Display| Error::new(kind, format!("cannot {} {}: {e}", self.action, self.what));
+            |kind, e: &dyn std::fmt::Display| Error::new(kind, format!("cannot {} {}: {e}", self.action, self.subject));
         let request = hyper::Request::builder().method(method).uri(url.as_str()).header(CONTENT_LENGTH, body.len());
         let mut request = request.body(body.to_string().into()).map_err(|e| failed(Kind::Denied, &e))?;
         request.headers_mut().extend(signed.clone());
@@ -223,11 +228,13 @@ impl<'s> Signed<'s> {
         let text = String::from_utf8_lossy(&text).into_owned();
 
         // S3 may report an error after it has started a response with status 200.
-        let failed_late = status == 200 && text.contains("<Error>");
+        if status == 200 && text.contains("<Error>") {
+            return Err(failure::of_status(self.action, &self.subject, 500, &text));
+        }
+
         match status {
-            _ if failed_late => Err(failure::of_status(self.action, &self.what, 500, &text)),
             200..=299 => Ok(text),
-            _ => Err(failure::of_status(self.action, &self.what, status, &text)),
+            _ => Err(failure::of_status(self.action, &self.subject, status, &text)),
         }
     }
 }

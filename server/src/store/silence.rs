@@ -57,9 +57,11 @@ impl AsRef<[u8]> for Piece {
 #[async_trait]
 impl HttpService for Client {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let Some(silence) = self.silence.filter(|_| request.body().content_length() > UPLOAD) else {
-            return self.plain.execute(request).await;
+        let silence = match self.silence {
+            Some(silence) if request.body().content_length() > UPLOAD => silence,
+            _ => return self.plain.execute(request).await,
         };
+
         let uploads = self.uploads.get_or_try_init(async || ReqwestConnector::default().connect(&self.options)).await;
         let uploads = uploads.map_err(|e| HttpError::new(HttpErrorKind::Unknown, e))?;
         let (mut head, mut body) = request.into_parts();
@@ -68,8 +70,9 @@ impl HttpService for Client {
         let unsent = Arc::new(unsent);
         let mut pieces = Vec::new();
         while let Some(frame) = body.frame().await {
-            let piece = |bytes| Bytes::from_owner(Piece { bytes, _unsent: unsent.clone() });
-            pieces.extend(frame?.into_data().map(piece));
+            if let Ok(bytes) = frame?.into_data() {
+                pieces.push(Bytes::from_owner(Piece { bytes, _unsent: unsent.clone() }));
+            }
         }
 
         drop(unsent);
@@ -79,13 +82,15 @@ impl HttpService for Client {
             // Socket buffers may still hold part of the body, so extend the timeout by the time that sending took.
             sleep(begun.elapsed() + silence).await;
         };
+
         let mut response = tokio::select! {
             response = uploads.execute(HttpRequest::from_parts(head, PutPayload::from_iter(pieces).into())) => response?,
             () = unanswered => return Err(timed_out()),
         };
 
         let body = std::mem::replace(response.body_mut(), Bytes::new().into());
-        *response.body_mut() = tokio::time::timeout(silence, body.bytes()).await.map_err(|_| timed_out())??.into();
+        let bytes = tokio::time::timeout(silence, body.bytes()).await.map_err(|_| timed_out())??;
+        *response.body_mut() = bytes.into();
         Ok(response)
     }
 }

@@ -87,28 +87,28 @@ impl Objects {
 
         let staged = self.raw_key(&format!("{STAGED}{:032x}", rand::random::<u128>()))?;
         let complete = async |id: &MultipartId, parts| {
-            let done = self.0.client.parts().complete_multipart(&staged, id, parts).await;
-            let Err(e) = done else { return Ok(()) };
+            let result = self.0.client.parts().complete_multipart(&staged, id, parts).await;
+            let Err(e) = result else { return Ok(()) };
             // The completion failed, but the response to an earlier attempt may have been lost. Nobody else uses this
             // random name, so if the object exists, the upload is complete.
-            let there = self.0.client.objects().head(&staged).await;
-            match there.is_ok_and(|there| there.size == source.len()) {
-                true => Ok(()),
-                false => Err(failure::of("put", name, &e)),
+            let found = self.0.client.objects().head(&staged).await;
+            if found.is_ok_and(|meta| meta.size == source.len()) {
+                return Ok(());
             }
+            Err(failure::of("put", name, &e))
         };
 
-        let mut done = self.upload(&staged, name, source, complete).await;
-        if done.is_ok() {
-            done = self.copy_within(&staged, &key, source.len()).await;
+        let mut result = self.upload(&staged, name, source, complete).await;
+        if result.is_ok() {
+            result = self.copy_within(&staged, &key, source.len()).await;
         }
 
         // Delete the staging object, unless the copy's outcome is unknown: the store may then still be reading it.
         // Leaving it behind is harmless.
-        if !matches!(&done, Err(e) if e.kind == Kind::Retryable) {
+        if !matches!(&result, Err(e) if e.kind == Kind::Retryable) {
             let _ = self.remove(&staged).await;
         }
-        done
+        result
     }
 
     /// Sends all parts and completes the upload, or aborts it.
@@ -121,18 +121,18 @@ impl Objects {
     ) -> Result<(), Error> {
         let created = self.0.client.parts().create_multipart(key).await;
         let id = created.map_err(|e| failure::of("put", name, &e))?;
-        let done = match self.send((key, name), &id, source).await {
+        let result = match self.send(key, name, &id, source).await {
             Ok(parts) => complete(&id, parts).await,
             Err(e) => Err(e),
         };
-        if done.is_err() {
+        if result.is_err() {
             // Parts cost money until they are deleted. If this call fails, a lifecycle rule of the bucket deletes them.
             let _ = self.0.client.parts().abort_multipart(key, &id).await;
         }
-        done
+        result
     }
 
-    async fn send(&self, (key, name): (&Path, &Name), id: &MultipartId, source: &Source) -> Result<Vec<PartId>, Error> {
+    async fn send(&self, key: &Path, name: &Name, id: &MultipartId, source: &Source) -> Result<Vec<PartId>, Error> {
         let len = source.len();
         let size = self.0.limits.part.max(len.div_ceil(MAX_PARTS));
         let range = |n: usize| (n, n as u64 * size..len.min((n as u64 + 1) * size));
@@ -156,8 +156,8 @@ impl Objects {
                 });
             }
 
-            let Some(done) = sending.join_next().await else { break };
-            let (n, part) = done.map_err(|e| failure::of("put", name, &e.into()))??;
+            let Some(result) = sending.join_next().await else { break };
+            let (n, part) = result.map_err(|e| failure::of("put", name, &e.into()))??;
             sent[n] = Some(part);
         }
         Ok(sent.into_iter().flatten().collect())
@@ -165,9 +165,9 @@ impl Objects {
 }
 
 /// Turns [`Kind::Changed`] into [`Kind::AlreadyExists`], for requests that may only create an object.
-pub(super) fn exists(e: Error, action: &str, what: &str) -> Error {
+pub(super) fn exists(e: Error, action: &str, subject: &str) -> Error {
     match e.kind {
-        Kind::Changed => Error::new(Kind::AlreadyExists, format!("cannot {action} {what}: it already exists")),
+        Kind::Changed => Error::new(Kind::AlreadyExists, format!("cannot {action} {subject}: it already exists")),
         _ => e,
     }
 }
