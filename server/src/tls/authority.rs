@@ -25,7 +25,7 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// Certificates are backdated by this much, against clock skew.
 const BACKDATED_BY: Duration = Duration::from_secs(60 * 60);
 /// Names of the local machine, which every node's certificate contains.
-const HERE: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+const LOOPBACK_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// Why a certificate could not be created.
 #[derive(Debug, thiserror::Error)]
@@ -71,7 +71,7 @@ impl Authority {
         let key = Zeroizing::new(KeyPair::generate()?);
         // The random suffix gives each new authority a distinct name.
         let mut params = authority(&format!("gristmill authority {:08x}", rand::random::<u32>()));
-        last(&mut params, now, AUTHORITY_DAYS);
+        set_validity(&mut params, now, AUTHORITY_DAYS);
         let signed = params.self_signed(&*key)?;
         let pair = Pair::new(signed.pem(), &key);
         Ok((Self { params, key, certificate: signed.der().clone() }, pair))
@@ -96,9 +96,14 @@ impl Authority {
     ///
     /// [`Error::Make`]; [`Error::Foreign`] if clients that trust this authority would reject the certificate.
     pub fn sign(&self, roles: Roles, names: &[String], now: SystemTime, days: u32) -> Result<Pair, Error> {
-        let mut all = names.to_vec();
-        all.extend(HERE.map(String::from).into_iter().filter(|name| !names.contains(name)));
-        let mut params = CertificateParams::new(all)?;
+        let mut all_names = names.to_vec();
+        for name in LOOPBACK_NAMES.map(String::from) {
+            if !names.contains(&name) {
+                all_names.push(name);
+            }
+        }
+
+        let mut params = CertificateParams::new(all_names)?;
         for role in roles.names() {
             params.subject_alt_names.push(SanType::URI(role.try_into()?));
         }
@@ -108,7 +113,7 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
-        last(&mut params, now, days);
+        set_validity(&mut params, now, days);
         let key = Zeroizing::new(KeyPair::generate()?);
         let signed = params.signed_by(&*key, &Issuer::from_params(&self.params, &*self.key))?;
         self.check(signed.der(), now).map_err(|e| Error::Foreign(e.to_string()))?;
@@ -135,11 +140,11 @@ fn authority(name: &str) -> CertificateParams {
 }
 
 /// Sets the validity period of a certificate.
-fn last(params: &mut CertificateParams, now: SystemTime, days: u32) {
-    let at = |since| date_time_ymd(1970, 1, 1) + since;
+fn set_validity(params: &mut CertificateParams, now: SystemTime, days: u32) {
+    let date = |since| date_time_ymd(1970, 1, 1) + since;
     let now = since_epoch(now);
-    params.not_before = at(now.saturating_sub(BACKDATED_BY));
-    params.not_after = at(now + DAY * days);
+    params.not_before = date(now.saturating_sub(BACKDATED_BY));
+    params.not_after = date(now + DAY * days);
 }
 
 fn since_epoch(now: SystemTime) -> Duration {

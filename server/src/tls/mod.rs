@@ -75,16 +75,20 @@ pub struct Files {
 impl Files {
     /// Digest of the content of all files. For an unreadable file, the text of the error is hashed instead.
     fn digest(&self) -> [u8; 32] {
-        let mut all = Sha256::new();
-        let own = self.own.iter().flat_map(|(cert, key)| [cert, key]);
-        for path in [&self.authority].into_iter().chain(own) {
-            let one: [u8; 32] = match std::fs::read(path).map(Zeroizing::new) {
+        let mut paths = vec![&self.authority];
+        if let Some((cert, key)) = &self.own {
+            paths.extend([cert, key]);
+        }
+
+        let mut hasher = Sha256::new();
+        for path in paths {
+            let digest: [u8; 32] = match std::fs::read(path).map(Zeroizing::new) {
                 Ok(bytes) => Sha256::digest(&bytes).into(),
                 Err(e) => Sha256::digest(e.to_string()).into(),
             };
-            all.update(one);
+            hasher.update(digest);
         }
-        all.finalize().into()
+        hasher.finalize().into()
     }
 }
 
@@ -138,8 +142,12 @@ impl Tls {
             return None;
         }
         *seen = found;
-        let take = |sides| *shared.sides.write().unwrap_or_else(PoisonError::into_inner) = sides;
-        Some(Sides::load(&shared.files).map(take))
+        let sides = match Sides::load(&shared.files) {
+            Ok(sides) => sides,
+            Err(e) => return Some(Err(e)),
+        };
+        *shared.sides.write().unwrap_or_else(PoisonError::into_inner) = sides;
+        Some(Ok(()))
     }
 
     pub(super) fn files(&self) -> &Files {
@@ -169,11 +177,11 @@ fn authorities(path: &Path) -> Result<Arc<RootCertStore>, Error> {
 impl Sides {
     fn load(files: &Files) -> Result<Self, Error> {
         let roots = authorities(&files.authority)?;
-        let authority = |source| Error::Authority { path: files.authority.clone(), source };
+        let authority_error = |source| Error::Authority { path: files.authority.clone(), source };
         let provider = Arc::new(provider());
         let client = ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])
-            .map_err(authority)?
+            .map_err(authority_error)?
             .with_root_certificates(roots.clone());
         let Some((cert, key)) = &files.own else {
             let mut client = client.with_no_client_auth();
@@ -187,20 +195,21 @@ impl Sides {
             return Err(Error::Role { cert: cert.clone(), roles });
         }
 
-        let ends_at = chain.iter().filter_map(|one| Certificate::read(one)).map(|one| one.ends_at).min();
-        let unread = |source| Error::Read { what: "a private key", path: key.clone(), source };
-        let secret = PrivateKeyDer::from_pem_file(key).map_err(unread)?;
-        let pair = |source| Error::Pair { cert: cert.clone(), key: key.clone(), source };
-        let mut client = client.with_client_auth_cert(chain.clone(), secret.clone_key()).map_err(pair)?;
+        let parsed = chain.iter().filter_map(|der| Certificate::read(der));
+        let ends_at = parsed.map(|certificate| certificate.ends_at).min();
+        let read_error = |source| Error::Read { what: "a private key", path: key.clone(), source };
+        let secret = PrivateKeyDer::from_pem_file(key).map_err(read_error)?;
+        let pair_error = |source| Error::Pair { cert: cert.clone(), key: key.clone(), source };
+        let mut client = client.with_client_auth_cert(chain.clone(), secret.clone_key()).map_err(pair_error)?;
         client.alpn_protocols = vec![b"h2".to_vec()];
         let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider.clone()).allow_unauthenticated();
         let verifier = verifier.build().map_err(|source| Error::Verifier { path: files.authority.clone(), source })?;
         let mut server = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
-            .map_err(authority)?
+            .map_err(authority_error)?
             .with_client_cert_verifier(verifier)
             .with_single_cert(chain, secret)
-            .map_err(pair)?;
+            .map_err(pair_error)?;
         server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         Ok(Self { client: Arc::new(client), server: Some(Arc::new(server)), ends_at })
     }

@@ -31,11 +31,11 @@ pub(crate) fn begin(wire: &Wire, note: impl Fn(Note) + Send + 'static) -> io::Re
 }
 
 async fn renew_for_ever(tls: Tls, mut hangup: Signal, every: Duration, note: impl Fn(Note)) {
-    let mut turns = interval(every);
-    turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = interval(every);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            _ = turns.tick() => {}
+            _ = ticks.tick() => {}
             Some(()) = hangup.recv() => {}
         }
 
@@ -51,8 +51,8 @@ async fn renew_for_ever(tls: Tls, mut hangup: Signal, every: Duration, note: imp
 }
 
 fn loaded(tls: &Tls) -> String {
-    let own = tls.files().own.as_ref().map_or(&tls.files().authority, |(cert, _)| cert);
-    format!("loaded new certificates from {} for new connections", own.display())
+    let path = tls.files().own.as_ref().map_or(&tls.files().authority, |(cert, _)| cert);
+    format!("loaded new certificates from {} for new connections", path.display())
 }
 
 #[cfg(test)]

@@ -30,11 +30,16 @@ impl Roles {
 
     /// Reads the roles from a certificate. Other names are ignored, and an unreadable certificate has no roles.
     pub fn of(certificate: &CertificateDer<'_>) -> Self {
-        let Ok(read) = EndEntityCert::try_from(certificate) else { return Self::NONE };
-        read.valid_uri_names().fold(Self::NONE, |roles, name| Self {
-            master: roles.master || name == MASTER,
-            worker: roles.worker || name == WORKER,
-        })
+        let Ok(parsed) = EndEntityCert::try_from(certificate) else { return Self::NONE };
+        let mut roles = Self::NONE;
+        for name in parsed.valid_uri_names() {
+            match name {
+                MASTER => roles.master = true,
+                WORKER => roles.worker = true,
+                _ => {}
+            }
+        }
+        roles
     }
 
     pub fn has_master(self) -> bool {
@@ -46,13 +51,13 @@ impl Roles {
     }
 
     /// Whether these roles include at least one role of `of`.
-    pub fn has_any(self, of: Self) -> bool {
-        (self.master && of.master) || (self.worker && of.worker)
+    pub fn has_any(self, wanted: Self) -> bool {
+        (self.master && wanted.master) || (self.worker && wanted.worker)
     }
 
     /// The roles of `of` that `self` does not include.
-    pub fn lacks(self, of: Self) -> Self {
-        Self { master: of.master && !self.master, worker: of.worker && !self.worker }
+    pub fn lacks(self, wanted: Self) -> Self {
+        Self { master: wanted.master && !self.master, worker: wanted.worker && !self.worker }
     }
 
     /// The URIs that represent these roles in a certificate.
