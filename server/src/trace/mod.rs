@@ -14,7 +14,7 @@ use gristmill_proto::v1 as api;
 use gristmill_proto::v1::job_event::Kind;
 
 /// Maximum number of incidents kept.
-const INCIDENTS: usize = 100;
+const MAX_INCIDENTS: usize = 100;
 
 /// A phase of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +28,11 @@ impl Stage {
     pub const ALL: [Self; 3] = [Self::Survey, Self::Map, Self::Reduce];
 
     pub fn name(self) -> &'static str {
-        ["survey", "map", "reduce"][self as usize]
+        match self {
+            Self::Survey => "survey",
+            Self::Map => "map",
+            Self::Reduce => "reduce",
+        }
     }
 }
 
@@ -74,7 +78,10 @@ pub struct Attempt {
 impl Attempt {
     /// How long the attempt ran. `None` while it is running, or if its start is not known.
     pub fn took_ms(&self) -> Option<u64> {
-        (self.given_ms > 0 && self.ended_ms > 0).then(|| self.ended_ms.saturating_sub(self.given_ms))
+        if self.given_ms == 0 || self.ended_ms == 0 {
+            return None;
+        }
+        Some(self.ended_ms.saturating_sub(self.given_ms))
     }
 
     /// The task's display name, such as "map 12".
@@ -90,7 +97,7 @@ impl Attempt {
 #[derive(Debug, Default)]
 pub struct Trace {
     attempts: Vec<Attempt>,
-    known: HashMap<Box<str>, u32>,
+    by_name: HashMap<Box<str>, u32>,
     workers: Vec<String>,
     numbers: HashMap<String, u32>,
     /// When the job was planned, and when its output was committed. 0 if not yet.
@@ -121,7 +128,7 @@ impl Trace {
         let mut changed = Vec::new();
         for event in events {
             if event.kind() == Kind::Gone {
-                self.note(event);
+                self.record_incident(event);
             }
 
             self.latest_ms = self.latest_ms.max(event.time_ms);
@@ -137,11 +144,13 @@ impl Trace {
                         Kind::Committed => self.decided_ms = event.time_ms,
                         _ => {}
                     }
-                    self.note(event);
+                    self.record_incident(event);
                     continue;
                 }
             };
-            changed.extend(self.attempt(event, outcome));
+            if let Some(index) = self.attempt(event, outcome) {
+                changed.push(index);
+            }
         }
 
         changed.sort_unstable();
@@ -149,12 +158,13 @@ impl Trace {
         changed
     }
 
-    fn note(&mut self, event: &api::JobEvent) {
-        let known =
-            |one: &api::JobEvent| (one.time_ms, &one.what, &one.worker) == (event.time_ms, &event.what, &event.worker);
-        if !self.incidents.iter().any(known) {
+    fn record_incident(&mut self, event: &api::JobEvent) {
+        let is_same = |incident: &api::JobEvent| {
+            incident.time_ms == event.time_ms && incident.what == event.what && incident.worker == event.worker
+        };
+        if !self.incidents.iter().any(is_same) {
             self.incidents.push_back(event.clone());
-            if self.incidents.len() > INCIDENTS {
+            if self.incidents.len() > MAX_INCIDENTS {
                 self.incidents.pop_front();
             }
         }
@@ -162,9 +172,9 @@ impl Trace {
 
     fn attempt(&mut self, event: &api::JobEvent, outcome: Outcome) -> Option<u32> {
         let (stage, task) = task_of(&event.task)?;
-        let found = self.known.get(event.attempt.as_str()).copied();
-        if let Some(at) = found
-            && (outcome == Outcome::Running || self.attempts[at as usize].outcome != Outcome::Running)
+        let found = self.by_name.get(event.attempt.as_str()).copied();
+        if let Some(index) = found
+            && (outcome == Outcome::Running || self.attempts[index as usize].outcome != Outcome::Running)
         {
             // This event is known already.
             return None;
@@ -188,15 +198,15 @@ impl Trace {
             name: name.clone(),
         };
 
-        let at = found.unwrap_or(self.attempts.len() as u32);
-        match self.attempts.get_mut(at as usize) {
+        let index = found.unwrap_or(self.attempts.len() as u32);
+        match self.attempts.get_mut(index as usize) {
             Some(before) => *before = attempt,
             None => {
                 self.attempts.push(attempt);
-                self.known.insert(name, at);
+                self.by_name.insert(name, index);
             }
         }
-        Some(at)
+        Some(index)
     }
 
     fn worker(&mut self, name: &str) -> u32 {

@@ -35,20 +35,20 @@ impl Rates {
         for attempt in trace.attempts().iter().filter(done) {
             let begun = attempt.given_ms;
             let ended = attempt.ended_ms;
-            let spread = |curve: &mut [f64], bytes, (from, to)| add(curve, bytes, (from, to), from_ms, step_ms);
+            let spread = |curve: &mut [f64], bytes, from, to| add(curve, bytes, from, to, from_ms, step_ms);
             match attempt.stage {
                 Stage::Survey => {}
                 Stage::Map => {
-                    spread(&mut rates.input, attempt.input_bytes, (begun, ended));
+                    spread(&mut rates.input, attempt.input_bytes, begun, ended);
                     // Without reducers, the maps write the job's output.
                     if !reduces {
-                        spread(&mut rates.output, attempt.output_bytes, (begun, ended));
+                        spread(&mut rates.output, attempt.output_bytes, begun, ended);
                     }
                 }
                 Stage::Reduce => {
                     let fetched = (begun + attempt.fetched_after_ms).min(ended);
-                    spread(&mut rates.shuffle, attempt.input_bytes, (begun, fetched));
-                    spread(&mut rates.output, attempt.output_bytes, (fetched, ended));
+                    spread(&mut rates.shuffle, attempt.input_bytes, begun, fetched);
+                    spread(&mut rates.output, attempt.output_bytes, fetched, ended);
                 }
             }
         }
@@ -57,12 +57,12 @@ impl Rates {
 }
 
 /// Adds bytes to a curve, spread evenly between two times.
-fn add(curve: &mut [f64], bytes: u64, (from, to): (u64, u64), from_ms: u64, step_ms: f64) {
+fn add(curve: &mut [f64], bytes: u64, from: u64, to: u64, from_ms: u64, step_ms: f64) {
     // Treat an attempt without a measurable duration as one millisecond long.
     let to = to.max(from + 1);
-    let at = |ms: u64| (ms.saturating_sub(from_ms) as f64 / step_ms).min(curve.len() as f64);
-    let begin = at(from);
-    let end = at(to);
+    let position = |ms: u64| (ms.saturating_sub(from_ms) as f64 / step_ms).min(curve.len() as f64);
+    let begin = position(from);
+    let end = position(to);
     let rate = bytes as f64 * 1000.0 / (to - from) as f64;
     let steps = (begin as usize)..(end.ceil() as usize).min(curve.len());
     for step in steps {

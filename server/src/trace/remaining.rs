@@ -18,9 +18,13 @@ const LOWER_FACTOR: f64 = 0.75;
 const UPPER_FACTOR: f64 = 1.5;
 
 /// Estimated remaining milliseconds of a stage, from its duration and progress so far. `None` if it is too early to tell.
-fn rest(elapsed_ms: u64, ppm: u32) -> Option<f64> {
-    let known = elapsed_ms >= MIN_TIME_MS && ppm >= MIN_PROGRESS_PPM;
-    known.then(|| elapsed_ms as f64 * f64::from(1_000_000 - ppm.min(1_000_000)) / f64::from(ppm))
+fn extrapolate(elapsed_ms: u64, ppm: u32) -> Option<f64> {
+    if elapsed_ms < MIN_TIME_MS || ppm < MIN_PROGRESS_PPM {
+        return None;
+    }
+
+    let remaining_ppm = 1_000_000 - ppm.min(1_000_000);
+    Some(elapsed_ms as f64 * f64::from(remaining_ppm) / f64::from(ppm))
 }
 
 /// The shortest and the longest likely time until the job ends, in milliseconds. `None` if there is no estimate yet.
@@ -29,35 +33,36 @@ pub fn remaining(job: &api::JobStatus, trace: &Trace, now_ms: u64) -> Option<(u6
         let begun = trace.attempts().iter().filter(|attempt| attempt.stage == stage && attempt.given_ms > 0);
         begun.map(|attempt| attempt.given_ms).min().map(|begun| now_ms.saturating_sub(begun))
     };
+
     let maps = job.maps.unwrap_or_default();
     let reduces = job.reduces.unwrap_or_default();
-    let (least, most) = match job.state() {
+    let (lower, upper) = match job.state() {
         api::JobState::Mapping => {
             let elapsed = since(Stage::Map)?;
-            let left = rest(elapsed, maps.progress_ppm)?;
-            let reducing = if reduces.total > 0 { elapsed as f64 + left } else { 0.0 };
-            (left * LOWER_FACTOR, left * UPPER_FACTOR + reducing)
+            let estimate = extrapolate(elapsed, maps.progress_ppm)?;
+            let reducing = if reduces.total > 0 { elapsed as f64 + estimate } else { 0.0 };
+            (estimate * LOWER_FACTOR, estimate * UPPER_FACTOR + reducing)
         }
         api::JobState::Shuffling | api::JobState::Reducing => {
             // Weight the shuffle and the reduce phase equally.
-            let left = rest(since(Stage::Reduce)?, (job.shuffle_ppm + reduces.progress_ppm) / 2)?;
-            (left * LOWER_FACTOR, left * UPPER_FACTOR)
+            let estimate = extrapolate(since(Stage::Reduce)?, (job.shuffle_ppm + reduces.progress_ppm) / 2)?;
+            (estimate * LOWER_FACTOR, estimate * UPPER_FACTOR)
         }
         _ => return None,
     };
-    Some((least as u64, (most as u64).max(1_000)))
+    Some((lower as u64, (upper as u64).max(1_000)))
 }
 
 /// A range as text, such as "2 to 5 min".
-pub fn range_text((least_ms, most_ms): (u64, u64)) -> String {
+pub fn range_text((lower_ms, upper_ms): (u64, u64)) -> String {
     let units = [("h", 3_600_000.0), ("min", 60_000.0), ("s", 1_000.0)];
-    let (unit, size) = units.into_iter().find(|(_, size)| most_ms as f64 >= 2.0 * size).unwrap_or(("s", 1_000.0));
-    let least = (least_ms as f64 / size).floor() as u64;
-    let most = (most_ms as f64 / size).ceil() as u64;
-    match least {
-        0 => format!("less than {most} {unit}"),
-        least if least == most => format!("about {most} {unit}"),
-        least => format!("{least} to {most} {unit}"),
+    let (unit, size) = units.into_iter().find(|(_, size)| upper_ms as f64 >= 2.0 * size).unwrap_or(("s", 1_000.0));
+    let lower = (lower_ms as f64 / size).floor() as u64;
+    let upper = (upper_ms as f64 / size).ceil() as u64;
+    match lower {
+        0 => format!("less than {upper} {unit}"),
+        lower if lower == upper => format!("about {upper} {unit}"),
+        lower => format!("{lower} to {upper} {unit}"),
     }
 }
 

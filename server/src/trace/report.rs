@@ -15,10 +15,11 @@ use super::{Attempt, Outcome, Stage, Trace};
 /// Number of slowest tasks shown.
 const MAX_SLOWEST: usize = 5;
 /// Number of most recent failures shown.
-const FAILURES: usize = 20;
-/// Thresholds for calling a stage skewed: the minimum number of tasks, and the minimum ratio of the largest task's
-/// input to the mean.
-const SKEWED: (usize, f64) = (4, 2.0);
+const MAX_FAILURES: usize = 20;
+/// Minimum number of tasks for calling a stage skewed.
+const MIN_SKEWED_TASKS: usize = 4;
+/// Minimum ratio of the largest task's input to the mean for calling a stage skewed.
+const MIN_SKEW: f64 = 2.0;
 
 /// Summary statistics of a job. Times are in milliseconds.
 #[derive(Debug, Serialize)]
@@ -46,8 +47,8 @@ pub struct Report {
     pub error: Option<String>,
 }
 
-fn with_signs<S: serde::Serializer>(bits: &BTreeMap<String, u64>, to: S) -> Result<S::Ok, S::Error> {
-    counters::from_bits(bits.clone()).serialize(to)
+fn with_signs<S: serde::Serializer>(bits: &BTreeMap<String, u64>, serializer: S) -> Result<S::Ok, S::Error> {
+    counters::from_bits(bits.clone()).serialize(serializer)
 }
 
 /// Minimum, lower quartile, median, upper quartile and maximum, by nearest rank.
@@ -126,31 +127,32 @@ pub fn step_result(step: &api::StepStatus) -> String {
 
 /// The name of a job's app. For a pushed app, the name under which it was pushed.
 pub fn app(job: &api::JobStatus) -> String {
-    let app = job.spec.as_ref().and_then(|spec| spec.app.as_ref());
-    app.map(|app| if app.pushed.is_empty() { &app.name } else { &app.pushed }).cloned().unwrap_or_default()
+    let Some(app) = job.spec.as_ref().and_then(|spec| spec.app.as_ref()) else { return String::new() };
+    if app.pushed.is_empty() { app.name.clone() } else { app.pushed.clone() }
 }
 
 impl Report {
     pub fn of(job: &api::JobStatus, trace: &Trace) -> Self {
         let ended_ms = if job.ended_ms > 0 { job.ended_ms } else { trace.latest_ms.max(job.submitted_ms) };
-        let until = |from: u64, to: u64| if from == 0 { 0 } else { to.saturating_sub(from) };
-        let failed: Vec<&Attempt> = trace.attempts.iter().filter(|one| one.outcome == Outcome::Failed).collect();
+        let publishing_ms = if trace.decided_ms == 0 { 0 } else { ended_ms.saturating_sub(trace.decided_ms) };
+        let failed: Vec<&Attempt> =
+            trace.attempts.iter().filter(|attempt| attempt.outcome == Outcome::Failed).collect();
         Self {
             job: job.id.clone(),
             app: app(job),
             state: state(job),
             took_ms: ended_ms.saturating_sub(job.submitted_ms),
             planning_ms: trace.planned_ms.saturating_sub(job.submitted_ms),
-            publishing_ms: until(trace.decided_ms, ended_ms),
+            publishing_ms,
             input_bytes: job.input_bytes,
             output_records: job.output_records,
             output_bytes: job.output_bytes,
-            stages: Stage::ALL.into_iter().filter_map(|stage| of_stage(stage, trace)).collect(),
+            stages: Stage::ALL.into_iter().filter_map(|stage| stage_report(stage, trace)).collect(),
             heaviest: heaviest(job),
             slowest: slowest(trace),
             workers: workers(trace),
-            failures: last(&failed).map(|attempt| failure(trace, attempt)).collect(),
-            failures_left_out: failed.len().saturating_sub(FAILURES),
+            failures: latest_failures(&failed).map(|attempt| failure(trace, attempt)).collect(),
+            failures_left_out: failed.len().saturating_sub(MAX_FAILURES),
             counters: counters::to_bits(job.all_counters()),
             error: job.error.as_ref().map(|error| error.message.clone()),
         }
@@ -158,10 +160,10 @@ impl Report {
 }
 
 /// The most recent failures, newest last.
-fn last<'a>(failed: &[&'a Attempt]) -> impl Iterator<Item = &'a Attempt> + use<'a> {
+fn latest_failures<'a>(failed: &[&'a Attempt]) -> impl Iterator<Item = &'a Attempt> + use<'a> {
     let mut failed = failed.to_vec();
     failed.sort_by_key(|attempt| attempt.ended_ms);
-    let left_out = failed.len().saturating_sub(FAILURES);
+    let left_out = failed.len().saturating_sub(MAX_FAILURES);
     failed.into_iter().skip(left_out)
 }
 
@@ -169,72 +171,86 @@ fn last<'a>(failed: &[&'a Attempt]) -> impl Iterator<Item = &'a Attempt> + use<'
 /// so the list is empty if the maps use a combiner.
 fn heaviest(job: &api::JobStatus) -> Vec<HeavyKey> {
     let maps = job.maps.as_ref().map_or(0, |maps| maps.total);
-    let key = |heavy: &api::HeavyKey| String::from_utf8_lossy(&heavy.key).into_owned();
-    let heavy = |heavy: &api::HeavyKey| HeavyKey { key: key(heavy), values: heavy.values, part: heavy.part };
-    job.heaviest.iter().filter(|heavy| heavy.values > u64::from(maps)).map(heavy).collect()
+    let mut heaviest = Vec::new();
+    for heavy in &job.heaviest {
+        if heavy.values > u64::from(maps) {
+            let key = String::from_utf8_lossy(&heavy.key).into_owned();
+            heaviest.push(HeavyKey { key, values: heavy.values, part: heavy.part });
+        }
+    }
+    heaviest
 }
 
-fn of_stage(stage: Stage, trace: &Trace) -> Option<StageReport> {
-    let all = || trace.attempts.iter().filter(|attempt| attempt.stage == stage);
-    let begun = all().map(|attempt| attempt.given_ms).filter(|given| *given > 0).min();
-    let ended = all().map(|attempt| attempt.ended_ms).max()?;
+fn stage_report(stage: Stage, trace: &Trace) -> Option<StageReport> {
+    let attempts = || trace.attempts.iter().filter(|attempt| attempt.stage == stage);
+    let begun = attempts().map(|attempt| attempt.given_ms).filter(|given| *given > 0).min();
+    let ended = attempts().map(|attempt| attempt.ended_ms).max()?;
     let done: Vec<&Attempt> = trace.done(stage).collect();
-    let skew = skew(&done.iter().map(|attempt| attempt.input_bytes).collect::<Vec<_>>());
-    let spread = |of: fn(&Attempt) -> Option<u64>| spread(done.iter().filter_map(|attempt| of(attempt)).collect());
+    let input_sizes: Vec<u64> = done.iter().map(|attempt| attempt.input_bytes).collect();
+    let skew = skew(&input_sizes);
+    let spread =
+        |measure: fn(&Attempt) -> Option<u64>| spread(done.iter().filter_map(|attempt| measure(attempt)).collect());
     Some(StageReport {
         name: stage.name(),
         tasks_done: done.len(),
-        attempts: all().count(),
-        failed: all().filter(|attempt| attempt.outcome == Outcome::Failed).count(),
-        backups: all().filter(|attempt| attempt.backup).count(),
+        attempts: attempts().count(),
+        failed: attempts().filter(|attempt| attempt.outcome == Outcome::Failed).count(),
+        backups: attempts().filter(|attempt| attempt.backup).count(),
         took_ms: begun.map_or(0, |begun| ended.saturating_sub(begun)),
         durations_ms: spread(Attempt::took_ms),
         input_bytes: spread(|attempt| Some(attempt.input_bytes)),
         output_records: spread(|attempt| Some(attempt.output_records)),
         output_bytes: spread(|attempt| Some(attempt.output_bytes)),
         spilled_bytes: spread(|attempt| Some(attempt.spilled_bytes)),
-        skewed: done.len() >= SKEWED.0 && skew.is_some_and(|skew| skew >= SKEWED.1),
+        skewed: done.len() >= MIN_SKEWED_TASKS && skew.is_some_and(|skew| skew >= MIN_SKEW),
         skew,
     })
 }
 
 fn spread(mut values: Vec<u64>) -> Option<Spread> {
+    if values.is_empty() {
+        return None;
+    }
+
     values.sort_unstable();
     let rank = |percent: usize| values[(values.len() * percent).div_ceil(100).max(1) - 1];
-    (!values.is_empty()).then(|| [0, 25, 50, 75, 100].map(rank))
+    Some([0, 25, 50, 75, 100].map(rank))
 }
 
 fn skew(shares: &[u64]) -> Option<f64> {
     let sum = shares.iter().sum::<u64>();
     let largest = shares.iter().max()?;
-    (sum > 0).then(|| *largest as f64 * shares.len() as f64 / sum as f64)
+    if sum == 0 {
+        return None;
+    }
+    Some(*largest as f64 * shares.len() as f64 / sum as f64)
 }
 
 fn slowest(trace: &Trace) -> Vec<SlowAttempt> {
     let done = trace.attempts.iter().filter(|attempt| attempt.outcome == Outcome::Done);
-    let mut all: Vec<(u64, &Attempt)> = done.filter_map(|attempt| Some((attempt.took_ms()?, attempt))).collect();
-    all.sort_by_key(|(took, attempt)| (std::cmp::Reverse(*took), attempt.stage as u8, attempt.task));
+    let mut timed: Vec<(u64, &Attempt)> = done.filter_map(|attempt| Some((attempt.took_ms()?, attempt))).collect();
+    timed.sort_by_key(|(took, attempt)| (std::cmp::Reverse(*took), attempt.stage as u8, attempt.task));
     let slow = |(took_ms, attempt): &(u64, &Attempt)| SlowAttempt {
         task: attempt.task_name(),
         worker: trace.worker_of(attempt).into(),
         took_ms: *took_ms,
     };
-    all.iter().take(MAX_SLOWEST).map(slow).collect()
+    timed.iter().take(MAX_SLOWEST).map(slow).collect()
 }
 
 fn workers(trace: &Trace) -> BTreeMap<String, WorkerReport> {
-    let mut all: Vec<WorkerReport> = trace.workers.iter().map(|_| WorkerReport::default()).collect();
+    let mut reports: Vec<WorkerReport> = trace.workers.iter().map(|_| WorkerReport::default()).collect();
     for attempt in &trace.attempts {
-        let done = attempt.outcome == Outcome::Done;
-        let failed = attempt.outcome == Outcome::Failed;
-        if let Some(worker) = all.get_mut(attempt.worker as usize).filter(|_| done || failed) {
-            worker.done += usize::from(done);
-            worker.failed += usize::from(failed);
-            worker.busy_ms += attempt.took_ms().unwrap_or(0);
+        let Some(worker) = reports.get_mut(attempt.worker as usize) else { continue };
+        match attempt.outcome {
+            Outcome::Done => worker.done += 1,
+            Outcome::Failed => worker.failed += 1,
+            _ => continue,
         }
+        worker.busy_ms += attempt.took_ms().unwrap_or(0);
     }
 
-    let worked = trace.workers.iter().cloned().zip(all).filter(|(_, worker)| worker.done + worker.failed > 0);
+    let worked = trace.workers.iter().cloned().zip(reports).filter(|(_, worker)| worker.done + worker.failed > 0);
     worked.collect()
 }
 
