@@ -17,7 +17,7 @@ const SETTLE: Duration = Duration::from_millis(5);
 
 /// The cores of a worker, one for each slot. As an [`Exec`] it runs slices on the calling thread and on a helper.
 pub(crate) struct Cores {
-    all: usize,
+    total: usize,
     usage: Mutex<Usage>,
     changed: Condvar,
 }
@@ -30,8 +30,8 @@ struct Usage {
 }
 
 impl Cores {
-    pub(crate) fn new(all: usize) -> Self {
-        Self { all, usage: Mutex::new(Usage { busy: 0, settled_at: Instant::now() }), changed: Condvar::new() }
+    pub(crate) fn new(total: usize) -> Self {
+        Self { total, usage: Mutex::new(Usage { busy: 0, settled_at: Instant::now() }), changed: Condvar::new() }
     }
 
     fn usage(&self) -> MutexGuard<'_, Usage> {
@@ -64,13 +64,18 @@ impl Cores {
     fn help(&self, is_over: &AtomicBool, work: impl FnOnce()) {
         let mut usage = self.usage();
         loop {
-            let left = usage.settled_at.saturating_duration_since(Instant::now());
-            usage = match usage.busy < self.all {
-                _ if is_over.load(Relaxed) => return,
-                true if left.is_zero() => break,
-                true => self.changed.wait_timeout(usage, left).unwrap_or_else(PoisonError::into_inner).0,
-                false => self.changed.wait(usage).unwrap_or_else(PoisonError::into_inner),
-            };
+            let until_settled = usage.settled_at.saturating_duration_since(Instant::now());
+            if is_over.load(Relaxed) {
+                return;
+            }
+
+            if usage.busy >= self.total {
+                usage = self.changed.wait(usage).unwrap_or_else(PoisonError::into_inner);
+            } else if until_settled.is_zero() {
+                break;
+            } else {
+                usage = self.changed.wait_timeout(usage, until_settled).unwrap_or_else(PoisonError::into_inner).0;
+            }
         }
 
         usage.busy += 1;
@@ -84,13 +89,21 @@ impl Exec for Cores {
     fn threads(&self) -> usize {
         // Report at most two threads, because a task divides its memory among all its threads, including helpers that
         // never get a core.
-        self.all.clamp(1, 2)
+        self.total.clamp(1, 2)
     }
 
     fn run(&self, n: usize, slice: &(dyn Fn(usize) + Sync)) {
         let next = AtomicUsize::new(0);
         let is_over = AtomicBool::new(false);
-        let work = || std::iter::repeat_with(|| next.fetch_add(1, Relaxed)).take_while(|i| *i < n).for_each(slice);
+        let work = || {
+            loop {
+                let index = next.fetch_add(1, Relaxed);
+                if index >= n {
+                    break;
+                }
+                slice(index);
+            }
+        };
         if n.min(self.threads()) < 2 {
             return work();
         }

@@ -39,7 +39,10 @@ impl Budget {
             *used = size_of(&self.root) + self.unnamed.load(Relaxed);
             *measured = Instant::now();
         }
-        self.limit.checked_sub(*used + wanted).inspect(|_| *used += wanted)
+
+        let remaining = self.limit.checked_sub(*used + wanted)?;
+        *used += wanted;
+        Some(remaining)
     }
 }
 
@@ -48,10 +51,13 @@ fn size_of(root: &Path) -> u64 {
     let mut folders = vec![root.to_path_buf()];
     let mut bytes = 0;
     while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+        let Ok(entries) = std::fs::read_dir(folder) else { continue };
+        for entry in entries.flatten() {
             let Ok(meta) = entry.metadata() else { continue };
             bytes += meta.blocks() * 512;
-            folders.extend(meta.is_dir().then(|| entry.path()));
+            if meta.is_dir() {
+                folders.push(entry.path());
+            }
         }
     }
     bytes
@@ -176,7 +182,9 @@ impl Scratch for Disk {
     }
 
     fn free(&self) -> Option<u64> {
-        Some(self.budget.take(0).unwrap_or(0).min(self.folder.free().unwrap_or(u64::MAX)))
+        let in_budget = self.budget.take(0).unwrap_or(0);
+        let on_disk = self.folder.free().unwrap_or(u64::MAX);
+        Some(in_budget.min(on_disk))
     }
 
     fn place(&self, name: &str) -> PathBuf {

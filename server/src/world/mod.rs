@@ -33,7 +33,7 @@ use crate::net::raw::Raw;
 use cores::Cores;
 
 /// Niceness of threads that hash passwords, so that calls between nodes take precedence.
-const PATIENT: i32 = 10;
+const HASHING_NICENESS: i32 = 10;
 
 /// The environment of one node. Clones share it.
 #[derive(Clone)]
@@ -90,8 +90,11 @@ fn keep_freed_memory() {
 
 impl Inner {
     fn pool(&self) -> std::io::Result<Threads> {
-        let kept = self.pools.lock().unwrap_or_else(PoisonError::into_inner).pop();
-        kept.map_or_else(|| Threads::new(self.threads), Ok)
+        let idle = self.pools.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        match idle {
+            Some(pool) => Ok(pool),
+            None => Threads::new(self.threads),
+        }
     }
 }
 
@@ -137,7 +140,7 @@ impl Env for World {
         work: impl FnOnce(&dyn Exec) -> T + Send + 'static,
     ) -> impl Future<Output = Option<T>> + Send {
         let inner = self.0.clone();
-        self.offload(bytes, move |own| work(if own.threads() > 1 { own } else { &inner.cores }))
+        self.offload(bytes, move |pool| work(if pool.threads() > 1 { pool } else { &inner.cores }))
     }
 
     fn blocking<T: Send + 'static>(
@@ -156,7 +159,7 @@ impl Env for World {
         // Use a new thread, because a thread that lowers its priority cannot raise it again. If the thread does not start,
         // the result is `None`.
         let _ = std::thread::Builder::new().name("password".into()).spawn(move || {
-            let _ = rustix::process::nice(PATIENT);
+            let _ = rustix::process::nice(HASHING_NICENESS);
             let _ = send.send(work());
         });
         async move { done.await.ok() }
@@ -195,8 +198,8 @@ pub struct Grpcs {
 impl Grpcs {
     fn client(&self, to: &str, lane: Lane) -> Result<Grpc<tonic::transport::Channel>, CallError> {
         let channel = self.channels.to(to, lane).map_err(|e| CallError::NotSent(e.to_string()))?;
-        let most = MAX_MESSAGE_BYTES + 1024;
-        Ok(Grpc::new(channel).max_decoding_message_size(most).max_encoding_message_size(most))
+        let max_bytes = MAX_MESSAGE_BYTES + 1024;
+        Ok(Grpc::new(channel).max_decoding_message_size(max_bytes).max_encoding_message_size(max_bytes))
     }
 }
 
